@@ -15,7 +15,7 @@ use std::{path::Path, process::Command};
 use anyhow::{Context, Result, bail};
 
 use kind::Kind;
-use netns::Netns;
+pub use netns::Netns;
 
 /// Neither kind nor the lab can run on this machine.
 #[derive(Debug, thiserror::Error)]

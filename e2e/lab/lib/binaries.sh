@@ -5,7 +5,7 @@
 
 declare -A MAIN_MODULE=([kubernetes]=k8s.io/kubernetes [helm]=helm.sh/helm/v4)
 declare -A PROGRAMS=(
-  [kubernetes]="./coredns ./etcd github.com/rancher/local-path-provisioner
+  [kubernetes]="./coredns ./etcd ./network-policies github.com/rancher/local-path-provisioner
     k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kube-controller-manager
     k8s.io/kubernetes/cmd/kube-proxy k8s.io/kubernetes/cmd/kube-scheduler
     k8s.io/kubernetes/cmd/kubectl k8s.io/kubernetes/cmd/kubelet"

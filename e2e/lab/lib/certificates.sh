@@ -9,8 +9,14 @@ create_authority() {
   new_key "$directory/ca.key"
   openssl req -x509 -new -key "$directory/ca.key" -out "$directory/ca.crt" -days 3650 -subj "/CN=$NAME" \
     -addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign,cRLSign
-  new_key "$directory/service-accounts.key"
-  openssl ec -in "$directory/service-accounts.key" -pubout -out "$directory/service-accounts.pub" 2>/dev/null
+  new_token_key
+}
+
+# Another key to sign tokens with. Its public half joins those of earlier ones.
+new_token_key() {
+  local path=$STATE/pki/service-accounts
+  new_key "$path.key"
+  openssl ec -in "$path.key" -pubout >>"$path.pub" 2>/dev/null
 }
 
 # certificate NAME SUBJECT [EXTENSION]: a key, a certificate, and a kubeconfig that uses both.

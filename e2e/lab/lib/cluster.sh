@@ -27,6 +27,7 @@ up() { # NODES
   create_control_plane_network
   create_certificates
   create_cgroups 0
+  start_etcd
   start_api_server
   in_parallel create_node "${nodes[@]}"
   await "the API server" 60 api_is_ready
@@ -101,6 +102,18 @@ load_everywhere() { # ARCHIVE...
 }
 
 load_these() { load_into "$1" "${LOADING[@]}"; } # N
+
+kill_containers() { # NAMESPACE
+  local n container filter="labels.\"io.kubernetes.pod.namespace\"==$1,labels.\"io.cri-containerd.kind\"==container"
+  need_cluster
+  [ -n "$1" ] || die "the containers of which namespace?"
+  for n in $(node_numbers); do
+    # Containers that have ended are listed, too.
+    for container in $(ctr_of "$n" containers list --quiet "$filter"); do
+      ctr_of "$n" tasks kill --signal KILL "$container" 2>/dev/null || true
+    done
+  done
+}
 
 run_inside() { # COMMAND...
   need_cluster

@@ -11,12 +11,14 @@ create_control_plane_network() {
   inside 0 sysctl -qw net.ipv4.ip_forward=1
 }
 
-start_api_server() {
-  local bin pki=$STATE/pki
-  bin=$(binaries_directory kubernetes)
-  start 0 etcd "$bin/etcd" --data-dir "$STATE/n0/etcd" --unsafe-no-fsync --log-level warn \
+start_etcd() {
+  start 0 etcd "$(binaries_directory kubernetes)/etcd" --data-dir "$STATE/n0/etcd" --unsafe-no-fsync --log-level warn \
     --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379
-  start 0 kube-apiserver "$bin/kube-apiserver" \
+}
+
+start_api_server() {
+  local pki=$STATE/pki
+  start 0 kube-apiserver "$(binaries_directory kubernetes)/kube-apiserver" \
     --etcd-servers=http://127.0.0.1:2379 \
     --advertise-address="$CONTROL_PLANE_IP" --secure-port="$API_PORT" --cert-dir="$STATE/n0/run" \
     --tls-cert-file="$pki/apiserver.crt" --tls-private-key-file="$pki/apiserver.key" \
@@ -28,6 +30,13 @@ start_api_server() {
     --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --allow-privileged=true \
     --kubelet-client-certificate="$pki/admin.crt" --kubelet-client-key="$pki/admin.key" \
     --kubelet-preferred-address-types=InternalIP
+}
+
+restart_api_server() {
+  stop 0 kube-apiserver
+  new_token_key
+  start_api_server
+  await "the API server" 60 api_is_ready
 }
 
 start_controllers() {

@@ -58,6 +58,18 @@ start() {
   echo $! >"$STATE/n$n/run/$program.pid"
 }
 
+# stop N PROGRAM: kills a daemon of node N, if it runs.
+stop() {
+  local file=$STATE/n$1/run/$2.pid pid
+  [ -f "$file" ] || return 0
+  pid=$(cat "$file")
+  ! is_of_node "$1" "$pid" || kill -KILL "$pid"
+  while is_of_node "$1" "$pid"; do sleep 0.1; done
+  rm "$file"
+}
+
+is_of_node() { grep -qx "$2" <<<"$(node_processes "$1")"; } # N PID
+
 node_processes() { # N
   find "$(node_cgroup "$1")" -name cgroup.procs -exec cat {} + 2>/dev/null || true
 }

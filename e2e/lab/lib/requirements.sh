@@ -3,7 +3,7 @@
 
 # A program or file, and the Debian package that brings it.
 PACKAGES=(
-  containerd:containerd runc:runc ip:iproute2 nft:nftables iptables:iptables conntrack:conntrack
+  containerd:containerd runc:runc ip:iproute2 nft:nftables iptables:iptables conntrack:conntrack ipset:ipset
   openssl:openssl ethtool:ethtool socat:socat buildah:buildah gcc:gcc flock:util-linux
   /usr/lib/cni/bridge:containernetworking-plugins
   /usr/lib/x86_64-linux-gnu/libc.a:libc6-dev

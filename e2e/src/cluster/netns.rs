@@ -27,6 +27,26 @@ impl Netns {
         }
     }
 
+    /// Has NetworkPolicies enforced, or ignored as they are at first.
+    pub fn enforce_policies(&self, on: bool) -> Result<()> {
+        self.call(["policies", if on { "on" } else { "off" }])
+    }
+
+    /// Kills the API server. Pods, kubelets and DNS go on.
+    pub fn stop_api(&self) -> Result<()> {
+        self.call(["stop-api"])
+    }
+
+    /// Starts the API server again, with a new key for tokens. Those of earlier keys still count.
+    pub fn start_api(&self) -> Result<()> {
+        self.call(["start-api"])
+    }
+
+    /// Kills all containers of a namespace, which kubelets then start again. Needs no API server.
+    pub fn kill_containers(&self, namespace: &str) -> Result<()> {
+        self.call(["kill-containers", namespace])
+    }
+
     pub(super) fn call<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Result<()> {
         run(Command::new(&self.script).args(arguments))
     }

@@ -1,0 +1,28 @@
+# NetworkPolicies, which the bridge plugin ignores. They are enforced only on request: the rules take time with each new
+# connection, also in scenarios that measure.
+# shellcheck shell=bash
+
+set_policies() { # on|off
+  local nodes
+  need_cluster
+  mapfile -t nodes < <(node_numbers)
+  case $1 in
+    on) in_parallel enforce_policies "${nodes[@]}" ;;
+    off) in_parallel ignore_policies "${nodes[@]}" ;;
+    *) die "policies on or off?" ;;
+  esac
+}
+
+enforce_policies() { # N
+  stop "$1" network-policies
+  # Packets between two pods of one node pass the rules, too.
+  inside "$1" sysctl -qw net.bridge.bridge-nf-call-iptables=1
+  start "$1" network-policies "$(binaries_directory kubernetes)/network-policies" \
+    --kubeconfig="$STATE/pki/admin.kubeconfig" --hostname-override="node$1" --service-cluster-ip-range="$SERVICE_RANGE"
+}
+
+ignore_policies() { # N
+  local chain
+  stop "$1" network-policies
+  for chain in INPUT FORWARD OUTPUT; do inside "$1" iptables --flush "$chain"; done
+}
