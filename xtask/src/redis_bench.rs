@@ -95,14 +95,18 @@ fn measure(annulus: &Path) -> Result<()> {
         let what = format!("{test}, to gRPC with as many clients");
         print_bar(&what, ratio, 1.0, ratio >= 1.0);
     }
-    let ratio = pipelined()?;
-    print_bar("get, with -P 16 to without", ratio, 3.0, ratio >= 3.0);
+    for keys in ["1", KEYS] {
+        let ratio = pipelined(keys)?;
+        let what = format!("get of {keys} keys, with -P 16 to without");
+        print_bar(&what, ratio, 3.0, ratio >= 3.0);
+    }
     Ok(())
 }
 
-/// Returns the median ratio of the rate of `GET` in pipelines to that without.
-fn pipelined() -> Result<f64> {
-    let get = ["-t", "get", "-n", MANY_COMMANDS];
+/// Returns the median ratio of the rate of `GET` in pipelines to that without. Left to itself, `redis-benchmark` reads
+/// one key.
+fn pipelined(keys: &str) -> Result<f64> {
+    let get = ["-t", "get", "-n", MANY_COMMANDS, "-r", keys];
     let mut ratios = Vec::new();
     for _ in 0..ROUNDS {
         let alone = benchmark(REDIS_OF_NODE_1, &get)?;

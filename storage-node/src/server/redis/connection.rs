@@ -19,7 +19,7 @@ use super::arguments::Arguments;
 use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal, Request, weight};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
-use super::running::{Answer, Done, Get, carry_out, read_together};
+use super::running::{Answer, Done, Get, Gets, carry_out, read_together};
 use super::session::Session;
 use super::table::{self, Command, Run};
 use super::transactions;
@@ -201,7 +201,7 @@ struct Talk {
     next: Option<Next>,
     turns: Turns,
     /// The `GET`s that have arrived, and are to be read together.
-    gets: Vec<Get>,
+    gets: Gets,
     running: FuturesUnordered<BoxFuture<'static, Vec<Done>>>,
     /// Answers in the order of their commands; `None` while a command is running.
     answers: VecDeque<Option<Answer>>,
@@ -233,7 +233,7 @@ impl Talk {
             decoder: Decoder::default(),
             next: None,
             turns: Turns::default(),
-            gets: Vec::new(),
+            gets: Gets::default(),
             running: FuturesUnordered::new(),
             answers: VecDeque::new(),
             first: 0,
@@ -270,17 +270,26 @@ impl Talk {
                     }
                 },
             };
-            let may_begin = if next.command.runs_script() {
-                self.turns.begin_script(&next.keys)
-            } else {
-                self.turns.begin(&next.keys)
-            };
-            if !may_begin {
+            if !self.takes_turn(&next) {
                 self.next = Some(next);
                 return;
             }
             self.begin(next);
         }
+    }
+
+    /// Marks a command as running if it may begin now. Returns whether it may.
+    fn takes_turn(&mut self, next: &Next) -> bool {
+        if next.keys.is_empty() && !self.answers.is_empty() {
+            return false; // it may change how those before it are answered
+        }
+        if next.command.runs_script() {
+            return self.turns.begin_script(&next.keys);
+        }
+        // A `GET` that has not been started yet answers its repetitions, too. No other command of this client has
+        // touched the key in between: that would have waited for the first `GET`.
+        let is_repeated = || next.command.name == "get" && self.gets.has(&next.keys);
+        self.turns.begin_or_join(&next.keys, is_repeated)
     }
 
     /// Whether another command may be read.
@@ -439,9 +448,12 @@ impl Talk {
         while self.running.next().await.is_some() {}
     }
 
-    /// Writes all answers whose predecessors are written.
+    /// Writes the answers whose predecessors are written, as far as the client takes them. Writing copies a value, which
+    /// many answers may share until then.
     fn write_answers(&mut self) {
-        while let Some(answer) = self.answers.front_mut().and_then(Option::take) {
+        while self.out.len() < UNTAKEN_BYTES
+            && let Some(answer) = self.answers.front_mut().and_then(Option::take)
+        {
             self.answers.pop_front();
             self.first += 1;
             self.session.write(&answer.reply, &mut self.out);
@@ -467,6 +479,7 @@ impl Talk {
         if self.out.is_empty() && self.out.capacity() > UNTAKEN_BYTES {
             self.out = BytesMut::new();
         }
+        self.write_answers();
     }
 
     /// Whether all answers so far are written and flushed.

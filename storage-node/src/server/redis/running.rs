@@ -1,6 +1,7 @@
 //! Carries out the commands of a connection. `GET`s, of which pipelines mostly consist, are read together if they have
-//! arrived together.
+//! arrived together, and each of their keys once.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use annulus_cluster::access::Right;
@@ -23,6 +24,38 @@ pub(super) struct Get {
     pub(super) keys: Vec<Bytes>,
     pub(super) bytes: usize,
     pub(super) key: Key,
+}
+
+/// The `GET`s that have arrived together.
+#[derive(Default)]
+pub(super) struct Gets(Vec<Get>);
+
+impl Gets {
+    pub(super) fn push(&mut self, get: Get) {
+        self.0.push(get);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether one of them has these keys.
+    pub(super) fn has(&self, keys: &[Bytes]) -> bool {
+        self.0.iter().any(|get| get.keys == keys)
+    }
+
+    /// Returns the different keys, and for each `GET` the place of its key among them.
+    fn distinct(&self) -> (Vec<Key>, Vec<usize>) {
+        let (mut keys, mut known) = (Vec::new(), HashMap::with_capacity(self.0.len()));
+        let places = self.0.iter().map(|get| {
+            *known.entry(&get.key).or_insert_with(|| {
+                keys.push(get.key.clone());
+                keys.len() - 1
+            })
+        });
+        let places = places.collect();
+        (keys, places)
+    }
 }
 
 /// A command that has been carried out.
@@ -73,26 +106,28 @@ pub(super) async fn carry_out(
 pub(super) async fn read_together(
     (door, edge): (Arc<Door>, ClientEdge),
     keyspace: KeyspaceName,
-    gets: Vec<Get>,
+    gets: Gets,
 ) -> Vec<Done> {
-    let keys: Vec<_> = gets.iter().map(|get| get.key.clone()).collect();
-    let (replies, rooms) = match Store::open(door, edge, (&keyspace, Right::Read)).await {
-        Ok(store) => {
-            let texts = store.texts(&keys).await.into_iter();
-            let replies = texts.map(|text| text.map_or_else(Reply::from, Reply::found));
-            (replies.collect(), store.into_rooms())
-        }
-        Err(failure) => (vec![Reply::from(failure); keys.len()], Vec::new()),
-    };
+    let (keys, places) = gets.distinct();
+    let (replies, rooms): (Vec<Reply>, _) =
+        match Store::open(door, edge, (&keyspace, Right::Read)).await {
+            Ok(store) => {
+                let texts = store.texts(&keys).await.into_iter();
+                let replies = texts.map(|text| text.map_or_else(Reply::from, Reply::found));
+                (replies.collect(), store.into_rooms())
+            }
+            Err(failure) => (vec![Reply::from(failure); keys.len()], Vec::new()),
+        };
     let mut done: Vec<_> = gets
+        .0
         .into_iter()
-        .zip(replies)
-        .map(|(get, reply)| Done {
+        .zip(places)
+        .map(|(get, place)| Done {
             number: get.number,
             keys: get.keys,
             bytes: get.bytes,
             answer: Answer {
-                reply,
+                reply: replies[place].clone(),
                 rooms: Vec::new(),
             },
         })

@@ -35,6 +35,16 @@ impl Turns {
         may_begin
     }
 
+    /// Does what [`Self::begin`] does. A command that may not run beside the others begins all the same if it `joins` a
+    /// running one with the same keys: the caller must end both together.
+    pub(super) fn begin_or_join(&mut self, keys: &[Bytes], joins: impl FnOnce() -> bool) -> bool {
+        if !self.begin(keys) && joins() {
+            self.running += 1;
+            self.is_held_up = false;
+        }
+        !self.is_held_up
+    }
+
     /// Marks a script as running if it may run beside the others. Returns whether it may.
     pub(super) fn begin_script(&mut self, keys: &[Bytes]) -> bool {
         let slots: HashSet<u16> = keys.iter().map(|key| slot_of(key)).collect();
@@ -106,6 +116,18 @@ mod tests {
         assert!(!turns.begin(&x) && turns.are_held_up());
         turns.end(&y);
         assert!(!turns.are_held_up());
+    }
+
+    #[test]
+    fn a_command_that_joins_another_counts_until_it_ends() {
+        let key = [Bytes::from("a")];
+        let mut turns = Turns::default();
+        assert!(turns.begin_or_join(&key, || false) && !turns.begin_or_join(&key, || false));
+        assert!(turns.begin_or_join(&key, || true) && !turns.are_held_up());
+        turns.end(&key);
+        assert!(!turns.begin(&[]));
+        turns.end(&key);
+        assert!(turns.begin(&[]));
     }
 
     #[test]

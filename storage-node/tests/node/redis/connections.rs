@@ -121,6 +121,24 @@ async fn gets_of_a_pipeline_find_what_each_would_find_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn answers_that_wait_for_their_client_keep_the_form_of_their_time() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis
+        .write(command(&["set", "a", &"x".repeat(1 << 20)]))
+        .await;
+    assert_eq!(redis.read().await, "OK");
+    let gets = "get a\r\n".repeat(20);
+    redis
+        .write(gets + "client reply off\r\nget a\r\nclient reply on\r\n")
+        .await;
+    for _ in 0..20 {
+        assert_eq!(redis.read().await.len(), 1 << 20);
+    }
+    assert_eq!(redis.read().await, "OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn answers_can_be_left_out() {
     let ring = ring().await;
     let mut redis = client(&ring, 0).await;
