@@ -11,6 +11,7 @@ use clap::ValueEnum;
 
 use crate::cache::target;
 use crate::steps::{Steps, cargo, execute};
+use crate::test_programs::TestPrograms;
 use crate::{agreed, collections, hot, redis_bench, secured, viewers};
 
 pub(crate) const PORT_OF_NODE_1: &str = "127.0.0.1:9700";
@@ -42,16 +43,22 @@ pub(crate) enum Part {
     Background,
 }
 
-/// Runs these parts, or all if the list is empty.
-pub(crate) fn run(parts: &[Part]) -> Result<()> {
+/// Runs these parts, or all if the list is empty. With `test_build`, measures the programs that tests use, and not a
+/// release build.
+pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
     let mut steps = Steps::new("bench");
     let all = Part::value_variants();
     let parts = if parts.is_empty() { all } else { parts };
-    steps.command(
-        "build",
-        &mut cargo(&["build", "--release", "--workspace", "--locked", "--bins"]),
-    )?;
-    let annulus = target().join("release/annulus");
+    let (mut build, folder) = if test_build {
+        (TestPrograms::programs(), "debug")
+    } else {
+        (
+            cargo(&["build", "--release", "--workspace", "--locked", "--bins"]),
+            "release",
+        )
+    };
+    steps.command("build", &mut build)?;
+    let annulus = target().join(folder).join("annulus");
     for part in parts {
         match part {
             Part::Libraries => steps.command(
@@ -80,7 +87,9 @@ pub(crate) fn run(parts: &[Part]) -> Result<()> {
             Part::Collections => steps.run("large collections and queues", || {
                 collections::run(&annulus)
             }),
-            Part::Background => beside_clients(&mut steps),
+            Part::Background => {
+                beside_clients(&mut steps, &annulus.with_file_name("annulus-faults"))
+            }
         }?;
     }
     steps.finish();
@@ -95,16 +104,16 @@ fn requests(annulus: &Path) -> Result<()> {
 }
 
 /// Measures how the nodes' background work slows down clients.
-fn beside_clients(steps: &mut Steps) -> Result<()> {
+fn beside_clients(steps: &mut Steps, faults: &Path) -> Result<()> {
     steps.command(
         "background work beside clients",
-        Command::new(target().join("release/annulus-faults"))
+        Command::new(faults)
             .args(["--beside", "20", "--rate", "400", "--dir"])
             .arg(target().join("bench-beside")),
     )?;
     steps.command(
         "limits of moves, seen from outside",
-        Command::new(target().join("release/annulus-faults"))
+        Command::new(faults)
             .args(["--throttle", "--dir"])
             .arg(target().join("bench-throttle")),
     )

@@ -132,6 +132,9 @@ enum Task {
         /// What to measure; without any, all of it.
         #[arg(value_enum)]
         parts: Vec<bench::Part>,
+        /// Measure the programs that tests use. They are slower than a release build, which takes long to compile.
+        #[arg(long)]
+        test_build: bool,
     },
 }
 
@@ -168,7 +171,7 @@ fn main() -> ExitCode {
             increments,
         } => faults::run(seed, minutes, nodes, increments),
         Task::Outage { minutes } => faults::outage(minutes),
-        Task::Bench { parts } => bench::run(&parts),
+        Task::Bench { parts, test_build } => bench::run(&parts, test_build),
         Task::RedisTests => redis_tests::run(),
         Task::RedisClients { seconds } => redis_clients::build_and_run(seconds),
     };

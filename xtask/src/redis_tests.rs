@@ -7,9 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::bench;
 use crate::cache::{cache, target};
 use crate::steps::execute;
-use crate::{bench, dev};
+use crate::test_programs::TestPrograms;
 
 /// Redis version that the nodes report.
 const VERSION: &str = "7.0.15";
@@ -59,7 +60,7 @@ const PATIENCE: &str = "1200";
 /// Builds and starts a ring, runs the files one after the other, and prints a table with the failed tests.
 pub(crate) fn run() -> Result<()> {
     let tests = fetch()?;
-    execute(&mut dev::build())?;
+    execute(&mut TestPrograms::programs())?;
     let annulus = target().join("debug/annulus");
     let mut ring = bench::start(bench::dev(&annulus).arg(bench::empty("redis-tests")?))?;
     let done = run_all(&tests);

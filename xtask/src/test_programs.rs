@@ -64,6 +64,14 @@ impl TestPrograms {
         command
     }
 
+    /// Returns the command that builds the project's programs as tests use them. After `make test` it has nothing to do.
+    pub(crate) fn programs() -> Command {
+        // Cargo builds the programs of each package whose tests are asked for.
+        let mut command = test(["node", "dev_ring", "short_run"].into_iter());
+        command.arg("--no-run");
+        command
+    }
+
     /// Returns the command that runs the simulations.
     pub(crate) fn simulations() -> Command {
         test(SIMULATIONS.into_iter())
