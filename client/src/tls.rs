@@ -1,12 +1,16 @@
 //! TLS connections to nodes, and the certificate authorities that they trust.
 
-use annulus_tls::{Dialer, Target};
+use annulus_tls::{Credentials, Dialer, Pem, Target};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::ClientError;
 
 /// Environment variable with the trusted certificate authorities: PEM, or the path of a PEM file.
 const AUTHORITIES: &str = "ANNULUS_CA";
+
+/// Environment variables with a user's certificate and its key, in the same way.
+const CERTIFICATE: &str = "ANNULUS_CERTIFICATE";
+const KEY: &str = "ANNULUS_CERTIFICATE_KEY";
 
 /// Beginning of PEM text; tells it from a file's path.
 const PEM: &str = "-----BEGIN ";
@@ -25,25 +29,51 @@ impl Tls {
         })
     }
 
-    /// Reads the trusted authorities from `$ANNULUS_CA`: PEM text, or the path of a PEM file. `None` if it is not
-    /// set: connections are then not encrypted.
-    pub fn from_env() -> Result<Option<Self>, ClientError> {
-        let given = std::env::var(AUTHORITIES).unwrap_or_default();
-        if given.is_empty() {
-            return Ok(None);
-        }
-        Self::given(&given)
-            .map(Some)
-            .map_err(|error| ClientError::invalid(format!("{AUTHORITIES}: {error}")))
+    /// Trusts nodes as [`Self::trusting`] does, and logs in with a user's certificate and its key, given as PEM. A
+    /// [`Login`](crate::Login) counts instead of the certificate, if there is one.
+    pub fn showing(
+        authorities: &[u8],
+        certificate: &[u8],
+        key: &[u8],
+    ) -> Result<Self, ClientError> {
+        let credentials = Credentials::read(&Pem {
+            certificate: certificate.to_vec(),
+            key: key.to_vec(),
+            authorities: authorities.to_vec(),
+        });
+        let credentials = credentials.map_err(|error| {
+            ClientError::invalid(format!("this certificate can't be used: {error}"))
+        })?;
+        Ok(Self(credentials.dialer().clone()))
     }
 
-    fn given(text: &str) -> Result<Self, ClientError> {
-        if text.trim_start().starts_with(PEM) {
-            return Self::trusting(text.as_bytes());
-        }
-        let file = std::fs::read(text);
-        let file = file.map_err(|error| ClientError::invalid(format!("read {text:?}: {error}")))?;
-        Self::trusting(&file)
+    /// Reads the trusted authorities from `$ANNULUS_CA`, and a user's certificate, if any, from `$ANNULUS_CERTIFICATE`
+    /// and `$ANNULUS_CERTIFICATE_KEY`. Each is PEM text, or the path of a PEM file. `None` if none is set: connections
+    /// are then not encrypted.
+    pub fn from_env() -> Result<Option<Self>, ClientError> {
+        Self::from_variables(|name| std::env::var(name).ok())
+    }
+
+    /// Does what [`Self::from_env`] does, with variables from elsewhere.
+    pub fn from_variables(
+        get: impl Fn(&str) -> Option<String>,
+    ) -> Result<Option<Self>, ClientError> {
+        let [authorities, certificate, key] = [AUTHORITIES, CERTIFICATE, KEY].map(|name| {
+            let given = get(name).filter(|given| !given.is_empty());
+            given.map(|given| read_pem(name, given)).transpose()
+        });
+        let tls = match (authorities?, certificate?, key?) {
+            (None, None, None) => return Ok(None),
+            (Some(authorities), None, None) => Self::trusting(&authorities)
+                .map_err(|error| ClientError::invalid(format!("{AUTHORITIES}: {}", error.message))),
+            (Some(authorities), Some(certificate), Some(key)) => {
+                Self::showing(&authorities, &certificate, &key)
+            }
+            _ => Err(ClientError::invalid(format!(
+                "a certificate needs all of {AUTHORITIES}, {CERTIFICATE} and {KEY}; one of them is not set"
+            ))),
+        };
+        tls.map(Some)
     }
 
     /// Returns a channel to the node's port at `address` (`host:port`), which must be where `endpoint` leads. It
@@ -56,6 +86,15 @@ impl Tls {
         };
         self.0.connect_lazy(endpoint, target)
     }
+}
+
+/// Returns the PEM that the variable `name` has, or that is in the file that it names.
+fn read_pem(name: &str, given: String) -> Result<Vec<u8>, ClientError> {
+    if given.contains(PEM) {
+        return Ok(given.into_bytes());
+    }
+    let file = std::fs::read(&given);
+    file.map_err(|error| ClientError::invalid(format!("{name}: read {given:?}: {error}")))
 }
 
 #[cfg(test)]
@@ -73,15 +112,19 @@ mod tests {
             until: Duration::from_secs(4_000_000_000),
         };
         let pem = Authority::make("test", lifetime).unwrap().1.certificate;
-        Tls::given(&pem).unwrap();
+        let given =
+            |text: &str| Tls::from_variables(|name| (name == AUTHORITIES).then(|| text.to_owned()));
+        given(&pem).unwrap().unwrap();
+        let without_key = Tls::from_variables(|name| (name != KEY).then(|| pem.clone()));
+        assert!(without_key.unwrap_err().message.contains(KEY));
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.crt");
         let file = file.to_str().unwrap();
-        let refusal = || Tls::given(file).unwrap_err().message;
+        let refusal = || given(file).unwrap_err().message;
         assert!(refusal().contains("ca.crt"), "{}", refusal());
         std::fs::write(file, "nothing").unwrap();
         assert!(refusal().contains("no certificate"), "{}", refusal());
         std::fs::write(file, pem).unwrap();
-        Tls::given(file).unwrap();
+        given(file).unwrap();
     }
 }

@@ -3,10 +3,11 @@
 //! | file | what |
 //! |---|---|
 //! | `audit` | logs who did what |
-//! | `login` | the name and password that a client presents |
+//! | `login` | the password, token or certificate that a client presents |
 //! | `refusals` | limits how often refusals are logged |
 //! | `rules` | the users' permissions (pure) |
 //! | `store` | the rules that the node was sent, kept on its disk |
+//! | `tokens` | checks tokens with the keys of their issuer (pure) |
 //!
 //! Invariant: if clients have to authenticate, no request is served before the node has received the rules.
 
@@ -15,10 +16,15 @@ mod login;
 mod refusals;
 mod rules;
 mod store;
+#[cfg(feature = "simulation")]
+mod test_issuer;
+mod tokens;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
+use annulus_replica::clock::Clock;
 use annulus_tls::{Certificates, Clients};
 use tokio::time::Instant;
 
@@ -26,6 +32,8 @@ pub use self::login::Login;
 pub use self::refusals::Refusals;
 pub use self::rules::Right;
 pub use self::store::{AccessError, AccessStore};
+#[cfg(feature = "simulation")]
+pub use self::test_issuer::TestIssuer;
 
 /// Time after a start within which the operator sends a node the rules that it missed, if the operator runs.
 const MISSED_FOR: Duration = Duration::from_secs(30);
@@ -40,6 +48,7 @@ pub struct Access {
     pub certificates: Option<Certificates>,
     pub store: AccessStore,
     pub refusals: Refusals,
+    pub clock: Arc<dyn Clock>,
     /// When the node was started.
     pub started: Instant,
 }
@@ -51,15 +60,16 @@ impl Access {
         certificates.is_some_and(|it| it.held().terms.clients == Clients::Known)
     }
 
-    /// Returns a client's name for the audit log: that of the user whose password it presents, even if clients need not
-    /// authenticate.
-    pub fn name<'a>(&self, login: Option<&'a Login>) -> &'a str {
-        let rules = self.store.rules();
-        let user = login.filter(|&login| {
-            let rules = rules.as_deref();
-            rules.is_some_and(|rules| rules.judge(Some(login), None).is_ok())
-        });
-        user.map_or(UNKNOWN, Login::user)
+    /// Returns the name of the user that a login is valid for, even if clients need not authenticate.
+    pub fn user(&self, login: Option<&Login>) -> Option<String> {
+        let rules = self.store.rules()?;
+        let name = rules.judge(login, None, self.clock.wall_ms());
+        name.ok().map(str::to_owned)
+    }
+
+    /// Returns a client's name for the audit log.
+    pub fn name(&self, login: Option<&Login>) -> String {
+        self.user(login).unwrap_or_else(|| UNKNOWN.to_owned())
     }
 
     /// Refuses a client that may not do what it wants. `wanted` = `None`: something that every known user may do.
@@ -67,7 +77,6 @@ impl Access {
         &self,
         login: Option<&Login>,
         wanted: Option<(&KeyspaceName, Right)>,
-        now: Instant,
     ) -> Result<(), RequestError> {
         if !self.asks() {
             return Ok(());
@@ -77,8 +86,9 @@ impl Access {
                 "this node was not told yet who may do what; try again later or another node";
             RequestError::rejected(ErrorCode::Unavailable, reason)
         })?;
-        let judged = rules.judge(login, wanted);
-        let may_have_missed = !self.store.was_told() && now < self.started + MISSED_FOR;
+        let judged = rules.judge(login, wanted, self.clock.wall_ms()).map(drop);
+        let may_have_missed =
+            !self.store.was_told() && self.clock.now() < self.started + MISSED_FOR;
         // Without a login the client is refused in any case, whatever the rules are.
         if judged.is_err() && login.is_some() && may_have_missed {
             let reason = "this node has just started, and may not know yet who may do this; try again later or \
@@ -92,7 +102,7 @@ impl Access {
 #[cfg(test)]
 mod tests {
     use annulus_proto::admin::v1 as pb;
-    use annulus_replica::clock::{Clock as _, SystemClock};
+    use annulus_replica::clock::SystemClock;
 
     use super::*;
 
@@ -102,6 +112,7 @@ mod tests {
             certificates: None,
             store: AccessStore::default(),
             refusals: Refusals::default(),
+            clock: Arc::new(SystemClock),
             started: SystemClock.now(),
         };
         let user = pb::User {
@@ -112,6 +123,7 @@ mod tests {
         let document = pb::Access {
             issue: "1".to_owned(),
             users: vec![user],
+            token_issuer: None,
         };
         access.store.install(document).await.unwrap();
         let login = |password: &str| Login::new("cart".to_owned(), password.as_bytes());

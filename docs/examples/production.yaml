@@ -8,7 +8,7 @@ spec:
   machines: Required                # a node waits rather than share a machine with another
   inheritedMetadata:                # on every object that the operator makes for this cluster
     labels: {example.com/team: shop}
-  tls: {nodes: Required, clients: Authenticated}
+  tls: {nodes: Required, clients: Authenticated}    # the default, written down
   backup: {to: "s3://backups/orders"}    # with the credentials in the Secret orders-backup
   podTemplate:                      # on the pods of all pools
     metadata:

@@ -2,7 +2,6 @@
 //! another. It prints what a user sees.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -10,6 +9,14 @@ use crate::cluster::{Lab, output_of, run};
 use crate::programs;
 
 const NAME: &str = "orders";
+
+/// Script that forwards a port to a pod, and runs `annulus` there. Its arguments: the program, the pod, the command.
+const THROUGH_A_FORWARDED_PORT: &str = r#"
+exec 3< <(exec kubectl port-forward --address=127.0.0.1 "$1" :9600)
+trap "kill $!" EXIT
+read -r _ _ address _ <&3
+"$0" --endpoint "$address" --from-secret orders-app "${@:2}"
+"#;
 
 /// Applies `docs/examples/orders.yaml` in the default namespace and uses the cluster. Running it again is harmless.
 pub fn serve(lab: &Lab) -> Result<()> {
@@ -22,14 +29,19 @@ pub fn serve(lab: &Lab) -> Result<()> {
         "--timeout=180s",
     ];
     run(lab.command("kubectl").args(wait))?;
-    let [first, second] = two_nodes(lab)?;
-    run(annulus(lab, &first).args(["put", "greeting", "hello"]))?;
-    let read = output_of(annulus(lab, &second).args(["get", "greeting"]))?;
-    println!(
-        "written through {first}, read through {second}: {}",
-        read.trim()
-    );
-    ensure!(read.contains("hello"), "the other node answered {read:?}");
+    let pods = two_nodes(lab)?;
+    let mut said = String::new();
+    for (pod, command) in pods.iter().zip(["put greeting hello", "get greeting"]) {
+        // The nodes' certificates are valid for a forwarded port, and not for the address of a pod.
+        let mut through = lab.command("bash");
+        through.args(["-c", THROUGH_A_FORWARDED_PORT, &programs::annulus(), pod]);
+        said = output_of(through.args(command.split(' ')))?;
+        println!(
+            "through {pod}: annulus --from-secret orders-app {command}: {}",
+            said.trim()
+        );
+    }
+    ensure!(said.contains("hello"), "the other node answered {said:?}");
     run(lab.command("kubectl").args(["get", "kvc"]))
 }
 
@@ -41,24 +53,9 @@ fn two_nodes(lab: &Lab) -> Result<[String; 2]> {
         "-o",
         "jsonpath={.status.selector}",
     ]))?;
-    let addresses = output_of(lab.command("kubectl").args([
-        "get",
-        "pods",
-        "--selector",
-        selector.trim(),
-        "-o",
-        "jsonpath={.items[*].status.podIP}",
-    ]))?;
-    let mut addresses = addresses.split_whitespace().map(str::to_owned);
-    let first = addresses
-        .next()
-        .context("the cluster has no pod with an address")?;
-    let second = addresses.next().context("the cluster has one pod only")?;
-    Ok([first, second])
-}
-
-fn annulus(lab: &Lab, node: &str) -> Command {
-    let mut command = lab.command(&programs::annulus());
-    command.args(["--endpoint", &format!("{node}:9600")]);
-    command
+    let pods = ["get", "pods", "--selector", selector.trim(), "-o", "name"];
+    let pods = output_of(lab.command("kubectl").args(pods))?;
+    let mut pods = pods.split_whitespace().map(str::to_owned);
+    let first = pods.next().context("the cluster has no pod")?;
+    Ok([first, pods.next().context("the cluster has one pod only")?])
 }

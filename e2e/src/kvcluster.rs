@@ -52,8 +52,9 @@ pub struct Endpoint {
     pub url: String,
 }
 
-/// Returns the manifest of a cluster of three nodes with small volumes, and defaults otherwise.
-pub fn three_nodes(name: &str) -> String {
+/// Returns the manifest of a cluster of three nodes with small volumes, and defaults otherwise: connections are
+/// encrypted, and clients have to log in.
+pub fn three_secure_nodes(name: &str) -> String {
     format!(
         "
 apiVersion: annulus.dev/v1alpha1
@@ -70,9 +71,9 @@ spec:
     )
 }
 
-/// Returns the manifest of a cluster of three nodes with encrypted connections and authenticated clients.
-pub fn three_secure_nodes(name: &str) -> String {
-    three_nodes(name) + "  tls: {nodes: Required, clients: Authenticated}\n"
+/// Returns the same manifest for a cluster with plain connections that is open to everybody.
+pub fn three_nodes(name: &str) -> String {
+    three_secure_nodes(name) + "  tls: {nodes: Disabled, clients: Disabled}\n"
 }
 
 /// Returns the API of one of Annulus' kinds in the scenario's namespace.
@@ -94,10 +95,15 @@ impl KvCluster {
         annulus_api(namespace, "KVCluster")
             .create(&PostParams::default(), &object)
             .await?;
-        Ok(Self {
+        Ok(Self::named(namespace, &name))
+    }
+
+    /// Returns the cluster with this name, which somebody else has created.
+    pub fn named(namespace: &TestNamespace, name: &str) -> Self {
+        Self {
             namespace: namespace.clone(),
-            name,
-        })
+            name: name.to_owned(),
+        }
     }
 
     fn api(&self) -> Api<DynamicObject> {
@@ -329,8 +335,9 @@ mod tests {
         let object: DynamicObject = serde_yaml::from_str(&three_nodes("orders")).unwrap();
         assert_eq!(object.metadata.name.as_deref(), Some("orders"));
         assert_eq!(object.data["spec"]["pools"][0]["nodes"], 3);
+        assert_eq!(object.data["spec"]["tls"]["nodes"], "Disabled");
         let secure = three_secure_nodes("orders");
         let object: DynamicObject = serde_yaml::from_str(&secure).unwrap();
-        assert_eq!(object.data["spec"]["tls"]["nodes"], "Required");
+        assert!(object.data["spec"]["tls"].is_null());
     }
 }

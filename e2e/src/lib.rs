@@ -5,6 +5,7 @@
 //! scenario fails. Recorded histories are checked by the same checker as those of the simulations.
 //!
 //! - [`api_requests`]: counts the operator's requests to the API server.
+//! - [`application`]: pods that use a cluster.
 //! - [`cluster`]: a Kubernetes to run on (kind, or the network-namespace lab in `lab/`).
 //! - [`installation`]: installs images and chart.
 //! - [`namespace`]: a separate namespace for every scenario, and evidence when it fails.
@@ -26,6 +27,7 @@
 //! `anyhow`, because only people read them.
 
 pub mod api_requests;
+pub mod application;
 pub mod artifacts;
 pub mod cluster;
 pub mod conditions;

@@ -10,7 +10,12 @@ use kube::{
 };
 use rand::{Rng, rngs::StdRng};
 
-use crate::{conditions::eventually, installation::OPERATOR_NAMESPACE, kvcluster::is_ready};
+use crate::{
+    conditions::eventually,
+    installation::{OPERATOR_NAMESPACE, RELEASE},
+    kvcluster::is_ready,
+    programs::call,
+};
 
 /// Time within which a killed operator must have a successor.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(120);
@@ -47,6 +52,30 @@ pub async fn kill_within(client: &Client, longest: Duration, random: &mut StdRng
         ensure!(
             pods.iter().any(|pod| is_new(pod) && is_ready(pod)),
             "no new operator is ready"
+        );
+        Ok(())
+    })
+    .await
+}
+
+/// Lets so many operators run, and waits until they are ready and no other is left.
+pub async fn scale(client: &Client, replicas: usize) -> Result<()> {
+    let (deployment, count) = (
+        format!("deployment/{RELEASE}-operator"),
+        format!("--replicas={replicas}"),
+    );
+    call(
+        "kubectl",
+        &["scale", &deployment, &count, "-n", OPERATOR_NAMESPACE],
+    )
+    .await?;
+    let api: Api<Pod> = Api::namespaced(client.clone(), OPERATOR_NAMESPACE);
+    eventually("so many operators run", RECOVERY, || async {
+        let pods = pods(&api).await?;
+        ensure!(
+            pods.len() == replicas && pods.iter().all(is_ready),
+            "{} pods",
+            pods.len()
         );
         Ok(())
     })

@@ -8,6 +8,7 @@ use std::{collections::HashMap, io, sync::Arc, time::Duration};
 use anyhow::{Context, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use k8s_openapi::api::core::v1::Secret;
+use kube::api::{DynamicObject, PostParams};
 use reqwest::{
     Client,
     header::{AUTHORIZATION, HeaderMap, HeaderValue},
@@ -17,6 +18,7 @@ use rustls::{
     crypto::aws_lc_rs::default_provider,
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
+use serde_json::{Value, json};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -26,7 +28,8 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    kvcluster::{Endpoint, KvCluster},
+    conditions::await_object,
+    kvcluster::{Endpoint, FOUNDING, KvCluster, annulus_api},
     namespace::TestNamespace,
 };
 
@@ -144,6 +147,20 @@ impl User {
         connected.context("no answer")??;
         Ok(())
     }
+}
+
+/// Creates a KVUser of the cluster, and waits until nodes know it.
+pub async fn create(cluster: &KvCluster, name: &str, mut spec: Value) -> Result<()> {
+    spec["cluster"] = json!(cluster.name());
+    let user = json!({"apiVersion": "annulus.dev/v1alpha1", "kind": "KVUser", "metadata": {"name": name}, "spec": spec});
+    let users = annulus_api(cluster.namespace(), "KVUser");
+    users
+        .create(&PostParams::default(), &serde_json::from_value(user)?)
+        .await?;
+    let is_ready =
+        |user: Option<&DynamicObject>| user.is_some_and(|it| it.data["status"]["ready"] == true);
+    await_object(&users, name, "the user is ready", FOUNDING, is_ready).await?;
+    Ok(())
 }
 
 async fn variable(namespace: &TestNamespace, secret: &str, name: &str) -> Result<String> {

@@ -14,6 +14,7 @@ mod backups;
 mod blank_claims;
 mod build;
 mod certify;
+mod connections;
 mod covers;
 mod dereference;
 mod drive_membership;
@@ -38,8 +39,10 @@ mod scale;
 mod silence;
 mod sites;
 mod spelling;
+mod token_keys;
 mod units;
 mod update_status;
+mod user_secrets;
 mod users;
 mod validate;
 mod write_error;
@@ -61,6 +64,7 @@ use crate::cluster_controller::apply::apply;
 use crate::cluster_controller::auto_grow::grown;
 use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
+use crate::cluster_controller::connections::keep_plain;
 use crate::cluster_controller::dereference::{World, dereference};
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
@@ -68,6 +72,7 @@ use crate::cluster_controller::former_pools::with_former_pools;
 use crate::cluster_controller::gather_facts::{Round, gather_facts};
 pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
+pub(crate) use crate::cluster_controller::token_keys::TokenKeys;
 use crate::cluster_controller::update_status::update_status;
 use crate::cluster_controller::users::{admit_users, refer_users};
 pub(crate) use crate::cluster_controller::users::{no_cluster, refuse_users};
@@ -144,7 +149,8 @@ async fn run<N: NodeClient>(
 ) -> Result<Duration, ReconcileError> {
     let mut world = dereference(cluster, context).await?;
     let mut round = Round::default();
-    let asked = with_former_pools(&scaled(cluster, context).await, &world);
+    let mut asked = with_former_pools(&scaled(cluster, context).await, &world);
+    keep_plain(&mut asked, &world);
     let mut valid = match accept(&asked, &node_defaults(&context.defaults, &world)) {
         Ok(accepted) => {
             round.invalid = accepted.refused;

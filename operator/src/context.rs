@@ -11,7 +11,7 @@ use kube::runtime::reflector::ObjectRef;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster_controller::{NodeDefaults, Safe, Zones};
+use crate::cluster_controller::{NodeDefaults, Safe, TokenKeys, Zones};
 use crate::crd::KVCluster;
 use crate::metrics::Metrics;
 use crate::watches::Cache;
@@ -51,6 +51,8 @@ pub(crate) struct Context<N> {
     pub(crate) turns: Turns,
     /// Cache of the zones of machines.
     pub(crate) zones: Zones,
+    /// Cache of the keys that the tokens of ServiceAccounts are signed by.
+    pub(crate) token_keys: TokenKeys,
     /// Store of the certificate authorities.
     pub(crate) safe: Safe,
     /// Returns the current time.

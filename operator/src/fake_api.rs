@@ -36,6 +36,8 @@ struct State {
     disks_are_fixed: bool,
     /// Kinds that the operator may not read.
     hidden: BTreeSet<String>,
+    /// Documents that are no objects, by their paths.
+    published: BTreeMap<String, Value>,
     version: u64,
 }
 
@@ -71,6 +73,11 @@ impl FakeApi {
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         state.stamp(&mut object);
         state.objects.insert((plural.to_owned(), name), object);
+    }
+
+    /// Serves a document that is no object.
+    pub(crate) fn publish(&self, path: &str, document: Value) {
+        self.0.lock().published.insert(path.to_owned(), document);
     }
 
     /// Deletes an object. Returns whether it existed.
@@ -142,6 +149,13 @@ impl FakeApi {
     }
 
     fn answer(&self, method: &Method, path: &str, body: Value) -> Answer {
+        if !path.starts_with("/api") {
+            let document = self.0.lock().published.get(path).cloned();
+            return document.map_or_else(
+                || failure(StatusCode::NOT_FOUND, "NotFound"),
+                |it| (StatusCode::OK, it),
+            );
+        }
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let skip = if parts[0] == "api" { 2 } else { 3 };
         let mut rest = &parts[skip..];

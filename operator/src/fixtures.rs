@@ -4,11 +4,11 @@ use kube::api::ObjectMeta;
 
 use crate::cluster_controller::NodeDefaults;
 use crate::crd::{
-    Approval, Consistency, ImagePullPolicy, KVCluster, KVClusterSpec, Machines, Pool, Rebalance,
-    Resources, Rollout, Storage,
+    Approval, ClientEncryption, Consistency, Encryption, ImagePullPolicy, KVCluster, KVClusterSpec,
+    Machines, Pool, Rebalance, Resources, Rollout, Storage, Tls,
 };
 
-/// Returns the cluster `shop/orders` as the API server would, with `nodes` nodes in one pool.
+/// Returns the cluster `shop/orders` as the API server would, with `nodes` nodes in one pool, and plain connections.
 pub(crate) fn cluster(nodes: i32) -> KVCluster {
     KVCluster {
         metadata: ObjectMeta {
@@ -34,13 +34,22 @@ pub(crate) fn cluster(nodes: i32) -> KVCluster {
             pod_template: None,
             inherited_metadata: None,
             service: None,
-            tls: None,
+            tls: Some(plain()),
             sites: None,
             backup: None,
             traces: None,
             redis: None,
         },
         status: None,
+    }
+}
+
+/// Returns the settings with which nothing is encrypted.
+pub(crate) fn plain() -> Tls {
+    Tls {
+        nodes: Some(Encryption::Disabled),
+        clients: Some(ClientEncryption::Disabled),
+        ..Tls::default()
     }
 }
 

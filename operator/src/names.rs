@@ -136,6 +136,11 @@ pub(crate) fn authority_map(cluster: &str) -> String {
     format!("{cluster}-authority")
 }
 
+/// Returns the audience that tokens must have to count in a cluster.
+pub(crate) fn token_audience(cluster: &str, namespace: &str) -> String {
+    format!("annulus.dev/{namespace}/{cluster}")
+}
+
 /// Returns the name of the user that the operator creates, and of the Secret for applications.
 pub(crate) fn first_user(cluster: &str) -> String {
     format!("{cluster}-app")

@@ -117,7 +117,11 @@ pub(crate) struct NodeReport {
     pub(crate) version: String,
     /// Identifier of the certificates and terms that it uses; empty if it has none, or is just changing them.
     pub(crate) certificates: String,
-    /// Identifier of the list of users that it was told; empty if it was told none.
+    /// Why it can't use the files of its certificate, and goes on with earlier ones; empty if it uses them.
+    pub(crate) certificate_refused: String,
+    /// The same for the certificate in `spec.tls.clientSecret`.
+    pub(crate) client_certificate_refused: String,
+    /// Identifier of the list of users that it was told since its start; empty if it was told none.
     pub(crate) access: String,
 }
 
@@ -321,6 +325,8 @@ fn report(answer: GetStatusResponse) -> Result<NodeReport, NodeError> {
         generation: answer.generation,
         version: answer.version,
         certificates: answer.certificates,
+        certificate_refused: answer.certificate_refused,
+        client_certificate_refused: answer.client_certificate_refused,
         access: answer.access,
     })
 }

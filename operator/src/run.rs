@@ -15,7 +15,7 @@ use tower::util::MapRequestLayer;
 
 use crate::api_requests::asked;
 use crate::args::RunArgs;
-use crate::cluster_controller::{NodeDefaults, Safe, Zones};
+use crate::cluster_controller::{NodeDefaults, Safe, TokenKeys, Zones};
 use crate::context::{Backoff, Context, Figures, Turns, Watching};
 use crate::keyspace_controller::KeyspaceContext;
 use crate::leader_election::Elector;
@@ -142,6 +142,7 @@ async fn work(
             figures: Figures::default(),
             turns: Turns::default(),
             zones: Zones::default(),
+            token_keys: TokenKeys::default(),
             safe: Safe::new(&args.lease_namespace),
             now: clock::now,
             passed: clock::passed,

@@ -107,6 +107,14 @@ impl Acceptor {
         Self::new(DEFAULT_VERSIONS, callers, chain, read_key(key)?)
     }
 
+    /// Returns an acceptor that checks callers as this one does, but presents the certificate of `other`.
+    #[must_use]
+    pub fn showing_that_of(&self, other: &Self) -> Self {
+        let mut config = ServerConfig::clone(&self.0);
+        config.cert_resolver = other.0.cert_resolver.clone();
+        Self(Arc::new(config))
+    }
+
     fn new(
         versions: &[&'static SupportedProtocolVersion],
         callers: Arc<dyn ClientCertVerifier>,

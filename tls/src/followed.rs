@@ -73,6 +73,8 @@ pub struct Followed<T>(Arc<Inner<T>>);
 struct Inner<T> {
     directory: PathBuf,
     held: watch::Sender<(Arc<T>, Arc<Files>)>,
+    /// Why the files were not taken when they were read last.
+    refusal: watch::Sender<Option<String>>,
 }
 
 impl<T> Clone for Followed<T> {
@@ -95,6 +97,7 @@ impl<T: InFiles> Followed<T> {
         Ok(Self(Arc::new(Inner {
             directory: directory.to_owned(),
             held: watch::Sender::new(held),
+            refusal: watch::Sender::new(None),
         })))
     }
 
@@ -115,8 +118,20 @@ impl<T: InFiles> Followed<T> {
         self.held().ends()
     }
 
+    /// Returns why the files could not be used when they were read last; `None` if the present value is theirs.
+    pub fn refusal(&self) -> Option<String> {
+        self.0.refusal.borrow().clone()
+    }
+
     /// Reads the files again. Returns whether the value has changed.
     pub async fn refresh(&self) -> Result<bool, CertificateError> {
+        let taken = self.take_files().await;
+        let refusal = taken.as_ref().err().map(ToString::to_string);
+        self.0.refusal.send_replace(refusal);
+        taken
+    }
+
+    async fn take_files(&self) -> Result<bool, CertificateError> {
         let files = Files::read(&self.0.directory, T::NAMES, T::NEEDED).await?;
         if *self.0.held.borrow().1 == files {
             return Ok(false);
@@ -136,7 +151,7 @@ impl<T: InFiles> Followed<T> {
 
     /// Reads the files again at this interval, for as long as the future is polled.
     pub async fn follow(self, every: Duration) {
-        let (mut told, mut counts) = (String::new(), true);
+        let mut counts = true;
         loop {
             let checked = self.held().check(UnixTime::now());
             if let (Err(error), true) = (&checked, counts) {
@@ -144,19 +159,13 @@ impl<T: InFiles> Followed<T> {
             }
             counts = checked.is_ok();
             sleep(every).await;
+            let told = self.refusal();
             match self.refresh().await {
                 Ok(true) => tracing::info!(of = %self.held(), "new certificates"),
-                Ok(false) => told.clear(),
-                Err(error) => {
-                    let error = error.to_string();
-                    if error != told {
-                        tracing::warn!(
-                            error,
-                            "new certificates can't be used; the old ones still are"
-                        );
-                        told = error;
-                    }
+                Err(error) if self.refusal() != told => {
+                    tracing::warn!(%error, "new certificates can't be used; the old ones still are");
                 }
+                Ok(false) | Err(_) => {}
             }
         }
     }

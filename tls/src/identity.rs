@@ -1,7 +1,8 @@
 //! Identity in a certificate: one URI among its names.
 //!
-//! The URI is `annulus://<cluster>/node/<name>` or `annulus://<cluster>/operator`. The cluster is the uid of its
-//! KVCluster, or any other word that all of its certificates share.
+//! The URI is `annulus://<cluster>/node/<name>`, `annulus://<cluster>/operator` or
+//! `annulus://<cluster>/user/<name>/<mark>`. The cluster is the uid of its KVCluster, or any other word that all of its
+//! certificates share.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use webpki::EndEntityCert;
 
 const SCHEME: &str = "annulus://";
 
-/// Identity of a node or an operator.
+/// Identity of a node, an operator or a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// Cluster that the holder belongs to.
@@ -26,6 +27,13 @@ pub enum Role {
     Node(String),
     /// The operator, which manages the nodes.
     Operator,
+    /// A user, who reads and writes keys.
+    User {
+        /// Name of the user.
+        name: String,
+        /// Word by which the certificate is revoked: nodes are told which marks of a user count.
+        mark: String,
+    },
 }
 
 impl Identity {
@@ -35,6 +43,11 @@ impl Identity {
         let role = match role.split_once('/') {
             None if role == "operator" => Role::Operator,
             Some(("node", name)) if is_word(name) => Role::Node(name.to_owned()),
+            Some(("user", rest)) => {
+                let (name, mark) = rest.split_once('/')?;
+                let (name, mark) = (name.to_owned(), mark.to_owned());
+                (is_word(&name) && is_word(&mark)).then_some(Role::User { name, mark })?
+            }
             _ => return None,
         };
         is_word(cluster).then(|| Self {
@@ -59,6 +72,7 @@ impl fmt::Display for Identity {
         match &self.role {
             Role::Node(name) => write!(f, "node/{name}"),
             Role::Operator => f.write_str("operator"),
+            Role::User { name, mark } => write!(f, "user/{name}/{mark}"),
         }
     }
 }
@@ -77,6 +91,7 @@ mod tests {
         for text in [
             "annulus://u-1/node/orders-default-0",
             "annulus://u-1/operator",
+            "annulus://u-1/user/cart/0a1b",
         ] {
             assert_eq!(Identity::parse(text).unwrap().to_string(), text);
         }
@@ -95,6 +110,9 @@ mod tests {
             "annulus://u-1/node/a/b",
             "annulus://u-1/node/a b",
             "annulus://u-1/nodes/a",
+            "annulus://u-1/user/a",
+            "annulus://u-1/user/a/",
+            "annulus://u-1/user/a/b/c",
         ] {
             assert_eq!(Identity::parse(text), None, "{text}");
         }

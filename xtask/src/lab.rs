@@ -57,8 +57,9 @@ pub(crate) fn example() -> Result<()> {
 const MEASURES: &str = "scales_under_load";
 
 /// Scenarios that stop machines or the operator, which all others need.
-const ALONE: [&str; 6] = [
+const ALONE: [&str; 7] = [
     "changes_over",
+    "guards_itself",
     "machines_drained",
     "nodes_can_be_lost",
     "operator_killed",

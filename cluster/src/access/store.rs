@@ -84,23 +84,30 @@ impl AccessStore {
         self.0.was_told.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the login is valid, and its user has this right in all keyspaces.
-    pub fn may_everywhere(&self, login: Option<&Login>, right: Right) -> bool {
-        let rules = self.rules();
-        rules.is_some_and(|rules| rules.may_everywhere(login, right))
+    /// Returns the name of the user with this login, if that user has this right in all keyspaces. `wall_ms` is the time
+    /// in milliseconds since 1970.
+    pub fn may_everywhere(&self, login: &Login, right: Right, wall_ms: u64) -> Option<String> {
+        let rules = self.rules()?;
+        rules
+            .may_everywhere(login, right, wall_ms)
+            .map(str::to_owned)
     }
 
-    /// Returns the name of the issue of rules in force; empty: there are none.
+    /// Returns the name of the rules that were received since the start; empty: there are none. So a node is told again
+    /// after each start: an earlier program may have stored the rules without the parts that it did not know.
     pub fn issue(&self) -> String {
-        let rules = self.rules();
+        let rules = self.rules().filter(|_| self.was_told());
         rules.map_or_else(String::new, |rules| rules.issue().to_owned())
     }
 
-    /// Stores new rules on disk, then puts them in force.
-    pub async fn install(&self, document: pb::Access) -> Result<(), AccessError> {
+    /// Stores new rules on disk, then puts them in force. If they name no issuer of tokens, the former one stays: an
+    /// operator that can't read its keys at the moment still revokes users, and locks nobody out.
+    pub async fn install(&self, mut document: pb::Access) -> Result<(), AccessError> {
+        let _one_at_a_time = self.0.installing.lock().await;
+        let former = || self.rules()?.token_issuer().cloned();
+        document.token_issuer = document.token_issuer.or_else(former);
         let content = document.encode_to_vec();
         let rules = Rules::read(document)?;
-        let _one_at_a_time = self.0.installing.lock().await;
         if let Some(path) = self.0.file.clone() {
             let written = write(path.clone(), content).await;
             written.map_err(|error| AccessError::File { path, error })?;
@@ -132,11 +139,18 @@ async fn write(path: PathBuf, content: Vec<u8>) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::TestIssuer;
 
     #[tokio::test]
     async fn what_was_handed_over_outlives_the_process_and_a_mistake() {
         let directory = tempfile::tempdir().unwrap();
-        let issue = || AccessStore::open(directory.path()).issue();
+        let issue = || {
+            let restarted = AccessStore::open(directory.path());
+            assert_eq!(restarted.issue(), "", "it is to be told again");
+            restarted
+                .rules()
+                .map_or_else(String::new, |it| it.issue().to_owned())
+        };
         assert_eq!(issue(), "");
         let store = AccessStore::open(directory.path());
         let document = |issue: &str, users: &[&str]| pb::Access {
@@ -148,11 +162,27 @@ mod tests {
                     ..pb::User::default()
                 })
                 .collect(),
+            token_issuer: None,
         };
         store.install(document("1", &["a", "b"])).await.unwrap();
         store.install(document("2", &["a", "a"])).await.unwrap_err();
         assert_eq!((issue(), store.issue()), ("1".to_owned(), "1".to_owned()));
         std::fs::write(directory.path().join(FILE), b"\xff").unwrap();
         assert_eq!(issue(), "", "the operator hands it over again");
+    }
+
+    #[tokio::test]
+    async fn the_issuer_of_tokens_stays_until_another_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second] = ["1", "2"].map(|id| Some(TestIssuer::new(id).told()));
+        for (named, kept) in [(&first, &first), (&None, &first), (&second, &second)] {
+            let document = pb::Access {
+                token_issuer: named.clone(),
+                ..pb::Access::default()
+            };
+            let store = AccessStore::open(directory.path());
+            store.install(document).await.unwrap();
+            assert_eq!(store.rules().unwrap().token_issuer(), kept.as_ref());
+        }
     }
 }

@@ -1,24 +1,24 @@
-//! A cluster that is encrypted from the start answers only to its users, and only what they have rights for. An
+//! A cluster whose manifest says nothing of security answers only to its users, and only what they have rights for. An
 //! application needs nothing but a Secret.
 
 use std::time::Duration;
 
 use annulus_e2e::{
-    conditions::{await_object, eventually},
+    application,
+    conditions::eventually,
     installation::{OPERATOR_NAMESPACE, RELEASE},
     kvcluster::{FOUNDING, KvCluster, annulus_api, three_secure_nodes},
-    namespace::{TestNamespace, with_namespace},
+    namespace::with_namespace,
     programs::{annulus, call, forward},
-    user::User,
+    user::{self, User},
 };
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::Pod;
 use kube::{
-    Api, ResourceExt,
-    api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams},
+    ResourceExt,
+    api::{DeleteParams, Patch, PatchParams},
 };
 use reqwest::{Client, Method};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Time that a changed Secret may take to reach pods.
 const NOTICE: Duration = Duration::from_secs(150);
@@ -39,8 +39,10 @@ async fn nobody_reads_or_writes_but_who_may() -> Result<()> {
         .await?;
         strangers_are_told_nothing(&cluster, &app).await?;
         nodes_show_their_names(&cluster, &app).await?;
-        an_application_needs_a_secret(&namespace, &cluster).await?;
+        an_application_needs_a_secret(&cluster).await?;
+        a_certificate_or_a_token_will_do(&cluster).await?;
         people_need_the_name_of_a_secret(&namespace.name).await?;
+        a_nodes_pod_shows_the_state_and_no_key(&namespace.name).await?;
         users_may_do_what_they_are_granted(&cluster).await?;
         pods_hold_no_token(&cluster).await?;
         the_operator_reads_no_secret(&namespace.name).await
@@ -109,49 +111,43 @@ async fn nodes_show_their_names(cluster: &KvCluster, app: &User) -> Result<()> {
 
 /// Runs a pod as people write it: its environment comes from the Secret, and it contains no addresses, authorities or
 /// passwords.
-async fn an_application_needs_a_secret(
-    namespace: &TestNamespace,
-    cluster: &KvCluster,
-) -> Result<()> {
-    let node = cluster.pods().await?.into_iter().next();
-    let node = node.and_then(|pod| pod.spec?.containers.into_iter().next());
-    let node = node.context("there are no nodes")?;
-    // The image of the nodes contains the command.
-    let run = |name: &str, command: &[&str]| {
-        json!({
-            "name": name,
-            "image": node.image,
-            "imagePullPolicy": node.image_pull_policy,
-            "command": command,
-            "envFrom": [{"secretRef": {"name": "orders-app"}}],
-            "securityContext": {
-                "allowPrivilegeEscalation": false,
-                "capabilities": {"drop": ["ALL"]},
-                "runAsNonRoot": true,
-                "runAsUser": 65532,
-                "seccompProfile": {"type": "RuntimeDefault"},
-            },
-        })
-    };
-    let pod = serde_json::from_value(json!({
-        "metadata": {"name": "application"},
-        "spec": {
-            "restartPolicy": "Never",
-            "initContainers": [run("writes", &["annulus", "put", "greeting", "hello"])],
-            "containers": [run("reads", &["annulus", "get", "greeting"])],
-        },
-    }))?;
-    let pods: Api<Pod> = namespace.api();
-    pods.create(&PostParams::default(), &pod).await?;
-    let has_ended = |pod: Option<&Pod>| {
-        let phase = pod.and_then(|pod| pod.status.as_ref()?.phase.as_deref());
-        matches!(phase, Some("Succeeded" | "Failed"))
-    };
-    let name = "application";
-    await_object(&pods, name, "the application ends", FOUNDING, has_ended).await?;
-    let arguments = ["logs", name, "--all-containers", "-n", &namespace.name];
-    let said = call("kubectl", &arguments).await?;
-    ensure!(said.contains("hello"), "the application says {said}");
+async fn an_application_needs_a_secret(cluster: &KvCluster) -> Result<()> {
+    application::run(cluster, "orders-app", &["put", "greeting", "hello"], |_| {}).await?;
+    let said = application::run(cluster, "orders-app", &["get", "greeting"], |_| {}).await?;
+    ensure!(said.trim() == "hello", "the application says {said}");
+    Ok(())
+}
+
+/// Runs pods of users that have no password.
+async fn a_certificate_or_a_token_will_do(cluster: &KvCluster) -> Result<()> {
+    let access = json!([{"keyspaces": ["kv"], "rights": ["Read"]}]);
+    let certified = json!({"access": access, "password": false, "certificate": true});
+    user::create(cluster, "certified", certified).await?;
+    let said = application::run(cluster, "certified", &["get", "greeting"], |_| {}).await?;
+    ensure!(said.trim() == "hello", "with a certificate: {said}");
+
+    let bearer =
+        json!({"access": access, "password": false, "serviceAccounts": [{"name": "default"}]});
+    user::create(cluster, "bearer", bearer).await?;
+    let ours = format!("annulus.dev/{}/orders", cluster.namespace().name);
+    for (audience, command, expected) in [
+        (&*ours, "get", "hello"),
+        (&*ours, "delete", "user bearer may not write"),
+        ("annulus.dev/other/orders", "get", "another audience"),
+    ] {
+        let with_token = |spec: &mut Value| {
+            let token = json!({"serviceAccountToken": {"audience": audience, "path": "token"}});
+            spec["volumes"] = json!([{"name": "token", "projected": {"sources": [token]}}]);
+            let container = &mut spec["containers"][0];
+            container["volumeMounts"] = json!([{"name": "token", "mountPath": "/annulus"}]);
+            container["env"] = json!([{"name": "ANNULUS_TOKEN_FILE", "value": "/annulus/token"}]);
+        };
+        let said = application::run(cluster, "bearer", &[command, "greeting"], with_token).await?;
+        ensure!(
+            said.contains(expected),
+            "{command} with a token for {audience}: {said}"
+        );
+    }
     Ok(())
 }
 
@@ -165,18 +161,22 @@ async fn people_need_the_name_of_a_secret(namespace: &str) -> Result<()> {
     Ok(())
 }
 
+async fn a_nodes_pod_shows_the_state_and_no_key(namespace: &str) -> Result<()> {
+    let exec = ["exec", "-n", namespace, "orders-default-0", "--", "annulus"];
+    let state = call("kubectl", &[&exec[..], &["status"]].concat()).await?;
+    ensure!(state.contains("orders-default-2"), "{state}");
+    let read = call("kubectl", &[&exec[..], &["get", "greeting"]].concat()).await;
+    let refusal = read.err().context("a key was read")?.to_string();
+    ensure!(refusal.contains("may not read"), "{refusal}");
+    Ok(())
+}
+
 /// Gives more rights to a user who may only read in one keyspace, then another password, then deletes the user.
 async fn users_may_do_what_they_are_granted(cluster: &KvCluster) -> Result<()> {
     let users = annulus_api(cluster.namespace(), "KVUser");
-    let cart: DynamicObject = serde_json::from_value(json!({
-        "apiVersion": "annulus.dev/v1alpha1",
-        "kind": "KVUser",
-        "metadata": {"name": "cart"},
-        "spec": {"cluster": "orders", "access": [{"keyspaces": ["kv"], "rights": ["Read"]}]},
-    }))?;
-    users.create(&PostParams::default(), &cart).await?;
-    let read = || async { User::read(cluster, "cart").await };
-    let first = eventually("the user has a Secret", FOUNDING, read).await?;
+    let access = json!([{"keyspaces": ["kv"], "rights": ["Read"]}]);
+    user::create(cluster, "cart", json!({"access": access})).await?;
+    let first = User::read(cluster, "cart").await?;
     let nodes = cluster.all_endpoints(3).await?;
     let door = first.through_door(&nodes[0]).await?.url;
     let client = first.client(PATIENCE)?;
@@ -233,6 +233,8 @@ async fn pods_hold_no_token(cluster: &KvCluster) -> Result<()> {
         let mut sources = volumes.filter_map(|volume| volume.projected?.sources);
         let has_token = sources.any(|all| all.iter().any(|it| it.service_account_token.is_some()));
         ensure!(!has_token, "{name} has a token");
+        let user = spec.security_context.and_then(|it| it.run_as_user);
+        ensure!(user == Some(65532), "{name} runs as {user:?}");
         for container in spec.containers {
             let security = container.security_context.unwrap_or_default();
             let is_fixed = security.read_only_root_filesystem == Some(true);
@@ -248,7 +250,12 @@ async fn the_operator_reads_no_secret(namespace: &str) -> Result<()> {
     let exists = ["get", "serviceaccount", &account, "-n", OPERATOR_NAMESPACE];
     call("kubectl", &exists).await?;
     let operator = format!("--as=system:serviceaccount:{OPERATOR_NAMESPACE}:{account}");
-    for (verb, expected) in [("create", true), ("get", false), ("list", false)] {
+    for (verb, expected) in [
+        ("create", true),
+        ("get", false),
+        ("list", false),
+        ("patch", false),
+    ] {
         let may = ["auth", "can-i", verb, "secrets", &operator, "-n", namespace];
         let is_allowed = call("kubectl", &may).await.is_ok();
         ensure!(is_allowed == expected, "{verb} secrets: {is_allowed}");

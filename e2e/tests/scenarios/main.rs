@@ -5,6 +5,7 @@ mod bad_manifests;
 mod changes_over;
 mod copied_disks;
 mod examples;
+mod guards_itself;
 mod knows_its_users;
 mod machines_drained;
 mod made_anew;

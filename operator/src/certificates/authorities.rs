@@ -184,8 +184,13 @@ impl Authorities {
         })
     }
 
+    /// Returns the number of the authority that signs on a step (rung).
+    pub(crate) fn signer(rung: u32) -> u32 {
+        (rung + 1) / RUNGS
+    }
+
     fn sign(&self, subject: &Subject, rung: u32, lifetime: Lifetime) -> Result<Pem, IssueError> {
-        let number = (rung + 1) / RUNGS;
+        let number = Self::signer(rung);
         let place = usize::try_from(number.saturating_sub(self.first)).unwrap_or_default();
         let place = place.min(self.all.len() - 1);
         let signer = &self.all[place];

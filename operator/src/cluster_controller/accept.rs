@@ -38,6 +38,8 @@ enum Part {
     Marks,
     /// The field `sites`, and `tls` beside sites that were accepted: other sites know nodes by certificates.
     Sites,
+    /// The field `tls`.
+    Tls,
     /// The annotation that names destroyed disks.
     Destroyed,
     /// Nodes, pools, partitions and replication factor, which depend on one another.
@@ -51,13 +53,14 @@ pub(crate) fn accept(
     cluster: &KVCluster,
     defaults: &NodeDefaults,
 ) -> Result<Accepted, InvalidSpec> {
-    let last = last_accepted(cluster);
+    let last = cluster.accepted_spec();
     let mut tried = cluster.clone();
     keep_spelling(&mut tried.spec.pools, last.as_ref());
     let (mut refused, mut given_up) = (Vec::new(), BTreeSet::new());
     loop {
         let invalid = match validate(&tried, defaults) {
             Ok(cluster) => {
+                tried.spec.tls = Some(cluster.tls.spelt_out());
                 return Ok(Accepted {
                     cluster,
                     spec: tried.spec,
@@ -83,12 +86,6 @@ pub(crate) fn accept(
     }
 }
 
-/// Returns the spec that was carried out last, if there was one.
-pub(super) fn last_accepted(cluster: &KVCluster) -> Option<KVClusterSpec> {
-    let spec = cluster.status.as_ref()?.accepted_spec.clone()?;
-    serde_json::from_value(spec).ok()
-}
-
 fn part_of(invalid: &InvalidSpec) -> Part {
     match invalid {
         InvalidSpec::Incomplete | InvalidSpec::NoImage => Part::Everything,
@@ -98,6 +95,7 @@ fn part_of(invalid: &InvalidSpec) -> Part {
             DESTROYED_ANNOTATION => Part::Destroyed,
             "inheritedMetadata" => Part::Marks,
             "tls.nodes" => Part::Sites,
+            "tls.clients" => Part::Tls,
             field if field.starts_with("podTemplate") => Part::PodTemplate,
             _ => Part::Rebalance,
         },
@@ -127,6 +125,7 @@ fn go_back(part: Part, cluster: &mut KVCluster, last: Option<&KVClusterSpec>) ->
         Part::ReplaceAfter => spec.replace_after = before.replace_after,
         Part::Consistency => spec.consistency = before.consistency,
         Part::Marks => spec.inherited_metadata = before.inherited_metadata,
+        Part::Tls => spec.tls = before.tls,
         Part::Sites => {
             if before.sites.is_some() {
                 spec.tls = before.tls;
@@ -218,8 +217,8 @@ mod tests {
         let sites: Option<Sites> =
             serde_json::from_value(json!({"name": "fra", "others": []})).ok();
         let encrypted = Tls {
-            nodes: Encryption::Required,
-            ..Tls::default()
+            nodes: Some(Encryption::Required),
+            ..fixtures::plain()
         };
         let mut added = cluster(|_| {});
         added.spec.sites.clone_from(&sites);
@@ -227,15 +226,16 @@ mod tests {
             spec.sites.clone_from(&sites);
             spec.tls = Some(encrypted.clone());
         });
-        laid_bare.spec.tls = None;
-        for (mut cluster, sites, tls) in
-            [(added, None, Tls::default()), (laid_bare, sites, encrypted)]
-        {
+        laid_bare.spec.tls = Some(fixtures::plain());
+        for (mut cluster, sites, tls) in [
+            (added, None, fixtures::plain()),
+            (laid_bare, sites, encrypted),
+        ] {
             cluster.spec.image = Some("node:2".into());
             let accepted = accepted(&cluster);
             assert_eq!(accepted.cluster.image.as_deref(), Some("node:2"));
             assert_eq!(accepted.cluster.sites, sites);
-            assert_eq!(accepted.cluster.tls, tls);
+            assert_eq!(accepted.cluster.tls.spelt_out(), tls);
             assert_eq!(accepted.refused.len(), 1);
         }
     }

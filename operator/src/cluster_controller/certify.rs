@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_tls::{Clients, Identity, Role, Stage, Subject, Target, Terms};
+use annulus_tls::{Clients, Identity, IssueError, Pem, Role, Stage, Subject, Target, Terms};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, PostParams};
@@ -27,8 +27,11 @@ use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::NodeAddress;
 use crate::status::{Reason, listed};
 
-/// Age at which a node's certificate is renewed. Certificates live for a year.
+/// Age at which a certificate is renewed. Certificates live for a year.
 const RENEWED_AFTER: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// Age at which a certificate is written again if its node can't use the files. A new one has reached the pod by then.
+const REFUSED_FOR: SignedDuration = SignedDuration::from_secs(150);
 
 /// The certificate authorities of a cluster, as far as they have been read.
 #[derive(Default)]
@@ -142,7 +145,7 @@ pub(crate) async fn certify<N>(
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
     let mut certified = Certified {
-        progress: Some(progress(&stages, stage, target)),
+        progress: refused(world).or_else(|| Some(progress(&stages, stage, target))),
         events: Vec::new(),
     };
     if stage == 0 && !world.nodes.values().any(NodeView::is_certified) {
@@ -151,6 +154,7 @@ pub(crate) async fn certify<N>(
     let kept = authorities(cluster, world, context, &mut certified).await?;
     let rungs = rungs(&world.nodes, &kept.authorities);
     let (wish, now) = (cluster.tls.authority.as_deref(), (context.now)());
+    let rung = next(&rungs, kept.authorities.target(wish, now));
     world.issuing = Some(Issuing {
         stage: match stage {
             0 | 1 => Stage::Accept,
@@ -162,7 +166,12 @@ pub(crate) async fn certify<N>(
             ClientEncryption::Authenticated if know_users(world) => Clients::Known,
             ClientEncryption::Required | ClientEncryption::Authenticated => Clients::Require,
         },
-        rung: next(&rungs, kept.authorities.target(wish, now)),
+        rung,
+        reached: rungs
+            .iter()
+            .filter_map(|it| it.goes_by)
+            .min()
+            .unwrap_or(rung),
         authorities: kept.authorities,
         now,
     });
@@ -191,7 +200,7 @@ async fn authorities<N>(
         AuthoritiesView::Failed(error) => return Err(error),
     };
     let (wish, now) = (cluster.tls.authority.as_deref(), (context.now)());
-    let failed = |error: annulus_tls::IssueError| WriteError::Unknown {
+    let failed = |error: IssueError| WriteError::Unknown {
         object: format!("Secret {}", names::authorities_secret(uid)),
         message: error.to_string(),
     };
@@ -264,6 +273,22 @@ fn goes_by(view: &NodeView) -> Option<Issue> {
     Issue::parse(&view.report.as_ref()?.certificates)
 }
 
+/// Returns the first complaint of a node about the files of a certificate.
+fn refused(world: &World) -> Option<(Reason, String)> {
+    world.nodes.iter().find_map(|(name, view)| {
+        let report = view.report.as_ref()?;
+        let complaints = [
+            ("its own Secret", &report.certificate_refused),
+            ("spec.tls.clientSecret", &report.client_certificate_refused),
+        ];
+        let (secret, why) = complaints.into_iter().find(|(_, why)| !why.is_empty())?;
+        Some((
+            Reason::CertificateRefused,
+            format!("{name} can't use {secret}: {why}"),
+        ))
+    })
+}
+
 fn progress(stages: &BTreeMap<&String, Place>, stage: u32, target: u32) -> (Reason, String) {
     let is_there = |place: &Place| *place == Place::at(stage);
     let waits = stages.iter().filter(|(_, place)| !is_there(place));
@@ -312,6 +337,8 @@ pub(crate) struct Issuing {
     stage: Stage,
     clients: Clients,
     rung: u32,
+    /// The step (rung) that all nodes which answer have reached.
+    reached: u32,
     now: Timestamp,
 }
 
@@ -324,7 +351,17 @@ impl Issuing {
         view: &mut NodeView,
         context: &Context<N>,
     ) -> Result<(), WriteError> {
-        let is_due = view.pod.is_none() || !view.issue().is_some_and(|last| self.is_like(&last));
+        let is_refused = view
+            .report
+            .as_ref()
+            .is_some_and(|it| !it.certificate_refused.is_empty());
+        let lasts = if is_refused {
+            REFUSED_FOR
+        } else {
+            RENEWED_AFTER
+        };
+        let is_due =
+            view.pod.is_none() || !view.issue().is_some_and(|last| self.is_like(&last, lasts));
         if !is_due && !view.pod.as_deref().is_some_and(waits_for_volumes) {
             return Ok(());
         }
@@ -356,17 +393,32 @@ impl Issuing {
         self.authorities.passwords(text)
     }
 
+    /// Returns a new certificate for a user. The next authority signs it as soon as nodes trust that one, so that
+    /// applications have as long to learn of the certificate as of the authority.
+    pub(super) fn issue_to_user(&self, identity: Identity) -> Result<Pem, IssueError> {
+        let hosts = Vec::new();
+        self.authorities
+            .issue(&Subject { identity, hosts }, self.reached + 1, self.now)
+    }
+
+    /// Returns a text that changes whenever users' certificates are to be renewed: each month, and with their signer.
+    pub(super) fn users_edition(&self) -> String {
+        let month = self.now.as_second() / RENEWED_AFTER.as_secs();
+        format!("{} {month}", Authorities::signer(self.reached + 1))
+    }
+
     /// Returns the certificates of the authorities that clients are to trust, as PEM.
     pub(super) fn published(&self) -> String {
         self.authorities.published()
     }
 
-    fn is_like(&self, last: &Issue) -> bool {
+    /// Whether the last issue has the present terms, and is younger than `lasts`.
+    fn is_like(&self, last: &Issue, lasts: SignedDuration) -> bool {
         let same = Issue {
             at: last.at,
             ..self.issue()
         };
-        *last == same && self.now.duration_since(last.at) < RENEWED_AFTER
+        *last == same && self.now.duration_since(last.at) < lasts
     }
 
     fn secret(

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use annulus_ring::Placement;
 use kube::ResourceExt;
 
-use crate::cluster_controller::accept::last_accepted;
 use crate::cluster_controller::dereference::World;
 use crate::crd::{KVCluster, Pool};
 use crate::names;
@@ -29,7 +28,7 @@ pub(crate) fn with_former_pools(cluster: &KVCluster, world: &World) -> KVCluster
         let mut present = cluster.spec.pools.iter();
         with_nodes.contains(pool.name.as_str()) && present.all(|it| it.name != pool.name)
     };
-    let before = last_accepted(cluster).map(|spec| spec.pools);
+    let before = cluster.accepted_spec().map(|spec| spec.pools);
     let former = before.into_iter().flatten().filter(is_former);
     let pools = &mut asked.spec.pools;
     pools.extend(former.map(|pool| Pool { nodes: 0, ..pool }));

@@ -10,7 +10,7 @@ use crate::cluster_controller::build::sites_service;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
-use crate::crd::{Encryption, Sites, Tls};
+use crate::crd::{Encryption, Sites};
 use crate::names;
 
 impl ValidCluster {
@@ -24,10 +24,9 @@ impl ValidCluster {
 /// Checks the settings for other sites: they need encryption, because sites authenticate each other by certificates.
 pub(super) fn valid_sites(
     sites: Option<&Sites>,
-    tls: Option<&Tls>,
+    nodes: Encryption,
 ) -> Result<Option<Sites>, InvalidSpec> {
-    let is_encrypted = tls.is_some_and(|tls| tls.nodes != Encryption::Disabled);
-    if sites.is_some() && !is_encrypted {
+    if sites.is_some() && nodes == Encryption::Disabled {
         return Err(InvalidSpec::Text {
             field: "tls.nodes",
             value: "Disabled".to_owned(),

@@ -71,6 +71,7 @@ struct Lab {
     watching: Watching,
     figures: Figures,
     zones: Zones,
+    token_keys: TokenKeys,
 }
 
 impl Lab {
@@ -168,6 +169,7 @@ impl Lab {
             figures: self.figures.clone(),
             turns: Turns::default(),
             zones: self.zones.clone(),
+            token_keys: self.token_keys.clone(),
             safe: Safe::new("shop"),
             now: || CLOCK.get(),
             passed: || PASSED.get(),
@@ -228,6 +230,7 @@ impl Lab {
                 rate: 0,
                 idle: false,
                 certificates: None,
+                certificate_refused: String::new(),
                 access: None,
             };
             let mut node = self

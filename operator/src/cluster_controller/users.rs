@@ -1,12 +1,11 @@
 //! Users: tells the nodes about them, then writes their Secrets.
 //!
-//! Passwords are stored only in these Secrets, which the operator can't read: it derives them again from the
-//! authorities' keys. A Secret is written once all nodes that serve know the password in it.
+//! A Secret is written once all nodes that serve know what is in it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_proto::admin::v1::{Access, Grant, User};
+use annulus_proto::admin::v1::{Access, Grant, TokenIssuer, User};
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams};
@@ -18,6 +17,7 @@ use crate::cluster_controller::apply::{Created, create, described};
 use crate::cluster_controller::build::{first_user, user_secret};
 use crate::cluster_controller::certify::{Issuing, replace};
 use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::user_secrets::{Contents, digest, marks, passwords};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
@@ -46,11 +46,12 @@ pub(crate) async fn admit_users<N: NodeClient>(
         Ok(users) => users,
         Err(error) => return vec![error],
     };
-    let access = access(&users, issuing);
+    let tokens = Tokens::of(cluster, &users, context).await;
+    let access = access(&users, issuing, &tokens);
     let unaware = tell(&access, world, context).await;
     let mut errors = Vec::new();
     for user in &users {
-        let admitted = admit(cluster, (user, issuing), &unaware, context).await;
+        let admitted = admit(cluster, (user, issuing), (&unaware, &tokens), context).await;
         errors.extend(admitted.err());
     }
     errors
@@ -133,21 +134,76 @@ async fn users<N>(
     Ok(users)
 }
 
+/// Whose tokens count, and as which users.
+struct Tokens {
+    /// Names of users, by the subjects of tokens. A ServiceAccount is the oldest user that names it, so that a new user
+    /// never changes what a running application may do.
+    users: BTreeMap<String, String>,
+    /// Who signs tokens, or why that is not known; `None` if no user has tokens.
+    issuer: Option<Result<TokenIssuer, String>>,
+}
+
+impl Tokens {
+    async fn of<N>(cluster: &ValidCluster, all: &[Arc<KVUser>], context: &Context<N>) -> Self {
+        let mut by_age = all.to_vec();
+        by_age.sort_by_key(|user| user.creation_timestamp());
+        let mut users = BTreeMap::new();
+        for user in &by_age {
+            for subject in subjects(user) {
+                users.entry(subject).or_insert_with(|| user.name_any());
+            }
+        }
+        let audience = names::token_audience(&cluster.name, &cluster.namespace);
+        let (keys, now) = (&context.token_keys, (context.now)());
+        let issuer = if users.is_empty() {
+            None
+        } else {
+            Some(keys.issuer(audience, &context.client, now).await)
+        };
+        Self { users, issuer }
+    }
+
+    /// Returns why some tokens do not log in as this user, who names them.
+    fn problem(&self, user: &KVUser) -> Option<String> {
+        subjects(user).find_map(|subject| match (&self.issuer, self.users.get(&subject)?) {
+            (Some(Err(why)), _) => Some(format!("tokens can't be checked: {why}")),
+            (_, other) if *other != user.name_any() => {
+                Some(format!("{subject} logs in as the KVUser {other}, which is older: name it in one of them only"))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Returns the subjects in the tokens of a user's ServiceAccounts.
+fn subjects(user: &KVUser) -> impl Iterator<Item = String> {
+    user.spec.service_accounts.iter().map(|account| {
+        let namespace = account.namespace.clone().or_else(|| user.namespace());
+        let (namespace, name) = (namespace.unwrap_or_default(), &account.name);
+        format!("system:serviceaccount:{namespace}:{name}")
+    })
+}
+
 /// Returns the list of users that nodes are told.
-fn access(users: &[Arc<KVUser>], issuing: &Issuing) -> Access {
+fn access(users: &[Arc<KVUser>], issuing: &Issuing, tokens: &Tokens) -> Access {
     let told = users.iter().map(|user| {
         let passwords = passwords(user, issuing).into_iter();
         let hashes = passwords.map(|password| *blake3::hash(password.as_bytes()).as_bytes());
+        let is_own = |subject: &String| tokens.users.get(subject) == Some(&user.name_any());
         User {
             name: user.name_any(),
             passwords: hashes.map(|hash| hash.to_vec().into()).collect(),
             grants: user.spec.access.iter().map(grant).collect(),
+            token_subjects: subjects(user).filter(is_own).collect(),
+            certificates: marks(user, issuing),
         }
     });
     let users: Vec<User> = told.collect();
+    let token_issuer = tokens.issuer.clone().and_then(Result::ok);
     Access {
-        issue: digest(&format!("{users:?}")),
+        issue: digest(&format!("{users:?} {token_issuer:?}")),
         users,
+        token_issuer,
     }
 }
 
@@ -157,15 +213,6 @@ fn grant(access: &UserAccess) -> Grant {
         read: access.rights.contains(&UserRight::Read),
         write: access.rights.contains(&UserRight::Write),
     }
-}
-
-/// Returns the valid passwords of a user, the present one first.
-fn passwords(user: &KVUser, issuing: &Issuing) -> Vec<String> {
-    let (uid, rotation) = (user.uid().unwrap_or_default(), user.spec.rotation);
-    let rotations = [Some(rotation), rotation.checked_sub(1)];
-    let all = rotations.into_iter().flatten();
-    all.flat_map(|rotation| issuing.passwords(&format!("{uid} {rotation}")))
-        .collect()
 }
 
 /// Tells the users to those nodes that have another list. Returns the nodes that serve and still have another list.
@@ -205,26 +252,51 @@ async fn tell<N: NodeClient>(access: &Access, world: &World, context: &Context<N
 async fn admit<N>(
     cluster: &ValidCluster,
     (user, issuing): (&KVUser, &Issuing),
-    unaware: &[String],
+    (unaware, tokens): (&[String], &Tokens),
     context: &Context<N>,
 ) -> Result<(), WriteError> {
-    let variables = variables(cluster, user, issuing);
-    let wanted = digest(&format!("{variables:?}"));
+    let contents = Contents::of(cluster, user, issuing);
+    let wanted = contents.digest();
     let old = user.status.clone().unwrap_or_default();
+    let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", unaware.join(", ")));
+    let problem = unknown.or_else(|| tokens.problem(user));
     let mut new = KVUserStatus {
-        ready: unaware.is_empty(),
-        problem: (!unaware.is_empty()).then(|| format!("not known to {}", unaware.join(", "))),
+        ready: problem.is_none(),
+        problem,
         secret: old.secret.clone(),
     };
-    if new.ready && old.secret.as_ref() != Some(&wanted) {
-        let secret = user_secret(cluster, user, variables);
-        let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
-        if create(&secrets, &secret).await? == Created::Before {
-            replace(&secrets, &secret).await?;
+    let mut written = Ok(());
+    if unaware.is_empty() && old.secret.as_ref() != Some(&wanted) {
+        written = write_secret(cluster, user, contents, context).await;
+        match &written {
+            Ok(()) => new.secret = Some(wanted),
+            Err(error) => {
+                let advice = "if somebody else has a Secret of the user's name, rename that";
+                (new.ready, new.problem) = (false, Some(format!("{error}; {advice}")));
+            }
         }
-        new.secret = Some(wanted);
     }
-    write_status(user, &new, context).await
+    write_status(user, &new, context).await.and(written)
+}
+
+async fn write_secret<N>(
+    cluster: &ValidCluster,
+    user: &KVUser,
+    contents: Contents<'_>,
+    context: &Context<N>,
+) -> Result<(), WriteError> {
+    let variables = contents
+        .into_variables()
+        .map_err(|error| WriteError::Unknown {
+            object: described(user),
+            message: error.to_string(),
+        })?;
+    let secret = user_secret(cluster, user, variables);
+    let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    if create(&secrets, &secret).await? == Created::Before {
+        replace(&secrets, &secret).await?;
+    }
+    Ok(())
 }
 
 /// Writes a user's status if it has changed.
@@ -251,28 +323,4 @@ async fn write_status<N>(
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         Err(error) => Err(WriteError::new(described(user), &error)),
     }
-}
-
-/// Returns the environment variables for an application.
-fn variables(cluster: &ValidCluster, user: &KVUser, issuing: &Issuing) -> BTreeMap<String, String> {
-    let service = format!("{}.{}.svc", cluster.name, cluster.namespace);
-    let password = passwords(user, issuing).into_iter().next();
-    let mut all = BTreeMap::from([
-        (
-            "ANNULUS_ENDPOINT".to_owned(),
-            format!("{service}:{}", names::GRPC_PORT),
-        ),
-        ("ANNULUS_USER".to_owned(), user.name_any()),
-        ("ANNULUS_PASSWORD".to_owned(), password.unwrap_or_default()),
-    ]);
-    if cluster.client_secret().is_none() {
-        all.insert("ANNULUS_CA".to_owned(), issuing.published());
-    }
-    all
-}
-
-/// Returns a short hash of a text, which tells texts apart without revealing them.
-fn digest(text: &str) -> String {
-    let hash = blake3::hash(text.as_bytes()).to_hex();
-    hash[..16].to_owned()
 }

@@ -10,12 +10,13 @@ use annulus_ring::NodeId;
 use kube::ResourceExt;
 use thiserror::Error;
 
+use crate::cluster_controller::connections::Connections;
 use crate::cluster_controller::pod_templates;
 use crate::cluster_controller::sites::valid_sites;
 use crate::cluster_controller::units::{bytes, duration};
 use crate::crd::{
     Approval, Backups, ClientEncryption, ClientService, Consistency, ImagePullPolicy, KVCluster,
-    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Rollout, Sites, Tls, Traces,
+    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Rollout, Sites, Traces,
 };
 use crate::names;
 
@@ -125,7 +126,7 @@ pub(crate) struct ValidCluster {
     /// Settings of the Service for clients.
     pub(crate) service: Option<ClientService>,
     /// Settings of encryption.
-    pub(crate) tls: Tls,
+    pub(crate) tls: Connections,
     /// Whether pods are to have a certificate. This does not follow from the spec alone: see `certify`.
     pub(crate) is_certified: bool,
     /// Other clusters that hold the same keyspaces.
@@ -226,6 +227,7 @@ pub(crate) fn validate(
     let (replication_factor, partitions) = valid_ring(cluster, nodes.len())?;
     let read = copies("read", &spec.consistency.read, replication_factor)?;
     let write = copies("write", &spec.consistency.write, replication_factor)?;
+    let tls = Connections::of(spec.tls.as_ref(), cluster.accepted_spec().as_ref())?;
     Ok(ValidCluster {
         name,
         namespace,
@@ -242,9 +244,9 @@ pub(crate) fn validate(
         machines: spec.machines,
         marks,
         service: spec.service.clone(),
-        tls: spec.tls.clone().unwrap_or_default(),
+        sites: valid_sites(spec.sites.as_ref(), tls.nodes)?,
+        tls,
         is_certified: false,
-        sites: valid_sites(spec.sites.as_ref(), spec.tls.as_ref())?,
         backup: spec.backup.clone(),
         traces: spec.traces.clone(),
         redis: spec.redis.clone(),

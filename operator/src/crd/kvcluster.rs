@@ -120,9 +120,9 @@ const CLASSES_STAY: &str = "self.spec.pools.all(p, oldSelf.spec.pools.all(o, o.n
         .message("nodes, which kubectl scale sets, is for exactly one pool with nodes: write as many into pools[].nodes"),
     validation = Rule::new("!has(self.service) || !has(self.service.loadBalancerClass) || self.service.type == 'LoadBalancer'")
         .message("service.loadBalancerClass is for service.type LoadBalancer"),
-    validation = Rule::new("!has(self.tls) || self.tls.clients != 'Authenticated' || self.tls.nodes == 'Required'")
+    validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || !has(self.tls.nodes) || self.tls.clients != 'Authenticated' || self.tls.nodes == 'Required'")
         .message("tls.clients Authenticated needs tls.nodes Required: who reaches the nodes' other ports would need no password"),
-    validation = Rule::new("!has(self.sites) || (has(self.tls) && self.tls.nodes != 'Disabled')")
+    validation = Rule::new("!has(self.sites) || !has(self.tls) || !has(self.tls.nodes) || self.tls.nodes != 'Disabled'")
         .message("sites needs tls.nodes Optional or Required: other sites know nodes by certificates"),
     validation = Rule::new("!has(self.redis) || self.redis.databases.all(d, !(d.keyspace in ['kv', 'data']))")
         .message("redis.databases[].keyspace must be one with conflict types or strong, which kv and data are not"),
@@ -213,7 +213,7 @@ pub struct KVClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<Sites>,
 
-    /// Which connections are encrypted; none by default.
+    /// Which connections are encrypted. In a new cluster all are by default, and clients have to log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
@@ -504,4 +504,12 @@ fn quantities(_: &mut SchemaGenerator) -> Schema {
             "pattern": r"^([0-9]+(\.[0-9]*)?|\.[0-9]+)(([KMGTPE]i)|[numkMGTPE]|[eE][+-]?[0-9]+)?$"
         }
     })
+}
+
+impl KVCluster {
+    /// Returns the spec that was carried out last, if there was one.
+    pub(crate) fn accepted_spec(&self) -> Option<KVClusterSpec> {
+        let spec = self.status.as_ref()?.accepted_spec.clone()?;
+        serde_json::from_value(spec).ok()
+    }
 }

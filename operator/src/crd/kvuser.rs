@@ -8,9 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Who may do what in a cluster.
-#[derive(
-    CustomResource, Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema,
-)]
+#[derive(CustomResource, Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[kube(
     group = "annulus.dev",
     version = "v1alpha1",
@@ -38,10 +36,36 @@ pub struct KVUserSpec {
     /// What the user may do: all of this together. Nothing by default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub access: Vec<UserAccess>,
-    /// Another number makes another password. The one of the number before counts as well, so that applications can change over; after a
-    /// leak, count up by two.
+    /// Whether the user has a password. It is in the Secret.
+    #[serde(default = "yes")]
+    pub password: bool,
+    /// Whether the user has a certificate to log in with. It is in the Secret, counts for a year, and is renewed there each month.
+    #[serde(default)]
+    pub certificate: bool,
+    /// ServiceAccounts whose tokens log in as this user, if these are for the audience `annulus.dev/<namespace>/<cluster>`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub service_accounts: Vec<UserAccount>,
+    /// Another number makes another password and certificate. Those of the number before count as well, so that applications can change
+    /// over; after a leak, count up by two.
     #[serde(default)]
     pub rotation: u32,
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// A ServiceAccount.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+pub struct UserAccount {
+    /// Its namespace; by default that of the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9][-a-z0-9]*$"))]
+    pub namespace: Option<String>,
+    /// Its name.
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
+    pub name: String,
 }
 
 /// Some rights in some keyspaces.

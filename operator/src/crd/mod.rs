@@ -42,7 +42,7 @@ pub use kvkeyspace::{
 };
 pub use kvnode::{DesiredNodeState, KVNode, KVNodeSpec, KVNodeStatus, NodePhase};
 pub use kvring::{KVRing, KVRingSpec, RingDocumentError, RingMove, RingNode, RingNodeState};
-pub use kvuser::{KVUser, KVUserSpec, KVUserStatus, UserAccess, UserRight};
+pub use kvuser::{KVUser, KVUserSpec, KVUserStatus, UserAccess, UserAccount, UserRight};
 pub use pod_template::{Marks, PodTemplate};
 pub use redis::{Redis, RedisDatabase};
 pub use sites::{OtherSite, Sites};

@@ -143,8 +143,8 @@ fn pods_names_fit_and_no_two_services_collide() {
 fn clients_are_asked_who_they_are_where_nodes_are_too() {
     let authenticated = |nodes| {
         let tls = Tls {
-            nodes,
-            clients: ClientEncryption::Authenticated,
+            nodes: Some(nodes),
+            clients: Some(ClientEncryption::Authenticated),
             ..Tls::default()
         };
         move |c: &mut KVCluster| c.spec.tls = Some(tls)
@@ -162,7 +162,7 @@ fn sites_know_each_other_by_certificates() {
     let mut cluster = fixtures::cluster(3);
     with_sites(&mut cluster);
     let tls = Tls {
-        nodes: Encryption::Optional,
+        nodes: Some(Encryption::Optional),
         ..Tls::default()
     };
     cluster.spec.tls = Some(tls);

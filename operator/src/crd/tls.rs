@@ -4,13 +4,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Which connections are encrypted, and who is known by a certificate.
+// `nodes` and `clients` have no defaults in the schema: the API server would apply them to clusters that run, too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Tls {
-    /// Between nodes, and from the operator to nodes. With `Optional`, plain connections are still taken.
-    pub nodes: Encryption,
-    /// From clients. Some time with `Optional` before `Required` lets them change over.
-    pub clients: ClientEncryption,
+    /// Between nodes, and from the operator to nodes. With `Optional`, plain connections are still taken. When absent: `Required` in a
+    /// new cluster; one that runs stays as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<Encryption>,
+    /// From clients. Some time with `Optional` before `Required` lets them change over. When absent: `Authenticated` in a new cluster,
+    /// or `Disabled` if `nodes` is not `Required`; one that runs stays as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clients: Option<ClientEncryption>,
     /// A Secret beside the cluster with `tls.crt` and `tls.key` for clients, made by cert-manager, say. By default nodes show them what
     /// they show each other, which the authority in the ConfigMap `<cluster>-authority` has signed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,10 +28,9 @@ pub struct Tls {
 }
 
 /// Whether clients' connections are encrypted, and who may ask.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum ClientEncryption {
     /// They are not.
-    #[default]
     Disabled,
     /// They are, and others are taken as well.
     Optional,
@@ -37,10 +41,9 @@ pub enum ClientEncryption {
 }
 
 /// Whether connections are encrypted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum Encryption {
     /// They are not.
-    #[default]
     Disabled,
     /// They are, and others are taken as well.
     Optional,

@@ -54,6 +54,8 @@ pub(super) struct Listeners {
     peer: Listener,
     redis: Listener,
     redis_cluster: Listener,
+    /// Certificate shown to clients, if it is a separate one.
+    shown: Option<ClientCertificate>,
     addresses: Addresses,
 }
 
@@ -83,7 +85,7 @@ impl Listeners {
             let certificates = network.certificates().cloned();
             certificates.map(to).unwrap_or_default()
         };
-        let for_clients = match (network.certificates(), shown) {
+        let for_clients = match (network.certificates(), shown.clone()) {
             (None, None) => Door::Open,
             (certificates, shown) => Door::Clients(certificates.cloned(), shown),
         };
@@ -94,6 +96,7 @@ impl Listeners {
             peer: peer.0.behind(door(Door::Nodes)),
             redis: redis.0.behind(for_clients.clone()),
             redis_cluster: redis_cluster.0.behind(for_clients),
+            shown,
             addresses,
         })
     }
@@ -159,7 +162,7 @@ impl Edges {
         let limits = &config.limits;
         let (clients, clients_stop) = (TaskTracker::new(), Stop::default());
         let (requests, admin_stop) = (TaskTracker::new(), Stop::default());
-        let status = status_source(&core, config, phase);
+        let status = status_source(&core, config, phase, listeners.shown.clone());
         let overview = Overview::new(status.clone(), core.data.brought, &config.cluster_name);
         core.background.until_stopped(overview.clone().follow());
         let lately = core.metrics.requests.lately().clone();
@@ -247,7 +250,12 @@ impl Edges {
     }
 }
 
-fn status_source(core: &Core, config: &Config, phase: &PhaseSetter) -> StatusSource {
+fn status_source(
+    core: &Core,
+    config: &Config,
+    phase: &PhaseSetter,
+    shown: Option<ClientCertificate>,
+) -> StatusSource {
     StatusSource::new(Sources {
         node_id: core.data.node_id,
         name: config.name.clone(),
@@ -257,6 +265,7 @@ fn status_source(core: &Core, config: &Config, phase: &PhaseSetter) -> StatusSou
         clock: core.clock.clone(),
         placement: core.data.placement.clone(),
         access: core.data.access.clone(),
+        shown,
         replica: core.data.replica.clone(),
         transport: core.transport.clone(),
         hints: core.data.hints.clone(),
@@ -289,6 +298,7 @@ fn client_edge(
             certificates: core.transport.certificates().cloned(),
             store: core.data.access,
             refusals: Refusals::default(),
+            clock: Arc::new(core.clock.clone()),
             started: core.clock.now(),
         },
         contexts: core.contexts,

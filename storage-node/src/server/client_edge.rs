@@ -117,31 +117,33 @@ impl ClientEdge {
         Self(Arc::new(parts), None, None)
     }
 
-    /// Returns this edge for the client that sent these headers, and for the trace that they name.
-    pub(crate) fn asked_with(mut self, headers: &HeaderMap) -> Self {
-        self.2 = self.0.traces.parent(headers);
-        self.asked_by(Login::read(headers))
-    }
-
-    /// Returns this edge like [`Self::asked_with`], for a gRPC call. If the client had to log in before the call was
-    /// read, the login is in the extensions, and its password is not hashed again.
+    /// Returns this edge for the client that sent a request with these headers and extensions, and for the trace that
+    /// it names. If the client had to log in before the request was read, the login is in the extensions, and is not
+    /// read again.
     pub(crate) fn asked_in(mut self, headers: &HeaderMap, extensions: &Extensions) -> Self {
-        let Some(login) = extensions.get::<Arc<Login>>() else {
-            return self.asked_with(headers);
-        };
+        let logged_in = extensions.get::<Arc<Login>>().cloned();
+        self.1 = logged_in.or_else(|| Login::read(headers, extensions).map(Arc::new));
         self.2 = self.0.traces.parent(headers);
-        self.1 = Some(login.clone());
         self
     }
 
-    /// Reads who sent these headers, and refuses clients that are not known users. `None`: clients need not log in.
-    pub(crate) fn log_in(&self, headers: &HeaderMap) -> Result<Option<Arc<Login>>, RequestError> {
+    /// Reads who sent a request, and refuses clients that are not known users. `None`: clients need not log in.
+    pub(crate) fn log_in(
+        &self,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<Option<Arc<Login>>, RequestError> {
         if !self.0.access.asks() {
             return Ok(None);
         }
-        let edge = self.clone().asked_by(Login::read(headers));
+        let edge = self.clone().asked_by(Login::read(headers, extensions));
         edge.know()?;
         Ok(edge.1)
+    }
+
+    /// Returns the name of the user that the client has logged in as; `None` without a valid login.
+    pub(crate) fn user(&self) -> Option<String> {
+        self.0.access.user(self.1.as_deref())
     }
 
     /// Returns this edge for the client with this login; `None` if the client did not identify itself.
@@ -157,8 +159,7 @@ impl ClientEdge {
     /// Whether the client is a known user, or need not log in. For callers that refuse it later, so that refusals are
     /// not logged twice.
     pub(crate) fn is_known(&self) -> bool {
-        let (access, now) = (&self.0.access, self.0.clock.now());
-        access.judge(self.1.as_deref(), None, now).is_ok()
+        self.0.access.judge(self.1.as_deref(), None).is_ok()
     }
 
     /// Publishes a message to all listeners, at any node. Returns how many have received it.
@@ -215,19 +216,18 @@ impl ClientEdge {
     /// Whether the client has this right in a keyspace. For callers that leave out what the client may not see, so that
     /// refusals are not logged.
     pub(crate) fn could(&self, name: &KeyspaceName, right: Right) -> bool {
-        let (access, now) = (&self.0.access, self.0.clock.now());
-        let judged = access.judge(self.1.as_deref(), Some((name, right)), now);
+        let judged = self.0.access.judge(self.1.as_deref(), Some((name, right)));
         judged.is_ok()
     }
 
     /// Checks the client's login and, if `wanted` is given, its right in a keyspace. Refusals are counted and logged.
     fn judge(&self, wanted: Option<(&KeyspaceName, Right)>) -> Result<(), RequestError> {
-        let (access, now) = (&self.0.access, self.0.clock.now());
+        let access = &self.0.access;
         access
-            .judge(self.1.as_deref(), wanted, now)
+            .judge(self.1.as_deref(), wanted)
             .inspect_err(|error| {
                 self.0.metrics.deny(error.code.as_str());
-                if let Some(refused) = access.refusals.count(now) {
+                if let Some(refused) = access.refusals.count(self.0.clock.now()) {
                     let last = &error.message;
                     tracing::warn!(target: "audit", refused, last, "clients were refused");
                 }
@@ -285,7 +285,7 @@ impl ClientEdge {
             Err(error) => error.code.as_str(),
         };
         let audit = access.store.audit();
-        audit.tell(who, &deed, outcome, self.0.clock.now());
+        audit.tell(&who, &deed, outcome, self.0.clock.now());
         changed
     }
 

@@ -62,7 +62,7 @@ impl Callers {
         if let Some((_, bytes)) = open {
             return Ok(bytes);
         }
-        if let Some(login) = self.edge.log_in(request.headers())? {
+        if let Some(login) = self.edge.log_in(request.headers(), request.extensions())? {
             request.extensions_mut().insert(login);
         }
         Ok(usual)

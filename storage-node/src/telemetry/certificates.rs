@@ -1,4 +1,4 @@
-//! Metrics of when the node's certificates expire.
+//! Metrics of when the node's certificates expire, and of whether their files can be used.
 
 use std::fmt;
 
@@ -37,6 +37,12 @@ impl Collector for CertificateCollector {
             let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
             gauge.encode(metric)?;
         }
-        Ok(())
+        let own = self.own.as_ref().and_then(Certificates::refusal);
+        let shown = self.shown.as_ref().and_then(ClientCertificate::refusal);
+        let refused = ConstGauge::new(u32::from(own.is_some()) + u32::from(shown.is_some()));
+        let help = "Certificates whose new files can't be used, so that earlier ones still are";
+        let metric =
+            encoder.encode_descriptor("certificates_refused", help, None, refused.metric_type())?;
+        refused.encode(metric)
     }
 }

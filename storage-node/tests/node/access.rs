@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
+use annulus_cluster::access::TestIssuer;
 use annulus_node::config::EngineKind;
 use annulus_proto::admin::v1::copies_client::CopiesClient;
 use annulus_proto::admin::v1::{
@@ -14,6 +15,7 @@ use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::keyspaces_client::KeyspacesClient;
 use annulus_proto::kv::v1::ring_client::RingClient;
 use annulus_proto::kv::v1::types_client::TypesClient;
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_tls::{Authority, Issued};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -24,7 +26,7 @@ use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
 use crate::cluster::{Cluster, SOON};
-use crate::encrypted::{ALWAYS, believe, issue, operator, write};
+use crate::encrypted::{ALWAYS, believe, dial, dialer, issue, operator, write};
 
 /// HTTP credentials of the user `cart` with the password `secret`.
 const LOGIN: &str = "Basic Y2FydDpzZWNyZXQ=";
@@ -45,19 +47,27 @@ fn access() -> InstallAccessRequest {
             read: true,
             write: false,
         }],
+        token_subjects: vec!["account".to_owned()],
+        certificates: vec!["1".to_owned()],
     };
     InstallAccessRequest {
         access: Some(Access {
             issue: "1".to_owned(),
             users: vec![user],
+            token_issuer: None,
         }),
     }
 }
 
 async fn status(channel: &Channel, method: &str, path: &str, login: &str) -> u16 {
     let request = http::Request::builder().method(method).uri(path);
-    let request = request.header("authorization", login).body(Body::empty());
-    let answer = channel.clone().oneshot(request.unwrap()).await.unwrap();
+    let mut request = request.body(Body::empty()).unwrap();
+    if !login.is_empty() {
+        request
+            .headers_mut()
+            .insert("authorization", login.parse().unwrap());
+    }
+    let answer = channel.clone().oneshot(request).await.unwrap();
     answer.status().as_u16()
 }
 
@@ -377,4 +387,122 @@ async fn who_did_what_is_told_in_the_log() {
     ] {
         assert!(told.contains(line), "no {line} in {told}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_of_the_issuer_count_also_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let mut ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let (issuer, now) = (TestIssuer::new("1"), SystemClock.wall_ms() / 1000);
+    let mut users = access();
+    users.access.as_mut().unwrap().token_issuer = Some(issuer.told());
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    operator.install_access(users).await.unwrap();
+    drop(operator);
+
+    let bearer =
+        |issuer: &TestIssuer, subject, made| format!("Bearer {}", issuer.token(subject, made));
+    let good = bearer(&issuer, "account", now);
+    let over_http = believe(&kept.certificate, addresses.http).await.unwrap();
+    for (method, login, expected) in [
+        ("GET", good.clone(), 404),
+        ("DELETE", good.clone(), 403),
+        ("GET", bearer(&issuer, "cart", now), 401),
+        ("GET", bearer(&issuer, "account", now - 7200), 401),
+        ("GET", bearer(&TestIssuer::new("1"), "account", now), 401),
+    ] {
+        assert_eq!(
+            status(&over_http, method, "/kv/x", &login).await,
+            expected,
+            "{method} {login}"
+        );
+    }
+    drop(over_http);
+    ring.stop(0).await;
+    ring.restart(0).await;
+    let mut list = Request::new(pb::ListKeyspacesRequest {});
+    list.metadata_mut()
+        .insert("authorization", good.parse().unwrap());
+    let grpc = believe(&kept.certificate, addresses.grpc).await.unwrap();
+    KeyspacesClient::new(grpc)
+        .list_keyspaces(list)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_certificate_counts_until_its_mark_is_revoked() {
+    let [nodes, clients] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [(authority, kept), (company, public)] =
+        ["test", "company"].map(|it| Authority::make(it, ALWAYS).unwrap());
+    write(
+        nodes.path(),
+        &issue(&authority, "annulus://c/node/node-0"),
+        &kept.certificate,
+    );
+    std::fs::write(
+        nodes.path().join("terms.json"),
+        r#"{"nodes": "accept", "clients": "known"}"#,
+    )
+    .unwrap();
+    // Clients are shown a certificate of another authority, which stands for no user.
+    write(
+        clients.path(),
+        &issue(&company, "annulus://c/node/any"),
+        &public.certificate,
+    );
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        nodes.path().clone_into(&mut config.tls_dir);
+        clients.path().clone_into(&mut config.client_tls_dir);
+    });
+    let ring = ring.await;
+    let addresses = ring.addresses(0);
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    operator.install_access(access()).await.unwrap();
+
+    let shown = |signer, identity| dialer(signer, &public.certificate, identity);
+    let cart = shown(&authority, "annulus://c/user/cart/1");
+    let over_http = dial(&cart, addresses.http).await.unwrap();
+    for (method, path, expected) in [
+        ("GET", "/kv/x", 404),
+        ("DELETE", "/kv/x", 403),
+        ("GET", "/v1/copies?keyspace=kv&key=x", 200),
+        ("GET", "/v1/ring?keyspace=data&key=x", 403),
+    ] {
+        assert_eq!(
+            status(&over_http, method, path, "").await,
+            expected,
+            "{method} {path}"
+        );
+    }
+    let list = async |dialer| {
+        let grpc = dial(&dialer, addresses.grpc).await.ok()?;
+        KeyspacesClient::new(grpc)
+            .list_keyspaces(pb::ListKeyspacesRequest {})
+            .await
+            .ok()
+    };
+    assert!(list(cart).await.is_some());
+    for (signer, identity) in [
+        (&company, "annulus://c/user/cart/1"),
+        (&authority, "annulus://c/user/cart/2"),
+        (&authority, "annulus://c/operator"),
+    ] {
+        assert!(list(shown(signer, identity)).await.is_none(), "{identity}");
+    }
+    let of_node = dial(&shown(&authority, "annulus://c/node/cart"), addresses.http)
+        .await
+        .unwrap();
+    assert_eq!(status(&of_node, "GET", "/v1/cluster", "").await, 200);
+    assert_eq!(status(&of_node, "GET", "/kv/x", "").await, 403);
+    let mut rotated = access();
+    rotated.access.as_mut().unwrap().users[0].certificates = vec!["2".to_owned()];
+    operator.install_access(rotated).await.unwrap();
+    assert_eq!(
+        status(&over_http, "GET", "/kv/x", "").await,
+        401,
+        "on the same connection"
+    );
 }

@@ -54,7 +54,7 @@ pub(crate) async fn operator(
 
 /// Returns a TLS configuration with a certificate that `authority` signed for `identity`, and which trusts the
 /// authority with this certificate.
-fn dialer(authority: &Authority, certificate: &str, identity: &str) -> Dialer {
+pub(crate) fn dialer(authority: &Authority, certificate: &str, identity: &str) -> Dialer {
     let shown = issue(authority, identity);
     let credentials = Credentials::read(&Pem {
         certificate: shown.certificate.into_bytes(),
@@ -75,7 +75,10 @@ async fn is_let_in(dialer: &Dialer, address: SocketAddr) -> bool {
     refusal.unwrap_err().code() == Code::InvalidArgument
 }
 
-async fn dial(dialer: &Dialer, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
+pub(crate) async fn dial(
+    dialer: &Dialer,
+    address: SocketAddr,
+) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     let target = Target {
         address: address.to_string(),
@@ -144,6 +147,7 @@ async fn it_talks_as_an_equal_to_nodes_of_its_cluster_alone() {
     let nobody = Dialer::trusting(kept.certificate.as_bytes()).unwrap();
     for (who, stranger) in [
         ("nobody", nobody),
+        ("a user", shown(&authority, "annulus://c/user/node-1/1")),
         ("the operator", shown(&authority, "annulus://c/operator")),
         (
             "another cluster",
@@ -158,7 +162,8 @@ async fn it_talks_as_an_equal_to_nodes_of_its_cluster_alone() {
     }
 
     let placement = founding(&nodes);
-    for impostor in [node, shown(&other, "annulus://c/operator")] {
+    let user = shown(&authority, "annulus://c/user/operator/1");
+    for impostor in [node, user, shown(&other, "annulus://c/operator")] {
         let request = InstallPlacementRequest {
             placement: Some((&placement).into()),
         };

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use annulus_client::{Client, ClientOptions, Key, KeyspaceName, Login, Routing, Tls};
+use annulus_client::{Client, ClientError, ClientOptions, Key, KeyspaceName, Login, Routing, Tls};
 use clap::{Parser, Subcommand};
 use futures::future::join_all;
 
@@ -91,7 +91,8 @@ pub(crate) struct Connection {
     ca: Option<PathBuf>,
 
     /// Takes user, password and authority from a KVUser's Secret, which `kubectl` reads, and the address, too, where no port is
-    /// forwarded. By default $ANNULUS_USER and $ANNULUS_PASSWORD say who asks.
+    /// forwarded. By default the environment says who asks: $ANNULUS_USER and $ANNULUS_PASSWORD, $ANNULUS_TOKEN_FILE, or
+    /// $ANNULUS_CERTIFICATE and $ANNULUS_CERTIFICATE_KEY.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "[NAMESPACE/]NAME")]
     from_secret: Option<String>,
 
@@ -183,17 +184,21 @@ impl Connection {
 
     /// How requests are encrypted; `None`: they are not.
     pub(crate) fn tls(&self) -> Result<Option<Tls>, UsageError> {
-        let Some(file) = &self.ca else {
-            if let Some(secret) = self.secret()? {
-                return secret.tls().map(Some);
-            }
-            let given = Tls::from_env().map_err(|error| UsageError(error.to_string()))?;
-            return Ok(given.or_else(|| Some(self.local()?.tls.clone())));
+        let secret = self.secret()?;
+        let variable = |name: &str| {
+            let ca = self.ca.as_ref().filter(|_| name == "ANNULUS_CA");
+            let given = ca.map(|file| file.to_string_lossy().into_owned());
+            // The Secret of a cluster with a certificate of its own names no authority.
+            given
+                .or_else(|| secret?.get(name).ok())
+                .or_else(|| std::env::var(name).ok())
         };
-        let refused = |why: String| UsageError(format!("--ca {}: {why}", file.display()));
-        let authorities = std::fs::read(file).map_err(|error| refused(error.to_string()))?;
-        let tls = Tls::trusting(&authorities).map_err(|error| refused(error.to_string()))?;
-        Ok(Some(tls))
+        let given = Tls::from_variables(variable).map_err(|error| match &self.ca {
+            Some(file) => UsageError(format!("--ca {}: {error}", file.display())),
+            None => UsageError(error.to_string()),
+        })?;
+        let given = given.or_else(|| Some(self.local()?.tls.clone()));
+        Ok(given.or_else(of_this_node))
     }
 
     /// Who asks nodes for all their keys.
@@ -205,11 +210,18 @@ impl Connection {
     }
 
     fn login(&self) -> Result<Option<Login>, UsageError> {
-        if let Some(secret) = self.secret()? {
-            return secret.login().map(Some);
-        }
-        let given = Login::from_env().map_err(|error| UsageError(error.to_string()))?;
-        Ok(given.or_else(|| Some(self.local()?.login.clone())))
+        let refused = |error: ClientError| UsageError(error.to_string());
+        let given = match self.secret()? {
+            Some(secret) => secret.login()?,
+            None => Login::from_env()
+                .map_err(refused)?
+                .or_else(|| Some(self.local()?.login.clone())),
+        };
+        let tls = self.tls()?;
+        given
+            .map(|login| login.only_with(tls.as_ref()))
+            .transpose()
+            .map_err(refused)
     }
 
     /// Who asks the local ring, if requests go there and it wants to know.
@@ -227,6 +239,18 @@ impl Connection {
         }
         Ok(self.secret.get())
     }
+}
+
+/// Returns the certificate of the node in whose pod the command runs, with which it sees the state of the cluster. `None`
+/// elsewhere, and if clients are shown a certificate whose authority the node does not know.
+fn of_this_node() -> Option<Tls> {
+    let directory = |name| std::env::var_os(name).map(PathBuf::from);
+    if directory("ANNULUS_NODE_CLIENT_TLS_DIR").is_some() {
+        return None;
+    }
+    let directory = directory("ANNULUS_NODE_TLS_DIR")?;
+    let read = |name| std::fs::read(directory.join(name)).ok();
+    Tls::showing(&read("ca.crt")?, &read("tls.crt")?, &read("tls.key")?).ok()
 }
 
 /// Which key.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::process::Command;
 
-use annulus_client::{Login, Tls};
+use annulus_client::Login;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -50,21 +50,28 @@ impl Secret {
         self.get("ANNULUS_ENDPOINT")
     }
 
-    pub(crate) fn tls(&self) -> Result<Tls, UsageError> {
-        let authorities = self.get("ANNULUS_CA")?;
-        Tls::trusting(authorities.as_bytes()).map_err(|error| UsageError(error.to_string()))
-    }
-
-    pub(crate) fn login(&self) -> Result<Login, UsageError> {
+    /// Returns the user's name and password; `None` for a user who has only a certificate.
+    pub(crate) fn login(&self) -> Result<Option<Login>, UsageError> {
+        if !self.data.contains_key("ANNULUS_USER") && self.data.contains_key("ANNULUS_CERTIFICATE")
+        {
+            return Ok(None);
+        }
         let (user, password) = (self.get("ANNULUS_USER")?, self.get("ANNULUS_PASSWORD")?);
-        Login::new(&user, &password).map_err(|error| UsageError(error.to_string()))
+        let login = Login::new(&user, &password);
+        login
+            .map(Some)
+            .map_err(|error| UsageError(error.to_string()))
     }
 
-    fn get(&self, variable: &str) -> Result<String, UsageError> {
+    pub(crate) fn get(&self, variable: &str) -> Result<String, UsageError> {
         let value = self.data.get(variable);
         let value = value.and_then(|value| STANDARD.decode(value).ok());
         let value = value.and_then(|value| String::from_utf8(value).ok());
-        value.ok_or_else(|| UsageError(format!("the Secret has no {variable}: is it a KVUser's?")))
+        value.ok_or_else(|| {
+            UsageError(format!(
+                "the Secret has no {variable}: is it of a KVUser with a password or a certificate?"
+            ))
+        })
     }
 }
 

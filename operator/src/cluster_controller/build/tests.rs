@@ -324,9 +324,9 @@ fn clients_are_shown_the_certificate_that_users_give() {
     let mut cluster = fixtures::cluster(3);
     let mut is_mounted = |clients| {
         cluster.spec.tls = Some(Tls {
-            clients,
+            clients: Some(clients),
             client_secret: Some("orders-clients".into()),
-            ..Tls::default()
+            ..fixtures::plain()
         });
         let pod = value(&built(&cluster, NodeRecord::default()).pod);
         let volumes = pod["spec"]["volumes"].as_array().unwrap();

@@ -24,6 +24,9 @@ pub(crate) fn first_user(cluster: &ValidCluster) -> KVUser {
             keyspaces: vec!["*".to_owned()],
             rights: vec![UserRight::Read, UserRight::Write],
         }],
+        password: true,
+        certificate: false,
+        service_accounts: Vec::new(),
         rotation: 0,
     };
     let name = names::first_user(&cluster.name);

@@ -27,9 +27,9 @@ impl Lab {
     fn encrypt(&self, nodes: Encryption, authority: Option<&str>) {
         self.edit(|cluster| {
             cluster.spec.tls = Some(Tls {
-                nodes,
+                nodes: Some(nodes),
                 authority: authority.map(str::to_owned),
-                ..Tls::default()
+                ..fixtures::plain()
             });
         });
     }
@@ -134,7 +134,7 @@ async fn clients_alone_can_be_encrypted_and_find_whom_to_believe() {
     let lab = Lab::ready(3).await;
     let ask = |clients| {
         let tls = Tls {
-            clients,
+            clients: Some(clients),
             ..Tls::default()
         };
         lab.edit(|cluster| cluster.spec.tls = Some(tls));
@@ -219,4 +219,31 @@ async fn a_lost_authority_is_made_anew() {
     assert!(is_told, "{told:?}");
     lab.run_until("Ready").await;
     assert_eq!(lab.condition("Encrypted").0, "True");
+}
+
+#[tokio::test]
+async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+    let spoil = |why: &str| {
+        let mut nodes = lab.nodes.0.lock();
+        why.clone_into(&mut nodes.values_mut().next().unwrap().certificate_refused);
+    };
+    spoil("tls.crt: there is no certificate in it");
+    for (seconds, rewritten) in [(0, 0), (150, 1), (0, 0)] {
+        set_clock(seconds);
+        lab.api.take_log();
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("Encrypted").1, "CertificateRefused");
+        let secrets = lab
+            .api
+            .take_log()
+            .into_iter()
+            .filter(|it| it.contains("secrets/"));
+        assert_eq!(secrets.count(), rewritten);
+    }
+    spoil("");
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
 }

@@ -45,6 +45,8 @@ pub(super) struct FakeNode {
     pub(super) idle: bool,
     /// The certificates and terms that it uses.
     pub(super) certificates: Option<Issue>,
+    /// Why it can't use the files of its certificate.
+    pub(super) certificate_refused: String,
     /// Users and their rights, as it was told.
     pub(super) access: Option<Access>,
 }
@@ -126,6 +128,8 @@ impl NodeClient for FakeNodes {
             certificates: node
                 .certificates
                 .map_or_else(String::new, |it| it.to_string()),
+            certificate_refused: node.certificate_refused,
+            client_certificate_refused: String::new(),
             access: node.access.map_or_else(String::new, |it| it.issue),
         })
     }

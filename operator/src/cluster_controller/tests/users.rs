@@ -1,21 +1,17 @@
 //! Tests of users: what nodes are told of them, and their Secrets.
 
-use annulus_tls::Clients;
+use annulus_proto::admin::v1::Access;
+use annulus_tls::{Clients, Credentials, Pem, Role};
 use k8s_openapi::api::core::v1::Secret;
 
 use super::*;
-use crate::crd::{ClientEncryption, Encryption, KVUser, Tls};
+use crate::crd::KVUser;
 
 impl Lab {
+    /// Returns a new cluster whose spec says nothing of encryption.
     fn encrypted() -> Self {
         let lab = Self::new(3);
-        lab.edit(|cluster| {
-            cluster.spec.tls = Some(Tls {
-                nodes: Encryption::Required,
-                clients: ClientEncryption::Authenticated,
-                ..Tls::default()
-            });
-        });
+        lab.edit(|cluster| cluster.spec.tls = None);
         lab
     }
 
@@ -38,14 +34,54 @@ impl Lab {
 
     /// Creates or changes a user, as people do.
     fn write_user(&self, name: &str, rotation: u32) {
-        let access = json!([{"keyspaces": ["kv"], "rights": ["Read"]}]);
+        self.write_user_with(name, json!({"rotation": rotation}));
+    }
+
+    fn write_user_with(&self, name: &str, mut spec: serde_json::Value) {
+        spec["cluster"] = json!("orders");
+        spec["access"] = json!([{"keyspaces": ["kv"], "rights": ["Read"]}]);
         let mut user = self.api.get("kvusers", name).unwrap_or_else(|| {
             json!({
                 "apiVersion": "annulus.dev/v1alpha1", "kind": "KVUser", "metadata": {"name": name},
             })
         });
-        user["spec"] = json!({"cluster": "orders", "access": access, "rotation": rotation});
+        user["spec"] = spec;
         self.api.put("kvusers", user);
+    }
+
+    /// Returns what the first node was told.
+    fn told(&self) -> Access {
+        let nodes = self.nodes.0.lock();
+        nodes.values().next().unwrap().access.clone().unwrap()
+    }
+
+    /// Has the API server publish a key for tokens with this id.
+    fn sign_tokens_by(&self, key: &str) {
+        let issuer = json!({"issuer": "https://kubernetes.default.svc"});
+        self.api
+            .publish("/.well-known/openid-configuration", issuer);
+        self.api
+            .publish("/openid/v1/jwks", json!({"keys": [{"kid": key}]}));
+    }
+
+    /// Returns the certificate in a user's Secret, and whether nodes were told that it counts.
+    fn certificate(&self, user: &str) -> (String, impl Fn() -> bool) {
+        let found = self.environment(user).unwrap();
+        let [certificate, key, authorities] = ["CERTIFICATE", "CERTIFICATE_KEY", "CA"]
+            .map(|it| found[&format!("ANNULUS_{it}")].clone().into_bytes());
+        let shown = Credentials::read(&Pem {
+            certificate,
+            key,
+            authorities,
+        });
+        let Role::User { name, mark } = shown.unwrap().identity().unwrap().role.clone() else {
+            panic!("it is no user's");
+        };
+        let counts = move || {
+            let mut users = self.told().users.into_iter();
+            users.any(|it| it.name == name && it.certificates.contains(&mark))
+        };
+        (found["ANNULUS_CERTIFICATE"].clone(), counts)
     }
 
     /// Returns the environment variables that an application gets.
@@ -136,7 +172,9 @@ async fn a_user_that_no_cluster_knows_is_told_why() {
     assert_eq!(problem(), "there is none");
     lab.run_often().await;
     assert!(lab.user("orders-app").status.unwrap().ready);
-    lab.edit(|cluster| cluster.spec.tls.as_mut().unwrap().clients = ClientEncryption::Disabled);
+    lab.edit(|cluster| {
+        cluster.spec.tls = serde_json::from_value(json!({"clients": "Disabled"})).unwrap();
+    });
     let _ = lab.run().await;
     assert!(problem().contains("spec.tls.clients"), "{}", problem());
 }
@@ -156,4 +194,99 @@ async fn a_user_whose_cluster_is_there_and_admits_nobody_yet_is_referred_to_it()
         let problem = lab.user("cart").status.unwrap().problem.unwrap();
         assert_eq!(problem, "see the conditions of the KVCluster orders");
     }
+}
+
+#[tokio::test]
+async fn a_cluster_that_an_earlier_operator_left_plain_stays_so_even_without_its_status() {
+    for is_remembered in [true, false] {
+        let lab = Lab::ready(3).await;
+        lab.edit(|cluster| {
+            cluster.spec.tls = None;
+            let status = cluster.status.as_mut().unwrap();
+            status.accepted_spec = is_remembered.then(|| json!(cluster.spec));
+        });
+        lab.run_often().await;
+        assert_eq!(lab.condition("Encrypted").1, "ConnectionsPlain");
+        let mut written = lab.api.take_log();
+        written.retain(|write| !write.contains("kvclusters"));
+        assert_eq!(written, Vec::<String>::new());
+    }
+}
+
+#[tokio::test]
+async fn a_user_whose_secret_is_refused_is_told_why() {
+    let lab = Lab::with_users().await;
+    lab.api.refuse("secrets", 422);
+    lab.write_user("cart", 0);
+    let _ = lab.run().await;
+    let status = lab.user("cart").status.unwrap();
+    assert!(!status.ready && status.problem.unwrap().contains("Secret cart"));
+}
+
+#[tokio::test]
+async fn a_certificate_is_renewed_each_month_and_revoked_like_a_password() {
+    let lab = Lab::with_users().await;
+    let write = async |rotation| {
+        let spec = json!({"password": false, "certificate": true, "rotation": rotation});
+        lab.write_user_with("cart", spec);
+        lab.run_often().await;
+        lab.certificate("cart")
+    };
+    let (first, first_counts) = write(0).await;
+    assert!(
+        !lab.environment("cart")
+            .unwrap()
+            .contains_key("ANNULUS_PASSWORD")
+    );
+    assert!(lab.told().users[0].passwords.is_empty());
+    assert_eq!(write(0).await.0, first, "at rest");
+    set_clock(31 * 24 * 3600);
+    assert_ne!(write(0).await.0, first);
+    let (_, second_counts) = write(1).await;
+    assert!(first_counts() && second_counts());
+    let (_, third_counts) = write(2).await;
+    assert!(!first_counts() && second_counts() && third_counts());
+}
+
+#[tokio::test]
+async fn nodes_learn_the_keys_that_tokens_are_signed_by() {
+    let lab = Lab::with_users().await;
+    let accounts = json!([{"name": "cart"}, {"namespace": "web", "name": "front"}]);
+    lab.write_user_with("cart", json!({"serviceAccounts": accounts}));
+    lab.run_often().await;
+    let status = lab.user("cart").status.unwrap();
+    assert!(!status.ready && status.problem.unwrap().contains("openid"));
+    assert!(lab.user("orders-app").status.unwrap().ready);
+    for key in ["first", "second"] {
+        lab.sign_tokens_by(key);
+        set_clock(61);
+        lab.run_often().await;
+        let issuer = lab.told().token_issuer.unwrap();
+        assert_eq!(issuer.audience, "annulus.dev/shop/orders");
+        assert_eq!(issuer.keys, [json!({"kid": key}).to_string()]);
+    }
+    let subjects = ["shop:cart", "web:front"].map(|it| format!("system:serviceaccount:{it}"));
+    assert_eq!(lab.told().users[0].token_subjects, subjects);
+    assert!(lab.user("cart").status.unwrap().ready);
+}
+
+#[tokio::test]
+async fn a_service_account_is_the_oldest_user_that_names_it() {
+    let lab = Lab::with_users().await;
+    lab.sign_tokens_by("key");
+    for (name, year) in [("older", 2020), ("newer", 2021)] {
+        lab.write_user_with(name, json!({"serviceAccounts": [{"name": "cart"}]}));
+        let mut user = lab.api.get("kvusers", name).unwrap();
+        user["metadata"]["creationTimestamp"] = json!(format!("{year}-01-01T00:00:00Z"));
+        lab.api.put("kvusers", user);
+    }
+    lab.run_often().await;
+    let users = lab.told().users.into_iter();
+    let with_tokens = users.filter(|user| !user.token_subjects.is_empty());
+    assert_eq!(
+        with_tokens.map(|user| user.name).collect::<Vec<_>>(),
+        ["older"]
+    );
+    let status = lab.user("newer").status.unwrap();
+    assert!(!status.ready && status.problem.unwrap().contains("KVUser older"));
 }

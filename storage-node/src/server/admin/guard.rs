@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use annulus_cluster::access::{AccessStore, Login, Right};
+use annulus_cluster::access::{Login, Right};
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_proto::write_status;
 use annulus_tls::{Certificates, Clients, Identity, Role, Stage};
@@ -71,7 +71,7 @@ enum Caller {
 /// Middleware that passes on a request if its caller may make it, and refuses it otherwise.
 pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     let judged = match &guard.certificates {
-        Some(certificates) => judge(&request, certificates, guard.status.access()),
+        Some(certificates) => judge(&request, certificates, &guard.status),
         None => Ok(Caller::Anyone),
     };
     let path = request.uri().path();
@@ -83,6 +83,14 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
         Ok(Caller::User(name)) => tell(&guard.status, &name, path),
         Ok(Caller::Anyone) => {}
         Err(reason) => {
+            // Not the path, which is any text of a stranger.
+            let audit = guard.status.access().audit();
+            audit.tell(
+                &shown(&request),
+                "call on the admin port",
+                "refused",
+                guard.status.now(),
+            );
             let refusal = RequestError::rejected(ErrorCode::PermissionDenied, reason);
             return write_status(&refusal).into_http::<Body>().into_response();
         }
@@ -103,7 +111,7 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
 fn judge(
     request: &Request,
     certificates: &Certificates,
-    access: &AccessStore,
+    status: &StatusSource,
 ) -> Result<Caller, &'static str> {
     let held = certificates.held();
     let caller = request.extensions().get::<Arc<Identity>>();
@@ -120,12 +128,13 @@ fn judge(
     if is_free || is_open(path) {
         return Ok(Caller::Anyone);
     }
-    let login = Login::read(request.headers());
-    let right = right_everywhere(path);
-    if let Some(user) = login
-        && right.is_some_and(|right| access.may_everywhere(Some(&user), right))
+    if let Some(login) = Login::read(request.headers(), request.extensions())
+        && let Some(right) = right_everywhere(path)
+        && let Some(user) = status
+            .access()
+            .may_everywhere(&login, right, status.wall_ms())
     {
-        return Ok(Caller::User(user.user().to_owned()));
+        return Ok(Caller::User(user));
     }
     Err(if shows_keys(path) {
         "this is for users who may read (to back up, or see hot keys) or write (to restore) in all keyspaces, such as \
@@ -133,6 +142,15 @@ fn judge(
     } else {
         "this is for the operator, who shows a certificate of the cluster"
     })
+}
+
+/// Returns the identity in the caller's certificate, for the audit log.
+fn shown(request: &Request) -> String {
+    let caller = request.extensions().get::<Arc<Identity>>();
+    caller.map_or_else(
+        || "somebody without a certificate".to_owned(),
+        ToString::to_string,
+    )
 }
 
 fn shows_keys(path: &str) -> bool {

@@ -24,7 +24,7 @@ use annulus_replica::disk_meter::micros;
 use annulus_replica::replica::{Amount, Replica};
 use annulus_replica::versions::{self, Versions};
 use annulus_ring::{NodeId, NodeIndex, Placement};
-use annulus_tls::Certificates;
+use annulus_tls::{Certificates, ClientCertificate};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -55,6 +55,8 @@ pub(crate) struct Sources {
     pub(crate) clock: ComparedClock,
     pub(crate) placement: PlacementStore,
     pub(crate) access: AccessStore,
+    /// Certificate shown to clients, if it is a separate one.
+    pub(crate) shown: Option<ClientCertificate>,
     pub(crate) replica: Replica,
     pub(crate) transport: TonicTransport,
     pub(crate) hints: Hints,
@@ -216,6 +218,10 @@ impl StatusSource {
         self.0.clock.now()
     }
 
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.0.clock.wall_ms()
+    }
+
     pub(super) async fn gather(&self) -> GetStatusResponse {
         let counted = self.0.replica.count_keys(COUNTED_WITHIN).await;
         let Sources {
@@ -297,6 +303,16 @@ impl StatusSource {
             clock_ahead_ms: ahead_ms,
             clock_problem: doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
             certificates: self.0.transport.certificates_issue(),
+            certificate_refused: self
+                .certificates()
+                .and_then(Certificates::refusal)
+                .unwrap_or_default(),
+            client_certificate_refused: self
+                .0
+                .shown
+                .as_ref()
+                .and_then(ClientCertificate::refusal)
+                .unwrap_or_default(),
             access: self.0.access.issue(),
             cluster_name: self.0.cluster_name.clone(),
         }

@@ -11,7 +11,6 @@ use annulus_replica::keyspace::change::Change;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
@@ -47,13 +46,13 @@ impl KeyspacesService {
     }
 
     /// Returns the client edge for the caller of this call; `None` if rights are not checked.
-    fn edge(&self, metadata: &MetadataMap) -> Option<ClientEdge> {
+    fn edge(&self, call: &Request<()>) -> Option<ClientEdge> {
         let edge = self.edge.clone()?;
-        Some(edge.asked_with(metadata.as_ref()))
+        Some(edge.asked_in(call.metadata().as_ref(), call.extensions()))
     }
 
-    fn list(&self, metadata: &MetadataMap) -> Result<pb::ListKeyspacesResponse, RequestError> {
-        let edge = self.edge(metadata);
+    fn list(&self, call: &Request<()>) -> Result<pb::ListKeyspacesResponse, RequestError> {
+        let edge = self.edge(call);
         edge.as_ref().map_or(Ok(()), ClientEdge::know)?;
         let may_read = |listed: &Listed| {
             let edge = edge.as_ref();
@@ -72,14 +71,14 @@ impl KeyspacesService {
         &self,
         name: &KeyspaceName,
         change: &Change,
-        metadata: &MetadataMap,
+        call: &Request<()>,
     ) -> Result<(), RequestError> {
-        let edge = self.edge(metadata);
+        let edge = self.edge(call);
         if let Some(edge) = &edge {
             edge.may(name, Right::Write)?;
             check_manager(change)?;
         }
-        let deadline = self.agreement.deadline(timeout(metadata)?);
+        let deadline = self.agreement.deadline(timeout(call.metadata())?);
         match edge {
             Some(edge) => edge.change(change, deadline).await,
             None => self.agreement.change(change, deadline).await,
@@ -90,26 +89,32 @@ impl KeyspacesService {
     async fn write(
         &self,
         keyspace: Option<pb::Keyspace>,
-        metadata: &MetadataMap,
+        call: &Request<()>,
         wanted: Wanted,
     ) -> Result<Option<pb::Keyspace>, RequestError> {
         let keyspace = keyspace.ok_or_else(|| FieldRefused::invalid("keyspace", "is missing"))?;
         let name = KeyspaceName::new(&keyspace.name)?;
         let rules = read_rules(keyspace.rules.unwrap_or_default())?;
         let change = wanted(name.clone(), rules, keyspace.managed_by);
-        self.change(&name, &change, metadata).await?;
+        self.change(&name, &change, call).await?;
         Ok(Some(write(self.agreement.changed(&name)?)))
     }
 
     async fn delete(&self, call: Request<pb::DeleteKeyspaceRequest>) -> Result<(), RequestError> {
-        let (metadata, _, message) = call.into_parts();
+        let (call, message) = apart(call);
         let name = KeyspaceName::new(&message.name)?;
         let change = Change::Delete {
             name: name.clone(),
             manager: message.managed_by,
         };
-        self.change(&name, &change, &metadata).await
+        self.change(&name, &change, &call).await
     }
+}
+
+/// Takes the message out of a call.
+fn apart<T>(call: Request<T>) -> (Request<()>, T) {
+    let (metadata, extensions, message) = call.into_parts();
+    (Request::from_parts(metadata, extensions, ()), message)
 }
 
 /// Refuses a client's change in the name of a KVKeyspace. Otherwise clients could change what a manifest describes, or
@@ -134,7 +139,7 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
-        let listed = self.list(call.metadata());
+        let listed = self.list(&call.map(drop));
         listed
             .map(Response::new)
             .map_err(|error| write_status(&error))
@@ -144,13 +149,13 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::CreateKeyspaceRequest>,
     ) -> Result<Response<pb::CreateKeyspaceResponse>, Status> {
-        let (metadata, _, message) = call.into_parts();
+        let (call, message) = apart(call);
         let wanted: Wanted = |name, rules, manager| Change::Create {
             name,
             rules,
             manager,
         };
-        let created = self.write(message.keyspace, &metadata, wanted).await;
+        let created = self.write(message.keyspace, &call, wanted).await;
         let keyspace = created.map_err(|error| write_status(&error))?;
         Ok(Response::new(pb::CreateKeyspaceResponse { keyspace }))
     }
@@ -159,13 +164,13 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::ChangeKeyspaceRequest>,
     ) -> Result<Response<pb::ChangeKeyspaceResponse>, Status> {
-        let (metadata, _, message) = call.into_parts();
+        let (call, message) = apart(call);
         let wanted: Wanted = |name, rules, manager| Change::Set {
             name,
             rules,
             manager,
         };
-        let changed = self.write(message.keyspace, &metadata, wanted).await;
+        let changed = self.write(message.keyspace, &call, wanted).await;
         let keyspace = changed.map_err(|error| write_status(&error))?;
         Ok(Response::new(pb::ChangeKeyspaceResponse { keyspace }))
     }

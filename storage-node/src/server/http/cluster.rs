@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Router, middleware};
+use axum::{Extension, Router, middleware};
 use futures::StreamExt as _;
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http::{Method, StatusCode, Uri};
@@ -54,9 +54,11 @@ pub(super) fn router(edge: ClientEdge, overview: Overview) -> Router {
         .route_layer(of_users)
 }
 
-/// Refuses clients that are not known users, where clients must log in.
-async fn for_users(State(edge): State<ClientEdge>, request: Request, next: Next) -> Response {
-    let known = edge.asked_with(request.headers()).know();
+/// Refuses clients that are not known users, where clients must log in. Others' requests get their edge as an extension.
+async fn for_users(State(edge): State<ClientEdge>, mut request: Request, next: Next) -> Response {
+    let edge = edge.asked_in(request.headers(), request.extensions());
+    let known = edge.know();
+    request.extensions_mut().insert(edge);
     match known {
         Ok(()) => next.run(request).await,
         Err(error) => HttpError(error).into_response(),
@@ -99,11 +101,10 @@ async fn cluster(
 
 async fn events(
     State(known): State<Known>,
+    Extension(edge): Extension<ClientEdge>,
     uri: Uri,
-    headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     query::timeout(&uri)?;
-    let edge = known.edge.asked_with(&headers);
     let news = known.overview.watch()?;
     // The stream ends when its client is no longer a known user.
     let news = news.take_while(move |_| ready(edge.know().is_ok()));

@@ -6,18 +6,19 @@ use annulus_causality::{Content, KeyState, Sibling};
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::KeyCopy;
 use annulus_proto::model::{FieldRefused, RequestError};
+use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
-use http::header::HeaderMap;
 use serde::Serialize;
 
 use super::cluster::Known;
 use super::error::HttpError;
 use super::json::JsonLine;
 use super::ring;
+use crate::server::client_edge::ClientEdge;
 
 /// Most requests for copies at a time: each keeps all values of all copies in memory until the last owner has answered.
 pub(super) const MAX_AT_ONCE: usize = 16;
@@ -117,12 +118,11 @@ impl Owner {
 /// Answers with the copy that each owner holds. All owners are asked, so this costs as much as a read with level `all`.
 pub(super) async fn get(
     State(known): State<Known>,
+    Extension(edge): Extension<ClientEdge>,
     uri: Uri,
-    headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let (wanted, timeout) = ring::parse(&uri)?;
     let (keyspace, key) = wanted.ok_or_else(|| FieldRefused::invalid("key", "is missing"))?;
-    let edge = known.edge.asked_with(&headers);
     let admitted = edge.admit()?;
     let keyspace = edge.keyspace(&keyspace, Right::Read).await?;
     let _place = known.places.try_acquire().map_err(|_| {

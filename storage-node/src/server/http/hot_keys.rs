@@ -1,18 +1,17 @@
 //! `/v1/hot-keys`: keys that this node's clients request far more often than others.
 
 use annulus_cluster::coordinator::HotKey;
-use axum::extract::State;
+use axum::Extension;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
-use http::header::HeaderMap;
 use serde::Serialize;
 
-use super::cluster::Known;
 use super::error::HttpError;
 use super::json::JsonLine;
 use super::query;
+use crate::server::client_edge::ClientEdge;
 
 #[derive(Debug, Serialize)]
 struct Body {
@@ -51,12 +50,11 @@ impl From<HotKey> for Hot {
 
 /// Answers with the hot keys that the client may read.
 pub(super) async fn get(
-    State(known): State<Known>,
+    Extension(edge): Extension<ClientEdge>,
     uri: Uri,
-    headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     query::timeout(&uri)?;
-    let hot = known.edge.asked_with(&headers).hot_keys();
+    let hot = edge.hot_keys();
     let hot_keys = hot.into_iter().map(Hot::from).collect();
     Ok(JsonLine(Body { hot_keys }).into_response())
 }

@@ -91,7 +91,7 @@ struct Call {
 }
 
 async fn answer(State(edge): State<ClientEdge>, request: Request) -> Response {
-    let edge = edge.asked_with(request.headers());
+    let edge = edge.asked_in(request.headers(), request.extensions());
     if let Some(keyspace) = path::listed_keyspace(request.uri().path()) {
         return list(edge, keyspace, request).await;
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use annulus_cluster::access::Right;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
 use annulus_ring::{NodeIndex, NodeState, Placement, Token};
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use http::Uri;
@@ -14,6 +15,7 @@ use serde::Serialize;
 use super::cluster::Known;
 use super::error::HttpError;
 use super::{json, query};
+use crate::server::client_edge::ClientEdge;
 
 /// Names of all parameters, for errors.
 const NAMES: &str = "keyspace, key, r, w and timeout";
@@ -70,12 +72,12 @@ struct Located {
 
 pub(super) async fn get(
     State(known): State<Known>,
+    Extension(edge): Extension<ClientEdge>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let (mut wanted, _) = parse(&uri)?;
     if let Some((keyspace, _)) = &mut wanted {
-        let edge = known.edge.clone().asked_with(&headers);
         // The location of a key depends on the keyspace's internal name.
         let found = edge.keyspace(keyspace, Right::Read).await?;
         *keyspace = found.name.clone();

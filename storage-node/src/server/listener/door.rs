@@ -132,7 +132,7 @@ impl Door {
     }
 
     /// Resolves once no trusted authority stands for the caller's certificate any more. Those of clients don't matter:
-    /// these may connect without one.
+    /// these may connect without one, and each request of a user is judged by the certificate's mark.
     pub(crate) async fn disowns(&self, caller: Option<&Caller>) {
         match (self, caller) {
             (Self::Nodes(certificates) | Self::Anybody(certificates), Some(caller)) => {
@@ -155,7 +155,10 @@ impl Door {
                 Some(certificates.held().credentials.node_acceptor().clone())
             }
             Self::Anybody(certificates) => Some(own(certificates)),
-            Self::Clients(_, Some(shown)) => Some(shown.held().acceptor.clone()),
+            Self::Clients(Some(certificates), Some(shown)) => {
+                Some(own(certificates).showing_that_of(&shown.held().acceptor))
+            }
+            Self::Clients(None, Some(shown)) => Some(shown.held().acceptor.clone()),
             Self::Clients(certificates, None) => certificates.as_ref().map(own),
             Self::Sites(certificates) => Some(certificates.held().credentials.acceptor().clone()),
         }

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_cluster::access::Login;
 use annulus_cluster::net::Connection;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -53,8 +54,8 @@ pub(super) async fn enter(
     drain: CancellationToken,
 ) {
     let idle = Waits::idle(door.edge.limits());
-    let stream = match way_in.let_in(stream, idle, &drain).await {
-        Entry::Open(stream, _) => stream,
+    let (stream, caller) = match way_in.let_in(stream, idle, &drain).await {
+        Entry::Open(stream, caller) => (stream, caller),
         Entry::Plain(stream) => return refuse(stream, "this port speaks TLS").await,
         Entry::Over => return,
     };
@@ -66,13 +67,15 @@ pub(super) async fn enter(
             () = way_in.closes_to_plain(), if is_plain => {}
         }
     };
-    serve(stream, door, ending).await;
+    let login = caller.and_then(|caller| Login::certified(&caller.identity));
+    let session = Session::new(door, stream.peer(), login);
+    serve(stream, session, ending).await;
 }
 
 /// Serves a client until the client or the node ends the connection. After `ending`, the commands that have begun are
 /// finished.
-async fn serve(stream: Connection, door: Arc<Door>, ending: impl Future<Output = ()>) {
-    let mut talk = Talk::new(Session::new(door, stream.peer()));
+async fn serve(stream: Connection, session: Session, ending: impl Future<Output = ()>) {
+    let mut talk = Talk::new(session);
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut look = pin!(sleep(LOOK_EVERY));
     let mut ending = pin!(ending);

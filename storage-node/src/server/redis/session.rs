@@ -25,6 +25,8 @@ pub(super) struct Session {
     pub(super) door: Arc<Door>,
     /// Access to the node, with the user that the client has logged in as.
     pub(super) edge: ClientEdge,
+    /// Login by the client's certificate, which counts until the client logs in otherwise.
+    certified: Option<Login>,
     client: Client,
     answers: Answers,
     /// Commands of a transaction that wait for `EXEC`.
@@ -45,17 +47,37 @@ enum Answers {
 }
 
 impl Session {
-    pub(super) fn new(door: Arc<Door>, address: Option<SocketAddr>) -> Self {
+    pub(super) fn new(
+        door: Arc<Door>,
+        address: Option<SocketAddr>,
+        certified: Option<Login>,
+    ) -> Self {
         let client = door.clients.enter(address, door.clock.now());
-        Self {
+        let mut session = Self {
             edge: door.edge.clone(),
+            certified,
             ears: Ears::new(door.listeners.clone()),
             door,
             client,
             answers: Answers::All,
             queue: Arc::default(),
             is_over: false,
-        }
+        };
+        session.log_out();
+        session
+    }
+
+    /// Makes the client the user that its certificate names, or nobody.
+    fn log_out(&mut self) {
+        let edge = self.door.edge.clone().asked_by(self.certified.clone());
+        self.go_on_as(edge, Bytes::from_static(DEFAULT_USER));
+    }
+
+    /// Makes the client the user of this edge. `unchecked` is shown as its name if the login is not valid.
+    fn go_on_as(&mut self, edge: ClientEdge, unchecked: Bytes) -> Reply {
+        let user = edge.user().map_or(unchecked, Bytes::from);
+        self.edge = edge;
+        self.change(|client| client.user = user)
     }
 
     /// Returns the name of the keyspace that the client has selected.
@@ -133,13 +155,13 @@ impl Session {
         let user = plain(user, "User names")?;
         let name = String::from_utf8_lossy(&user).into_owned();
         let login = Login::new(name, password);
+        let is_token = login.is_token();
         let edge = self.edge.clone().asked_by(Some(login));
         edge.know().map_err(|error| match error.code {
-            ErrorCode::Unauthenticated => Failure::WRONG_PASSWORD,
+            ErrorCode::Unauthenticated if !is_token => Failure::WRONG_PASSWORD,
             _ => error.into(),
         })?;
-        self.edge = edge;
-        Ok(self.change(|client| client.user = user))
+        Ok(self.go_on_as(edge, user))
     }
 
     fn set_name(&mut self, name: &Bytes) -> Answered {
@@ -271,10 +293,9 @@ pub(super) fn reset(session: &mut Session, _: &Arguments) -> Answered {
     session.answers = Answers::All;
     session.queue.clear();
     session.ears.close();
-    session.edge = session.door.edge.clone();
+    session.log_out();
     session.change(|client| {
         (client.database, client.protocol) = (0, Protocol::default());
-        client.user = Bytes::from_static(DEFAULT_USER);
         client.name = Bytes::new();
     });
     Ok(Reply::Status("RESET"))

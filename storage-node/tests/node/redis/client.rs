@@ -27,7 +27,10 @@ impl Redis {
 
     /// Connects over TLS to a node whose certificate is signed by this authority.
     pub(super) async fn connect_encrypted(authority: &str, address: SocketAddr) -> Self {
-        let dialer = Dialer::trusting(authority.as_bytes()).unwrap();
+        Self::connect_by(&Dialer::trusting(authority.as_bytes()).unwrap(), address).await
+    }
+
+    pub(super) async fn connect_by(dialer: &Dialer, address: SocketAddr) -> Self {
         let target = Target {
             address: address.to_string(),
             host: None,

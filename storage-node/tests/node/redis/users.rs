@@ -1,11 +1,13 @@
 //! Redis clients that authenticate, over encrypted connections.
 
+use annulus_cluster::access::TestIssuer;
 use annulus_proto::admin::v1::{Access, Grant, InstallAccessRequest, User};
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_tls::Authority;
 
 use super::client::Redis;
 use crate::access::guarded;
-use crate::encrypted::{ALWAYS, operator};
+use crate::encrypted::{ALWAYS, dialer, operator};
 
 /// Returns a user with the password `secret`.
 fn user(name: &str, (read, write): (bool, bool)) -> User {
@@ -17,13 +19,19 @@ fn user(name: &str, (read, write): (bool, bool)) -> User {
             read,
             write,
         }],
+        token_subjects: vec![format!("account-of-{name}")],
+        certificates: vec!["1".to_owned()],
     }
 }
 
 fn access(users: Vec<User>) -> InstallAccessRequest {
     let issue = "1".to_owned();
     InstallAccessRequest {
-        access: Some(Access { issue, users }),
+        access: Some(Access {
+            issue,
+            users,
+            token_issuer: None,
+        }),
     }
 }
 
@@ -105,4 +113,42 @@ async fn who_loses_a_right_waits_no_longer_for_what_needs_it() {
         let refused = redis.read().await;
         assert!(refused.starts_with(refusal), "{refused}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_or_a_token_stands_for_the_password() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let issuer = TestIssuer::new("1");
+    let mut users = access(vec![
+        user("reader", (true, false)),
+        user("both", (true, true)),
+    ]);
+    users.access.as_mut().unwrap().token_issuer = Some(issuer.told());
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    operator.install_access(users).await.unwrap();
+
+    let reader = dialer(&authority, &kept.certificate, "annulus://c/user/reader/1");
+    let mut redis = Redis::connect_by(&reader, addresses.redis).await;
+    let now = SystemClock.wall_ms() / 1000;
+    let auth = |made| format!("auth {}", issuer.token("account-of-both", made));
+    for (line, has) in [
+        ("get a", "nil"),
+        ("set a 1", "!NOPERM "),
+        (&auth(now - 7200), "has expired"),
+        ("client info", " user=reader "),
+        (&auth(now), "OK"),
+        ("set a 1", "OK"),
+        ("client info", " user=both "),
+        ("reset", "RESET"),
+        ("get a", "1"),
+        ("set a 2", "!NOPERM "),
+    ] {
+        let answer = redis.ask(line).await;
+        assert!(answer.contains(has), "{line}: {answer}");
+    }
+    operator.install_access(access(Vec::new())).await.unwrap();
+    assert!(redis.ask("get a").await.starts_with("!NOAUTH "));
 }

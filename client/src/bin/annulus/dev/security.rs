@@ -191,7 +191,9 @@ fn access(password: &str) -> Access {
             name: USER.to_owned(),
             passwords: vec![hash.as_bytes().to_vec().into()],
             grants: vec![everything],
+            ..User::default()
         }],
+        token_issuer: None,
     }
 }
 

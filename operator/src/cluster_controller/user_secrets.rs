@@ -1,0 +1,103 @@
+//! What users log in with, and what their Secrets hold. Pure, but for the keys of new certificates.
+//!
+//! Passwords and the marks of certificates are stored only in these Secrets, which the operator can't read: it derives
+//! them again from the authorities' keys.
+
+use std::collections::BTreeMap;
+
+use annulus_tls::{Identity, IssueError, Role};
+use kube::ResourceExt;
+
+use crate::cluster_controller::certify::Issuing;
+use crate::cluster_controller::validate::ValidCluster;
+use crate::crd::KVUser;
+use crate::names;
+
+/// Returns the valid passwords of a user, the present one first.
+pub(super) fn passwords(user: &KVUser, issuing: &Issuing) -> Vec<String> {
+    derived(user, issuing, "")
+        .filter(|_| user.spec.password)
+        .collect()
+}
+
+/// Returns the marks of a user's valid certificates, the present one first.
+pub(super) fn marks(user: &KVUser, issuing: &Issuing) -> Vec<String> {
+    let secrets = derived(user, issuing, " certificate").filter(|_| user.spec.certificate);
+    secrets.map(|secret| digest(&secret)).collect()
+}
+
+/// Returns a secret for this purpose for the present rotation and the one before, and for each authority.
+fn derived(user: &KVUser, issuing: &Issuing, purpose: &str) -> impl Iterator<Item = String> {
+    let (uid, rotation) = (user.uid().unwrap_or_default(), user.spec.rotation);
+    let rotations = [Some(rotation), rotation.checked_sub(1)];
+    let all = rotations.into_iter().flatten();
+    all.flat_map(move |rotation| issuing.passwords(&format!("{uid} {rotation}{purpose}")))
+}
+
+/// What a user's Secret is to hold.
+pub(super) struct Contents<'a> {
+    /// Environment variables for an application, without the certificate.
+    variables: BTreeMap<String, String>,
+    /// What the certificate is to say; `None` if there is to be none.
+    identity: Option<Identity>,
+    issuing: &'a Issuing,
+}
+
+impl<'a> Contents<'a> {
+    pub(super) fn of(cluster: &ValidCluster, user: &KVUser, issuing: &'a Issuing) -> Self {
+        let (name, namespace, port) = (&cluster.name, &cluster.namespace, names::GRPC_PORT);
+        let mut all = vec![("ANNULUS_ENDPOINT", format!("{name}.{namespace}.svc:{port}"))];
+        if let Some(password) = passwords(user, issuing).into_iter().next() {
+            all.extend([
+                ("ANNULUS_USER", user.name_any()),
+                ("ANNULUS_PASSWORD", password),
+            ]);
+        }
+        if cluster.client_secret().is_none() {
+            all.push(("ANNULUS_CA", issuing.published()));
+        }
+        let mark = marks(user, issuing).into_iter().next();
+        Self {
+            variables: all
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+            identity: mark.map(|mark| Identity {
+                cluster: cluster.uid.clone(),
+                role: Role::User {
+                    name: user.name_any(),
+                    mark,
+                },
+            }),
+            issuing,
+        }
+    }
+
+    /// Returns a short text that changes whenever the Secret has to be written anew.
+    pub(super) fn digest(&self) -> String {
+        let variables = &self.variables;
+        digest(&match &self.identity {
+            Some(identity) => format!("{variables:?} {identity} {}", self.issuing.users_edition()),
+            None => format!("{variables:?}"),
+        })
+    }
+
+    /// Returns the environment variables for an application, with a new certificate.
+    pub(super) fn into_variables(mut self) -> Result<BTreeMap<String, String>, IssueError> {
+        if let Some(identity) = self.identity {
+            let pem = self.issuing.issue_to_user(identity)?;
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            self.variables.extend([
+                ("ANNULUS_CERTIFICATE".to_owned(), text(&pem.certificate)),
+                ("ANNULUS_CERTIFICATE_KEY".to_owned(), text(&pem.key)),
+            ]);
+        }
+        Ok(self.variables)
+    }
+}
+
+/// Returns a short hash of a text, which tells texts apart without revealing them.
+pub(super) fn digest(text: &str) -> String {
+    let hash = blake3::hash(text.as_bytes()).to_hex();
+    hash[..16].to_owned()
+}
