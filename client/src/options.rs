@@ -76,7 +76,8 @@ pub struct GetOptions {
 pub struct PutOptions {
     /// Keyspace; `kv` by default.
     pub keyspace: KeyspaceName,
-    /// Replicas that must hold the write; the keyspace's default by default.
+    /// Replicas that must hold the write; the keyspace's default by default. [`Consistency::EachQuorum`] also waits for
+    /// all other sites.
     pub consistency: Option<Consistency>,
     /// Timeout of the request, all attempts together; the client's timeout by default.
     pub timeout: Option<Duration>,

@@ -517,7 +517,7 @@ components:
     w:
       name: w
       in: query
-      description: How many owners must have a write on disk, as r. A read does not heed it.
+      description: How many owners must have a write on disk, as r, or each_quorum - a quorum at every site. A read does not heed it.
       schema: {type: string}
       example: quorum
     timeout:

@@ -43,6 +43,9 @@ pub fn write_consistency<S: Serializer>(
     }
 }
 
+/// Why neither a keyspace nor a cluster can have the level `each_quorum`.
+pub(crate) const NO_DEFAULT: &str = "each_quorum can't be a default, or all writes would fail with any one site; ask for it in the writes that need it";
+
 struct Level;
 
 impl Visitor<'_> for Level {
@@ -53,7 +56,10 @@ impl Visitor<'_> for Level {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Consistency, E> {
-        text.parse().map_err(de::Error::custom)
+        match text.parse().map_err(de::Error::custom)? {
+            Consistency::EachQuorum => Err(de::Error::custom(NO_DEFAULT)),
+            level => Ok(level),
+        }
     }
 
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<Consistency, E> {

@@ -12,13 +12,14 @@ use super::get::Read;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
 
 impl Coordinator {
-    /// Merges another site's state into all owners' copies. Once this succeeds, as many owners hold it as the
-    /// keyspace asks for writes.
+    /// Merges another site's state into all owners' copies.
+    ///
+    /// Once this succeeds, as many owners hold it as `level` says; `None`: as the keyspace asks for writes.
     pub async fn take_in(
         &self,
         (keyspace, key): (Arc<Keyspace>, Key),
         state: KeyState,
-        deadline: Instant,
+        (level, deadline): (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
         if let Some(stamp) = state.latest_stamp() {
             // Checked here, because each owner would refuse a timestamp too far ahead, and hints for all of them
@@ -27,7 +28,7 @@ impl Coordinator {
             checked.map_err(ReplicaError::from)?;
         }
         let placement = self.0.placement.require()?;
-        let write_quorum = quorum_of("w", keyspace.write, &placement)?;
+        let write_quorum = quorum_of("w", level.unwrap_or(keyspace.write), &placement)?;
         let address = KeyAddress::of(&placement, keyspace, key);
         let given = self.give_to_all(placement, address, state.into(), (write_quorum, deadline));
         match given.await {

@@ -21,6 +21,7 @@
 //! | [`quorum`], [`read_plan`], [`mod@merge_replies`], [`read_repair`], [`speculation`] | decisions (pure) |
 //! | [`channels`] | publish/subscribe: messages to all clients that listen |
 //! | [`from_sites`] | states that other sites send, and digests that they ask for |
+//! | [`each_quorum`] | writes that wait for other sites |
 //! | [`strong`] | keyspaces in which a majority of a key's owners agrees on each change |
 //! | [`metrics`] | metrics |
 //!
@@ -42,6 +43,7 @@
 mod channels;
 mod collections;
 mod delete_sight;
+mod each_quorum;
 mod ends;
 mod errand;
 mod from_sites;
@@ -292,6 +294,10 @@ fn quorum_of(
     level: Consistency,
     placement: &Placement,
 ) -> Result<usize, RequestError> {
+    if parameter == "r" && level == Consistency::EachQuorum {
+        let message = "r: reads only ask this site; write with each_quorum, then a quorum read at any site sees the write";
+        return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
+    }
     let owners = usize::from(placement.replication_factor().get());
     level.resolve(owners).ok_or_else(|| {
         RequestError::rejected(

@@ -61,6 +61,7 @@ impl Coordinator {
         check_unconditional(&keyspace, put.condition.as_ref())?;
         let (key, tried) = ((&put.keyspace, &put.key), (put.request_id, put.tried_for));
         let first_try = self.check_known(key, tried, put.deadline).await?;
+        let waits = self.waits_for_sites(&keyspace, (put.write, put.sloppy))?;
         let placement = self.0.placement.require()?;
         let write = ForwardedWrite {
             write_quorum: quorum_of("w", put.write.unwrap_or(keyspace.write), &placement)?,
@@ -76,6 +77,10 @@ impl Coordinator {
         let answer = self
             .entrust(&write, (&keyspace, &write.key), put.deadline)
             .await?;
+        if waits {
+            let key = (&keyspace, &write.key);
+            Box::pin(self.bring_to_sites(key, &answer.clock, put.deadline)).await?;
+        }
         Ok(Written {
             clock: answer.clock,
             version: answer.version,
@@ -95,6 +100,7 @@ impl Coordinator {
         let key = (&delete.keyspace, &delete.key);
         let tried = (delete.request_id, delete.tried_for);
         let first_try = self.check_known(key, tried, delete.deadline).await?;
+        let waits = self.waits_for_sites(&keyspace, (delete.write, delete.sloppy))?;
         let placement = self.0.placement.require()?;
         let write = ForwardedWrite {
             write_quorum: quorum_of("w", delete.write.unwrap_or(keyspace.write), &placement)?,
@@ -110,6 +116,10 @@ impl Coordinator {
         let answer = self
             .entrust(&write, (&keyspace, &write.key), delete.deadline)
             .await?;
+        if waits {
+            let key = (&keyspace, &write.key);
+            Box::pin(self.bring_to_sites(key, &answer.clock, delete.deadline)).await?;
+        }
         Ok(Deleted {
             clock: answer.clock,
             existed: answer.existed,

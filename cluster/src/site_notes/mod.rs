@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`notes`] | keys whose latest writes one site lacks (pure) |
 //! | [`marks`] | partitions with writes that a site lacks and that are not noted (pure) |
+//! | [`awaited`] | states that clients wait for a site to hold |
 //! | [`refused`] | keyspaces that a site does not accept (pure) |
 //!
 //! An owner notes only writes that it creates itself, and none that it merges, so that no write circulates between
@@ -14,6 +15,7 @@
 //!
 //! Leaves to others: sending the states, and comparing partitions (`sites`).
 
+mod awaited;
 #[cfg(test)]
 mod lives_test;
 mod marks;
@@ -33,11 +35,16 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+pub use self::awaited::Awaited;
+use self::awaited::AwaitedQueue;
 pub use self::marks::MarkId;
 use self::marks::Marks;
 use self::notes::Notes;
 pub use self::notes::Sent;
 use self::refused::Refused;
+
+/// Time without a successful call after which a site counts as away. One of its nodes may fail while the others answer.
+const AWAY_AFTER: Duration = Duration::from_secs(2);
 
 /// What each other site lacks. By default there are no other sites. Clones share the same state.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +66,8 @@ pub struct SiteLacks {
     refused: Mutex<Refused>,
     unreached_since: Mutex<Option<Instant>>,
     noted: Notify,
+    awaited: Mutex<AwaitedQueue>,
+    is_awaited: Notify,
 }
 
 /// How far one site is behind.
@@ -92,6 +101,8 @@ impl SiteNotes {
                 refused: Mutex::default(),
                 unreached_since: Mutex::default(),
                 noted: Notify::new(),
+                awaited: Mutex::default(),
+                is_awaited: Notify::new(),
             })
         };
         let sites = sites.into_iter().map(lacks).collect();
@@ -153,6 +164,36 @@ impl SiteLacks {
             *since = None;
         } else {
             since.get_or_insert(now);
+        }
+    }
+
+    /// Returns whether the last call to the site failed.
+    pub fn has_failed(&self) -> bool {
+        self.unreached_since.lock().is_some()
+    }
+
+    /// Returns whether the site is known to be unreachable.
+    pub fn is_away(&self, now: Instant) -> bool {
+        let since = *self.unreached_since.lock();
+        since.is_some_and(|since| now >= since + AWAY_AFTER)
+    }
+
+    /// Queues a state that a client waits for. Returns `false` if there is no room for it.
+    pub fn send_awaited(&self, awaited: Awaited) -> bool {
+        let has_room = self.awaited.lock().push(awaited);
+        self.is_awaited.notify_one();
+        has_room
+    }
+
+    /// Waits until clients wait for states, and takes some. `most`: limits on their number and their bytes.
+    pub async fn take_awaited(&self, most: (usize, usize)) -> Vec<Awaited> {
+        loop {
+            let taken = self.awaited.lock().take(most);
+            if !taken.is_empty() {
+                self.is_awaited.notify_one(); // there may be more
+                return taken;
+            }
+            self.is_awaited.notified().await;
         }
     }
 
@@ -298,6 +339,7 @@ mod tests {
         site.called(false, now);
         site.called(false, now + second);
         assert_eq!(site.lag(now + 2 * second).unreached, 2 * second);
+        assert!(!site.is_away(now + second) && site.is_away(now + AWAY_AFTER));
         site.called(true, now + 2 * second);
         assert_eq!(site.lag(now + 3 * second), Lag::default());
     }

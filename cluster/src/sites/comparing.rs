@@ -26,8 +26,8 @@ use crate::site_notes::SiteLacks;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Longest time between two requests for the keyspaces that the site accepts. Partitions that are compared more often
-/// should not wait for it.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+/// should not wait for it. These requests also show whether the site can be reached while nothing is written.
+const ASK_EVERY: Duration = Duration::from_secs(5);
 
 /// Time for which the unused allowance of bytes may accumulate.
 const SAVES: Duration = Duration::from_secs(1);
@@ -136,7 +136,7 @@ impl Comparer {
     async fn ask_what_it_takes(&mut self) -> Result<(), WayError> {
         let now = self.parts.clock.now();
         let every = ASK_EVERY.min(self.parts.settings.compare_interval);
-        if self.asked.is_some_and(|asked| now < asked + every) {
+        if self.asked.is_some_and(|asked| now < asked + every) && !self.site.has_failed() {
             return Ok(());
         }
         let named = self.parts.notes.named(&self.parts.keyspaces);

@@ -14,7 +14,7 @@ use super::{MOST_RECORDS, SitesParts};
 use crate::site_notes::{Sent, SiteLacks};
 
 /// Most keys in one call.
-const MOST_KEYS: usize = 256;
+pub(super) const MOST_KEYS: usize = 256;
 
 /// Most bytes of states in one call, unless a single state is larger.
 pub(super) const MOST_BYTES: usize = 1 << 20;

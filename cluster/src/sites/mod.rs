@@ -6,16 +6,18 @@
 //! | [`way`] | connections to a site, and the calls over them |
 //! | [`record`] | identifies records in a way that both sites understand |
 //! | [`link`] | sends keys that were written here |
+//! | [`courier`] | sends states that clients wait for |
 //! | [`comparing`], [`due`] | compares whole partitions; which one is next (pure) |
 //! | [`metrics`] | how far other sites are behind |
 //!
 //! Invariants: sending a state never creates a version; a site that can't be reached costs a limited amount of memory,
-//! and no disk space; clients never wait for another site.
+//! and no disk space; clients only wait for another site if they ask for it.
 //!
 //! Leaves to others: what has to be sent (`site_notes`), accepting what other sites send (`coordinator`,
 //! `server::sites`).
 
 mod comparing;
+mod courier;
 mod due;
 mod link;
 mod metrics;
@@ -33,6 +35,7 @@ use annulus_tls::SiteCertificates;
 use futures::future::BoxFuture;
 
 use self::comparing::Comparer;
+use self::courier::Courier;
 use self::link::Link;
 pub use self::metrics::SiteMetrics;
 pub use self::record::{read_keyspace, read_record};
@@ -51,6 +54,9 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Number of calls with written keys that may run to one site at a time.
 const LINKS: usize = 4;
+
+/// Number of calls with states that clients wait for that may run to one site at a time.
+const COURIERS: usize = 4;
 
 /// Configuration of the replication to other sites.
 #[derive(Debug, Clone)]
@@ -90,6 +96,11 @@ pub fn work(parts: &SitesParts) -> Vec<BoxFuture<'static, ()>> {
         for number in 0..LINKS {
             let way = Way::new(parts, site.clone(), (addresses.clone(), number));
             work.push(Box::pin(Link::new(parts.clone(), site.clone(), way).run()));
+        }
+        for number in 0..COURIERS {
+            let way = Way::new(parts, site.clone(), (addresses.clone(), number));
+            let courier = Courier::new(parts.clone(), site.clone(), way);
+            work.push(Box::pin(courier.run()));
         }
         let way = Way::new(parts, site.clone(), (addresses, LINKS));
         work.push(Box::pin(

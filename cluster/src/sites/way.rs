@@ -60,6 +60,9 @@ pub(super) enum WayError {
     /// The answer does not match the request.
     #[error("its answer does not fit what was asked")]
     Odd,
+    /// The site's version does not know what it was asked.
+    #[error("its version of Annulus is too old for this; upgrade it")]
+    TooOld,
     /// The site did not accept some of the records.
     #[error("it refused {count} records, one with {code}")]
     Refused { count: usize, code: String },
@@ -144,16 +147,42 @@ impl Way {
         &mut self,
         states: Vec<RecordState>,
     ) -> Result<Vec<String>, WayError> {
+        self.call_merge(states, within_ms(), false).await
+    }
+
+    /// Sends states like [`Self::merge`], which a majority of the site's owners has to hold by the deadline.
+    pub(super) async fn merge_awaited(
+        &mut self,
+        states: Vec<RecordState>,
+        deadline: Instant,
+    ) -> Result<Vec<String>, WayError> {
+        let left = deadline.saturating_duration_since(self.clock.now());
+        let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+        self.call_merge(states, left_ms.min(within_ms()), true)
+            .await
+    }
+
+    async fn call_merge(
+        &mut self,
+        states: Vec<RecordState>,
+        within_ms: u32,
+        by_majority: bool,
+    ) -> Result<Vec<String>, WayError> {
         let sent = states.len();
         let request = MergeRequest {
             from: self.own_name.clone(),
             to: self.site.name().to_owned(),
-            within_ms: within_ms(),
+            within_ms,
             states,
+            by_majority,
         };
         let mut client = self.client().await?;
         let answer = in_time(client.merge(request)).await;
-        let refusals = self.judged(answer)?.refusals;
+        let answer = self.judged(answer)?;
+        if by_majority && !answer.by_majority {
+            return Err(WayError::TooOld);
+        }
+        let refusals = answer.refusals;
         if refusals.len() != sent {
             return Err(WayError::Odd);
         }

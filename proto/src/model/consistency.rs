@@ -15,8 +15,10 @@ pub enum Consistency {
     Quorum,
     /// All owners.
     All,
-    /// More than half of the owners in the coordinator's datacenter. With one datacenter it is the same as `Quorum`.
+    /// Another name of `Quorum`, which only counts owners at the coordinator's site.
     LocalQuorum,
+    /// More than half of the owners at every site. Only single writes and deletes can ask for it.
+    EachQuorum,
     /// This number of owners.
     Count(NonZeroU8),
 }
@@ -27,11 +29,20 @@ impl Consistency {
     pub fn resolve(self, owners: usize) -> Option<usize> {
         let needed = match self {
             Self::One => 1,
-            Self::Quorum | Self::LocalQuorum => owners / 2 + 1,
+            Self::Quorum | Self::LocalQuorum | Self::EachQuorum => owners / 2 + 1,
             Self::All => owners,
             Self::Count(count) => usize::from(count.get()),
         };
         (needed <= owners).then_some(needed)
+    }
+
+    /// Returns the level without what it asks of other sites.
+    #[must_use]
+    pub fn at_one_site(self) -> Self {
+        match self {
+            Self::EachQuorum => Self::Quorum,
+            other => other,
+        }
     }
 
     /// Parses the level from the wire. An empty text stands for the keyspace's default, and gives `None`.
@@ -51,6 +62,7 @@ impl Consistency {
             Self::Quorum => "quorum",
             Self::All => "all",
             Self::LocalQuorum => "local_quorum",
+            Self::EachQuorum => "each_quorum",
             Self::Count(_) => "count",
         }
     }
@@ -58,7 +70,9 @@ impl Consistency {
 
 /// Error for a text that is not a consistency level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no consistency level; give one, quorum, all, local_quorum or a number from 1")]
+#[error(
+    "{0:?} is no consistency level; give one, quorum, all, local_quorum, each_quorum or a number from 1"
+)]
 pub struct ConsistencyUnknown(String);
 
 impl FromStr for Consistency {
@@ -70,6 +84,7 @@ impl FromStr for Consistency {
             "quorum" => Ok(Self::Quorum),
             "all" => Ok(Self::All),
             "local_quorum" => Ok(Self::LocalQuorum),
+            "each_quorum" => Ok(Self::EachQuorum),
             number => number
                 .parse()
                 .map(Self::Count)
@@ -95,6 +110,7 @@ mod tests {
     fn levels_resolve_against_the_number_of_owners() {
         assert_eq!(Consistency::Quorum.resolve(3), Some(2));
         assert_eq!(Consistency::Quorum.resolve(4), Some(3));
+        assert_eq!(Consistency::EachQuorum.resolve(3), Some(2));
         assert_eq!(Consistency::All.resolve(3), Some(3));
         assert_eq!("4".parse::<Consistency>().unwrap().resolve(3), None);
         assert!("0".parse::<Consistency>().is_err());

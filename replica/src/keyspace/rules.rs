@@ -101,6 +101,7 @@ impl KeyspaceRules {
         let (usual, why) = usual_conflict(&name, self.evict);
         let conflict = self.conflict.unwrap_or(usual);
         self.check_room(conflict)?;
+        self.check_levels()?;
         if let Some(why) = why.filter(|_| conflict != usual) {
             return Err(FieldRefused::invalid("conflict", why));
         }
@@ -129,6 +130,17 @@ impl KeyspaceRules {
             max_bytes: self.max_bytes.unwrap_or_default(),
             name,
         })
+    }
+
+    /// Returns an error for a level that only single requests can ask for.
+    fn check_levels(&self) -> Result<(), FieldRefused> {
+        for (field, level) in [("read", self.read), ("write", self.write)] {
+            if level == Some(Consistency::EachQuorum) {
+                let reason = crate::config_fields::NO_DEFAULT;
+                return Err(FieldRefused::invalid(field, reason));
+            }
+        }
+        Ok(())
     }
 
     /// Returns an error for rules that a cache can't have, or that only a cache can have.
@@ -316,5 +328,16 @@ mod tests {
         let keyspace = given.keyspace(name.clone(), Levels::QUORUM).unwrap();
         let all = KeyspaceRules::of(&keyspace);
         assert_eq!(all.keyspace(name, Levels::QUORUM), Ok(keyspace));
+    }
+
+    #[test]
+    fn each_quorum_is_no_default() {
+        let rules = KeyspaceRules {
+            write: Some(Consistency::EachQuorum),
+            ..KeyspaceRules::default()
+        };
+        let refused = rules.keyspace(KeyspaceName::kv(), Levels::QUORUM);
+        assert_eq!(refused.unwrap_err().field, "write");
+        assert!(serde_json::from_str::<KeyspaceRules>(r#"{"write": "each_quorum"}"#).is_err());
     }
 }

@@ -14,7 +14,7 @@ use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::peer::MAX_MESSAGE_BYTES;
 use annulus_cluster::site_notes::SiteNotes;
 use annulus_cluster::sites::{CALL_TIMEOUT, MOST_RECORDS, read_keyspace, read_record};
-use annulus_proto::model::{ErrorCode, RequestError};
+use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
     CompareRequest, CompareResponse, MergeRequest, MergeResponse, RecordDigest, RecordState,
@@ -106,7 +106,11 @@ impl SitesService {
         self.parts.clock.now() + within.min(CALL_TIMEOUT)
     }
 
-    async fn merge_one(&self, sent: RecordState, deadline: Instant) -> Result<(), RequestError> {
+    async fn merge_one(
+        &self,
+        sent: RecordState,
+        terms: (Option<Consistency>, Instant),
+    ) -> Result<(), RequestError> {
         let known = (&*self.parts.keyspaces, &self.parts.notes);
         let record = read_record(sent.record, known)?;
         let state = KeyState::decode(&sent.state);
@@ -114,10 +118,7 @@ impl SitesService {
             let message = format!("state: {error}");
             RequestError::rejected(ErrorCode::InvalidArgument, message)
         })?;
-        self.parts
-            .coordinator
-            .take_in(record, state, deadline)
-            .await
+        self.parts.coordinator.take_in(record, state, terms).await
     }
 
     async fn is_same(&self, sent: RecordDigest, deadline: Instant) -> Result<bool, RequestError> {
@@ -169,10 +170,12 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         let _call = self.admit(sites, request.states.len())?;
         let deadline = self.deadline(request.within_ms);
+        let by_majority = request.by_majority;
+        let level = by_majority.then_some(Consistency::Quorum);
         let merges = (0_u32..)
             .zip(request.states)
             .map(|(place, sent)| async move {
-                let merged = self.merge_one(sent, deadline).await;
+                let merged = self.merge_one(sent, (level, deadline)).await;
                 let refusal = merged.map_or_else(
                     |error| {
                         tracing::debug!(%error, "a state of another site was not taken");
@@ -186,6 +189,7 @@ impl Sites for SitesService {
         let refusals: BTreeMap<_, _> = merges.collect().await;
         Ok(Response::new(MergeResponse {
             refusals: refusals.into_values().collect(),
+            by_majority,
         }))
     }
 

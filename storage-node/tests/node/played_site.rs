@@ -116,7 +116,10 @@ impl Sites for PlayedSite {
             };
             refusals.push(refusal.to_owned());
         }
-        Ok(Response::new(MergeResponse { refusals }))
+        Ok(Response::new(MergeResponse {
+            refusals,
+            ..MergeResponse::default()
+        }))
     }
 
     async fn compare(
@@ -188,4 +191,17 @@ async fn connections_to_a_node_that_reaches_no_owners_are_replaced() {
         !site.0.lock().held.is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_does_not_say_that_a_majority_holds_a_write_has_not_confirmed_it() {
+    let site = PlayedSite::default();
+    site.0.lock().takes_keyspaces = true;
+    let cluster = start_beside(&site).await;
+    let path = "/v1/data/k?w=each_quorum&timeout=20s";
+    let answer = cluster.send(0, "PUT", path, r#"{"value": 1}"#).await;
+    let error = &answer.body["error"];
+    assert_eq!(error["outcome"], "unknown", "{answer:?}");
+    assert!(error["message"].as_str().unwrap().contains("too old"));
+    assert_eq!(cluster.get(0, "/v1/data/k").await.body["value"], 1);
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use annulus_node::config::{Config, EngineKind};
+use annulus_proto::kv::v1::PutRequest;
 use annulus_tls::{Authority, Identity, SITE_HOST, Subject};
+use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -17,6 +19,9 @@ use crate::reaping::{hurry, keys, status};
 
 const ORDERS: &str = "/v1/keyspaces/orders";
 const ORDER: &str = "/v1/keyspaces/orders/data/x";
+
+/// The query of a write that waits for all sites, long enough for a busy machine.
+const EVERYWHERE: &str = "w=each_quorum&timeout=20s";
 
 /// A proxy that forwards connections and can cut them.
 struct Wire {
@@ -276,4 +281,86 @@ async fn sites_know_each_other_by_certificates() {
     let stranger = two.wires[1].address;
     let plain = reqwest::get(format!("http://{stranger}/")).await;
     assert!(plain.is_err(), "nobody is answered without a certificate");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_written_with_each_quorum_is_read_at_once_at_the_other_site() {
+    let two = Two::start(3, |_, _| ()).await;
+    two.until_even().await;
+    let [here, there] = &two.clusters;
+    let write_and_delete = async |key: usize| {
+        let path = format!("/v1/data/k-{key}?{EVERYWHERE}");
+        let read = format!("/v1/data/k-{key}?r=local_quorum&timeout=20s");
+        let body = json!({"value": key}).to_string();
+        let written = here.send(key % 3, "PUT", &path, body).await;
+        assert_eq!(written.status, 200, "{written:?}");
+        assert_eq!(there.get(key % 3, &read).await.body["value"], key);
+        let deleted = there.send(key % 3, "DELETE", &path, "").await;
+        assert!(deleted.status < 300, "{deleted:?}");
+        assert_eq!(here.get(key % 3, &read).await.status, 404);
+    };
+    for first in (0..1000).step_by(50) {
+        join_all((first..first + 50).map(&write_and_delete)).await;
+    }
+    let put = PutRequest {
+        key: "by-grpc".into(),
+        value: "v".into(),
+        write_consistency: "each_quorum".to_owned(),
+        ..PutRequest::default()
+    };
+    here.grpc(1).await.put(put).await.unwrap();
+    assert_eq!(there.get(2, "/kv/by-grpc").await.values(), ["v"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_quorum_is_unknown_when_the_link_breaks_and_rejected_once_that_is_known() {
+    let two = Two::start(1, |_, _| ()).await;
+    two.until_even().await;
+    let write = async |key: &str| {
+        let path = format!("/v1/data/{key}?{EVERYWHERE}");
+        let cluster = &two.clusters[0];
+        cluster.send(0, "PUT", &path, r#"{"value": 1}"#).await
+    };
+    two.cut(true);
+    let broken = write("broken").await;
+    assert_eq!(broken.body["error"]["outcome"], "unknown", "{broken:?}");
+    until(async || two.figure(0, 0, "unreached_seconds").await > 2.0).await;
+    let refused = write("refused").await;
+    assert_eq!(
+        (refused.status, refused.code()),
+        (503, "quorum_unavailable")
+    );
+    assert_eq!(refused.body["error"]["outcome"], "rejected");
+    two.put(0, 0, "ordinary", &json!(1)).await;
+    two.cut(false);
+    until(async || write("healed").await.status == 200).await;
+    two.until_has(1, "broken", &json!(1)).await;
+    for cluster in &two.clusters {
+        assert_eq!(cluster.get(0, "/v1/data/refused").await.status, 404);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_quorum_is_refused_where_it_can_not_be_kept() {
+    let two = Two::start(1, |_, config| {
+        config.sites.keyspaces.remove("kv");
+    });
+    let two = two.await;
+    for (method, path, body, why) in [
+        ("GET", "/v1/data/k?r=each_quorum", "", "reads only ask"),
+        ("DELETE", "/v1/data/k?r=each_quorum", "", "reads only ask"),
+        ("DELETE", "/kv/k?w=each_quorum", "", "not shared"),
+        ("PUT", ORDERS, r#"{"write": "each_quorum"}"#, "default"),
+    ] {
+        let answer = two.clusters[0].send(0, method, path, body).await;
+        assert_eq!(answer.status, 400, "{answer:?}");
+        assert!(answer.body.to_string().contains(why), "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_other_sites_each_quorum_is_quorum() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let path = "/kv/k?w=each_quorum";
+    assert_eq!(ring.put_kv(0, path, "v", &Value::Null).await.status, 201);
 }

@@ -49,7 +49,7 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "LEVEL")]
     read_consistency: Option<Consistency>,
 
-    /// Replicas that must hold the delete: one, quorum, all, local_quorum or a number.
+    /// Replicas that must hold the delete: one, quorum, all, local_quorum, a number, or each_quorum: a quorum at every site.
     #[arg(long, value_name = "LEVEL")]
     write_consistency: Option<Consistency>,
 

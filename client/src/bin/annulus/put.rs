@@ -59,7 +59,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "LEVEL")]
     read_consistency: Option<Consistency>,
 
-    /// Replicas that must hold the write: one, quorum, all, local_quorum or a number.
+    /// Replicas that must hold the write: one, quorum, all, local_quorum, a number, or each_quorum: a quorum at every site.
     #[arg(long, value_name = "LEVEL")]
     write_consistency: Option<Consistency>,
 
@@ -155,9 +155,10 @@ async fn write(
         let writing = client.put(key, value, &without_reading).await?;
         return Ok((writing, 0));
     }
+    let as_the_write = command.write_consistency.map(Consistency::at_one_site);
     let options = UpdateOptions {
         keyspace,
-        read_consistency: command.read_consistency.or(command.write_consistency),
+        read_consistency: command.read_consistency.or(as_the_write),
         write_consistency: command.write_consistency,
         ttl: command.ttl,
         sloppy: command.sloppy,

@@ -1,0 +1,67 @@
+//! Sends one site the states that clients wait for (`each_quorum`). A node has several couriers for a site, each with
+//! one call at a time. They have connections of their own, so that no client waits behind what a cut has piled up.
+
+use std::sync::Arc;
+
+use annulus_proto::site::v1::RecordState;
+
+use super::SitesParts;
+use super::link::{MOST_BYTES, MOST_KEYS};
+use super::record::record;
+use super::way::Way;
+use crate::site_notes::{Awaited, SiteLacks};
+
+/// One of several couriers for a site. See the module's description.
+pub(super) struct Courier {
+    parts: SitesParts,
+    site: Arc<SiteLacks>,
+    way: Way,
+}
+
+impl Courier {
+    pub(super) fn new(parts: SitesParts, site: Arc<SiteLacks>, way: Way) -> Self {
+        Self { parts, site, way }
+    }
+
+    /// Sends states as they appear, until it is dropped.
+    pub(super) async fn run(mut self) {
+        loop {
+            let taken = self.site.take_awaited((MOST_KEYS, MOST_BYTES)).await;
+            let results = self.send(&taken).await;
+            for (awaited, result) in taken.into_iter().zip(results) {
+                let _ = awaited.held.send(result); // nobody may be waiting any more
+            }
+        }
+    }
+
+    /// Sends the states in one call, and returns the result for each.
+    async fn send(&mut self, taken: &[Awaited]) -> Vec<Result<(), String>> {
+        let states = taken.iter().map(|awaited| RecordState {
+            record: Some(record(awaited.address.keyspace(), awaited.address.key())),
+            state: awaited.state.clone(),
+        });
+        let deadlines = taken.iter().map(|awaited| awaited.deadline);
+        let deadline = deadlines.fold(self.parts.clock.now(), Ord::max);
+        match self.way.merge_awaited(states.collect(), deadline).await {
+            Ok(refusals) => {
+                self.way.succeeded();
+                let bytes = taken.iter().map(|awaited| awaited.state.len()).sum();
+                self.parts.metrics.sent(self.site.name(), bytes);
+                refusals.iter().map(|code| self.result(code)).collect()
+            }
+            Err(error) => {
+                // No pause is needed: clients are refused while the site is away.
+                self.way.pause(&error);
+                vec![Err(error.to_string()); taken.len()]
+            }
+        }
+    }
+
+    fn result(&self, refusal: &str) -> Result<(), String> {
+        if refusal.is_empty() {
+            return Ok(());
+        }
+        self.parts.metrics.refused(self.site.name(), refusal);
+        Err(format!("it answered {refusal:.32}"))
+    }
+}
