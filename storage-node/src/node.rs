@@ -31,7 +31,9 @@ use annulus_cluster::membership::{
 };
 use annulus_cluster::net::{Network, Resolver};
 use annulus_cluster::peer::{ClusterName, Peers, TonicTransport};
+use annulus_cluster::reaping::{Reaper, ReaperParts, ReapingStatus};
 use annulus_cluster::rebuild::OtherCopies;
+use annulus_cluster::sites::OtherSites;
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
 use annulus_replica::entropy::{Randomness, SystemRandomness};
 use annulus_replica::keyspace::Keyspaces;
@@ -145,6 +147,14 @@ impl Background {
             // Whether it was cancelled or ended by itself does not matter.
             let _ = stop.run_until_cancelled(work).await;
         });
+    }
+
+    /// Starts the reaper, and returns its status.
+    fn reap(&self, parts: ReaperParts, sites: OtherSites) -> ReapingStatus {
+        let status = parts.status.clone();
+        let reaper = Reaper::new(parts).beside(sites);
+        self.links.spawn(reaper.run(self.stop.clone()));
+        status
     }
 
     /// Creates a coordinator and starts its background tasks.
@@ -262,8 +272,8 @@ impl Node {
         let anti_entropy = upkeep.start(&background, &mut registry);
         let moves = upkeep.moves(&background, &mut registry);
         let coordinator = upkeep.coordinator(&background, &mut registry);
-        let reaping = upkeep.reap(&coordinator, &background, &mut registry);
-        let sites = sites.serve(&upkeep, &coordinator, &background, &mut registry);
+        let reaper = upkeep.reaper(&coordinator, &mut registry);
+        let (sites, other_sites) = sites.serve(&upkeep, &reaper, &background, &mut registry);
         let agreement = agree(&upkeep, &context_key);
         let others = upkeep.other_copies();
         let (own, vouches) = begin_to_vouch(&data, &keyspaces, &background);
@@ -290,7 +300,7 @@ impl Node {
             membership: membership.clone(),
             anti_entropy,
             transport,
-            reaping,
+            reaping: background.reap(reaper, other_sites),
             moves,
             disks,
             vouches,

@@ -306,12 +306,12 @@ impl Comparison<'_> {
     }
 
     /// Returns whether the state is a tombstone that is just being removed. If it was copied back, it would have to be
-    /// removed again. The owner that still has it notices, and finishes the removal. Tombstones of keyspaces that are
-    /// shared with other sites are never removed, so all owners need them.
+    /// removed again. The owner that still has it notices, and finishes the removal. Tombstones that are kept for
+    /// other sites may stay for long, so all owners need them.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
         let now_ms = self.clock.wall_ms();
         let leaves = self.purpose == Purpose::Upkeep
-            && !self.site_notes.ships(address.keyspace())
+            && self.site_notes.obstacle(address.keyspace()).is_none()
             && self.replica.tombstone_rule().is_due(state, now_ms);
         if leaves {
             self.metrics.left_to_reaping.inc();

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Coordinator;
 use super::request::Get;
-use crate::site_notes::{Awaited, SiteLacks};
+use crate::site_notes::{Awaited, STATE_LIFETIME, SiteLacks};
 
 /// Most times that a state is sent to a site. Each failure may lead to another node there.
 const MOST_TRIES: usize = 3;
@@ -64,6 +64,8 @@ impl Coordinator {
         written: &VersionVector,
         deadline: Instant,
     ) -> Result<(), RequestError> {
+        let read_at = self.0.clock.now();
+        let deadline = deadline.min(read_at + STATE_LIFETIME);
         let get = Get {
             keyspace: keyspace.name.clone(),
             key: key.clone(),
@@ -79,7 +81,7 @@ impl Coordinator {
         let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
         let state = found.state.encode();
         let sites = self.0.site_notes.sites().iter();
-        let brought = sites.map(|site| bring_to(site, (&address, &state), deadline));
+        let brought = sites.map(|site| bring_to(site, (&address, &state), (read_at, deadline)));
         try_join_all(brought).await.map(drop)
     }
 }
@@ -107,7 +109,7 @@ fn check_site(site: &SiteLacks, keyspace: &Keyspace, now: Instant) -> Result<(),
 async fn bring_to(
     site: &SiteLacks,
     (address, state): (&KeyAddress, &Bytes),
-    deadline: Instant,
+    (read_at, deadline): (Instant, Instant),
 ) -> Result<(), RequestError> {
     let mut why = String::new();
     for _ in 0..MOST_TRIES {
@@ -115,6 +117,7 @@ async fn bring_to(
         let awaited = Awaited {
             address: address.clone(),
             state: state.clone(),
+            read_at,
             deadline,
             held,
         };

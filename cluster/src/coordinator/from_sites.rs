@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{Consistency, Key, RequestError};
+use annulus_proto::peer::v1::KnownSites;
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::{KeyAddress, ReplicaError};
 use tokio::time::Instant;
@@ -12,6 +13,11 @@ use super::get::Read;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
 
 impl Coordinator {
+    /// Returns the other sites as this node knows them.
+    pub fn known_sites(&self) -> KnownSites {
+        self.0.site_notes.known()
+    }
+
     /// Merges another site's state into all owners' copies.
     ///
     /// Once this succeeds, as many owners hold it as `level` says; `None`: as the keyspace asks for writes.

@@ -29,7 +29,7 @@ impl Coordinator {
     ///
     /// If the tombstone were copied back, it would have to be removed again, and for ever if the key is read often.
     /// So the key is not repaired, but only if every owner answers and none holds anything older that the tombstone
-    /// must cover. Tombstones of keyspaces that are shared with other sites are never removed.
+    /// must cover. Tombstones that are kept for other sites are not being removed.
     pub(super) async fn is_being_reaped(
         &self,
         placement: &Arc<Placement>,
@@ -37,7 +37,8 @@ impl Coordinator {
         read: &Read,
         finding: &Finding,
     ) -> bool {
-        if self.0.site_notes.ships(read.address.keyspace()) {
+        let obstacle = self.0.site_notes.obstacle(read.address.keyspace());
+        if obstacle.is_some() {
             return false;
         }
         if candidates.len() < placement.owners(read.address.partition()).len() {

@@ -9,7 +9,7 @@
 use annulus_causality::VnodeId;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName};
 use annulus_proto::peer::v1::{
-    ConfirmTombstones, CountHints, ForgetCaches, RemoveTombstones, Tombstone,
+    ConfirmTombstones, CountHints, ForgetCaches, KnownSites, RemoveTombstones, Tombstone,
     TombstoneFound as FoundCode, TombstonesReply, reply, request,
 };
 use annulus_replica::replica::{Finding, TombstoneFound, TombstonesFound};
@@ -51,18 +51,21 @@ impl NamedTombstone {
 
 impl Peers {
     /// Asks whether the peer holds exactly these tombstones, durably (phase 1 of their removal).
+    ///
+    /// Also returns which other sites the peer knows, if its version tells that.
     pub async fn confirm_tombstones(
         &self,
         to: NodeId,
         epoch: RingEpoch,
         tombstones: &[NamedTombstone],
         deadline: Instant,
-    ) -> Result<TombstonesFound, PeerFailure> {
+    ) -> Result<(TombstonesFound, Option<KnownSites>), PeerFailure> {
         let body = request::Body::ConfirmTombstones(ConfirmTombstones {
             tombstones: tombstones.iter().map(write_tombstone).collect(),
         });
-        self.ask_about(to, epoch, body, tombstones.len(), deadline)
-            .await
+        let reply = self.ask_about(to, epoch, body, tombstones.len(), deadline);
+        let reply = reply.await?;
+        Ok((read_reply(&reply), reply.sites))
     }
 
     /// Asks the peer to remove the tombstones that have not changed since that vnode confirmed them (phase 2).
@@ -77,8 +80,8 @@ impl Peers {
             vnode: vnode.0,
             tombstones: tombstones.iter().map(write_tombstone).collect(),
         });
-        self.ask_about(to, epoch, body, tombstones.len(), deadline)
-            .await
+        let reply = self.ask_about(to, epoch, body, tombstones.len(), deadline);
+        Ok(read_reply(&reply.await?))
     }
 
     /// Asks how many undelivered sloppy writes the peer keeps for a partition's owners.
@@ -122,9 +125,9 @@ impl Peers {
         body: request::Body,
         count: usize,
         deadline: Instant,
-    ) -> Result<TombstonesFound, PeerFailure> {
+    ) -> Result<TombstonesReply, PeerFailure> {
         match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Tombstones(reply) if reply.found.len() == count => Ok(read_reply(&reply)),
+            reply::Body::Tombstones(reply) if reply.found.len() == count => Ok(reply),
             reply::Body::Tombstones(reply) => Err(PeerFailure::Lost(format!(
                 "{} answered for {} of {count} keys",
                 self.name_of(to),
@@ -168,6 +171,7 @@ pub fn write_reply(found: &TombstonesFound) -> TombstonesReply {
     TombstonesReply {
         vnode: found.vnode.map_or(0, |vnode| vnode.0),
         found: found.found.iter().map(|found| code(found).into()).collect(),
+        sites: None,
     }
 }
 
@@ -215,6 +219,7 @@ mod tests {
         let reply = TombstonesReply {
             vnode: 1,
             found: vec![99, 0],
+            sites: None,
         };
         let found = read_reply(&reply).found;
         assert_eq!(found, [TombstoneFound::Other, TombstoneFound::Other]);

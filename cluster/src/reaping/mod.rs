@@ -11,11 +11,13 @@
 //! | [`reaper`] | the driver: scans this node's vnodes, and carries out the two phases |
 //! | [`emptied`] | deletes keys whose members are all removed |
 //! | [`owners`] | one owner's part of a phase, on this node or another |
+//! | [`site_phases`] | what the answers of other sites permit, and when (pure) |
+//! | [`with_sites`], [`for_sites`] | the two phases at other sites: asking them; answering them |
 //! | [`metrics`] | metrics for monitoring |
 //!
 //! Invariants:
 //! - an owner removes a tombstone only after all owners held the same one durably, under one placement, and after every
-//!   request that was running then has ended;
+//!   request that was running then has ended; in a shared keyspace, these are the owners and requests of all sites;
 //! - reaping itself creates no versions: keys without members are deleted by the coordinator, as for a client; the dot
 //!   of an expired value stays until its key is removed;
 //! - reaping is limited in bytes and keys per second, and in the number of rounds that wait.
@@ -25,17 +27,23 @@
 
 mod candidate;
 mod emptied;
+mod for_sites;
 mod metrics;
 mod owners;
 mod phases;
 mod reaper;
+mod site_phases;
 mod tally;
 pub mod turn;
 mod unfinished;
+mod with_sites;
 
 #[cfg(test)]
 mod lives_test;
+#[cfg(test)]
+mod site_lives_test;
 
+pub use for_sites::ForSites;
 pub use metrics::ReapingMetrics;
 pub use reaper::{Pace, Reaper, ReaperParts};
 pub use tally::{ReapingReport, ReapingStatus};

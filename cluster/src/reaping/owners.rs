@@ -10,14 +10,21 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::phases::OwnerAnswer;
-use super::reaper::Reaper;
+use super::reaper::ReaperParts;
+use super::site_phases::same_sites;
 use super::tally::{Blocked, Reason};
 use crate::coordinator::merge_replies;
 use crate::peer::{NamedTombstone, PeerFailure, Reachability};
+use crate::site_notes::Obstacle;
 
-impl Reaper {
+/// The way to the owners of this site's partitions.
+pub(super) struct Owners<'a> {
+    pub(super) parts: &'a ReaperParts,
+}
+
+impl Owners<'_> {
     /// Returns the owners of a partition, in the order of the preference list.
-    pub(super) fn owners_of(placement: &Placement, partition: PartitionId) -> Vec<NodeId> {
+    pub(super) fn of(placement: &Placement, partition: PartitionId) -> Vec<NodeId> {
         let owners = placement.owners(partition).iter();
         owners.map(|owner| placement.node(*owner).id).collect()
     }
@@ -28,6 +35,29 @@ impl Reaper {
         node == parts.placement.node()
             || (!parts.membership.is_down(node)
                 && parts.peers.reachability(node) != Reachability::Unreachable)
+    }
+
+    /// Returns what is known to prevent removals in a partition, before any owner is asked.
+    pub(super) fn standing_block(
+        &self,
+        placement: &Placement,
+        partition: PartitionId,
+        owners: &[NodeId],
+    ) -> Option<Blocked> {
+        if placement.move_of(partition).is_some() {
+            let (reason, node) = (Reason::Moving, None);
+            return Some(Blocked { reason, node });
+        }
+        let down = owners.iter().find(|owner| !self.is_live(**owner))?;
+        Some(Blocked {
+            reason: Reason::OwnerDown,
+            node: Some(*down),
+        })
+    }
+
+    /// Returns the deadline for a request that starts now.
+    pub(super) fn deadline(&self) -> Instant {
+        self.parts.clock.now() + self.parts.pace.request_timeout
     }
 
     /// Asks all owners at the same time to confirm the tombstones (phase 1).
@@ -45,16 +75,58 @@ impl Reaper {
                     let step = |digest| ReclaimStep::Confirm { digest };
                     self.here(placement, tombstones, step, deadline).await
                 } else {
-                    let peers = &self.parts.peers;
-                    peers
-                        .confirm_tombstones(owner, placement.epoch(), tombstones, deadline)
+                    self.confirm_at(placement, owner, tombstones, deadline)
                         .await
-                        .map_err(|failure| reason_of(&failure))
                 };
                 (owner, answer)
             }
         };
         join_all(owners.iter().map(ask)).await
+    }
+
+    /// Asks another owner to confirm. One that names other sites may have sent them what this node takes for unshared.
+    async fn confirm_at(
+        &self,
+        placement: &Placement,
+        owner: NodeId,
+        tombstones: &[NamedTombstone],
+        deadline: Instant,
+    ) -> Result<TombstonesFound, Reason> {
+        let peers = &self.parts.peers;
+        let asked = peers.confirm_tombstones(owner, placement.epoch(), tombstones, deadline);
+        let (found, theirs) = asked.await.map_err(|failure| reason_of(&failure))?;
+        let own = self.parts.site_notes.known().fingerprint;
+        if theirs.is_some_and(|theirs| theirs.fingerprint != own) {
+            return Err(Reason::Site(Obstacle::ListsDiffer));
+        }
+        Ok(found)
+    }
+
+    /// Checks that no node of the ring exchanges states with a cluster that this node does not ask.
+    ///
+    /// Any node takes states in and sends some, and the nodes get a new list of sites one after the other.
+    pub(super) async fn members_name_same_sites(
+        &self,
+        placement: &Placement,
+    ) -> Result<(), Blocked> {
+        let notes = &self.parts.site_notes;
+        if let Some(obstacle) = notes.sites().iter().find_map(|site| site.obstacle()) {
+            return Err(obstacle.into());
+        }
+        let (own, deadline) = (&notes.known(), self.deadline());
+        let members = placement.nodes().iter().map(|node| node.id);
+        let others = members.filter(|node| *node != self.parts.placement.node());
+        let asked = others.map(|node| async move {
+            let peers = &self.parts.peers;
+            let asked = peers.confirm_tombstones(node, placement.epoch(), &[], deadline);
+            let same = match asked.await {
+                Ok((_, theirs)) => same_sites(own, theirs.as_ref()).map_err(Reason::Site),
+                Err(failure) => Err(reason_of_member(&failure)),
+            };
+            let node = Some(node);
+            same.map_err(|reason| Blocked { reason, node })
+        });
+        join_all(asked).await.into_iter().collect()
     }
 
     /// Asks one owner to remove the tombstones (phase 2). A later scan finds those that it did not remove.
@@ -78,8 +150,26 @@ impl Reaper {
         Ok(removed.found)
     }
 
-    /// Checks rule T5: no node of the ring keeps an acknowledged write as a hint for an owner of the partition.
-    pub(super) async fn hints_delivered(
+    /// Checks rule T5. It matters only in keyspaces that allow sloppy writes, since only those leave hints that never
+    /// expire.
+    pub(super) async fn check_hints(
+        &self,
+        placement: &Placement,
+        partition: PartitionId,
+        named: &[NamedTombstone],
+    ) -> Result<(), Blocked> {
+        let may_be_kept = named.iter().any(|named| {
+            let keyspace = self.parts.keyspaces.get(&named.keyspace);
+            keyspace.is_ok_and(|keyspace| keyspace.allow_sloppy)
+        });
+        if may_be_kept {
+            self.hints_delivered(placement, partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that no node of the ring keeps an acknowledged write as a hint for an owner of the partition.
+    async fn hints_delivered(
         &self,
         placement: &Placement,
         partition: PartitionId,
@@ -98,10 +188,7 @@ impl Reaper {
             let reason = match undelivered {
                 Ok(0) => return Ok(()),
                 Ok(_) => Reason::HintsUndelivered,
-                Err(failure) => match reason_of(&failure) {
-                    Reason::OwnerDown => Reason::MemberDown,
-                    other => other,
-                },
+                Err(failure) => reason_of_member(&failure),
             };
             let node = Some(node);
             Err(Blocked { reason, node })
@@ -219,6 +306,13 @@ impl Reaper {
         if let Err(error) = merged {
             tracing::debug!(%owner, %error, "a tombstone was not completed");
         }
+    }
+}
+
+fn reason_of_member(failure: &PeerFailure) -> Reason {
+    match reason_of(failure) {
+        Reason::OwnerDown => Reason::MemberDown,
+        other => other,
     }
 }
 

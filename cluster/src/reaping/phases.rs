@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use annulus_causality::VnodeId;
+use annulus_proto::site::v1::Receipt;
 use annulus_replica::replica::{TombstoneFound, TombstonesFound};
 use annulus_ring::{NodeId, PartitionId, RingEpoch};
 use tokio::time::Instant;
@@ -69,7 +70,7 @@ pub(super) fn confirm(count: usize, answers: &[OwnerAnswer]) -> Result<Confirmat
 }
 
 /// Tombstones that all owners have confirmed, and that wait for phase 2.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Round {
     pub(super) partition: PartitionId,
     /// The placement under which they were confirmed.
@@ -79,6 +80,8 @@ pub(super) struct Round {
     pub(super) tombstones: Vec<NamedTombstone>,
     /// Earliest time for phase 2. By then every request that was running in phase 1 has ended.
     pub(super) not_before: Instant,
+    /// What each other site needs back in phase 2; empty if the tombstones are of keyspaces that are not shared.
+    pub(super) receipts: Vec<Receipt>,
 }
 
 /// What to do with a round now.
@@ -109,6 +112,7 @@ impl Round {
             vnodes,
             tombstones,
             not_before: confirmed_at + settle,
+            receipts: Vec::new(),
         }
     }
 

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::candidate::Candidate;
 use super::metrics::ReapingMetrics;
+use super::owners::Owners;
 use super::phases::{Next, Round, confirm};
 use super::tally::{Blocked, PartitionTally, ReapingStatus, Reason};
 use super::turn;
@@ -31,9 +32,10 @@ use crate::coordinator::Coordinator;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
 use crate::overload::{Allowance, Class, Overload};
-use crate::peer::{MAX_TOMBSTONES, NamedTombstone, Peers};
+use crate::peer::{MAX_TOMBSTONES, Peers};
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
+use crate::sites::OtherSites;
 
 /// Most entries, and most of their bytes, in one page of a scan.
 const PAGE: ScanLimit = ScanLimit {
@@ -57,6 +59,8 @@ pub struct Pace {
     pub interval: Duration,
     /// Time between the two phases. No request takes longer than this.
     pub settle: Duration,
+    /// Time between the two phases in shared keyspaces. It also covers states on their way between sites.
+    pub settle_sites: Duration,
     /// Timeout for one request of reaping.
     pub request_timeout: Duration,
     /// Rate limit for scanning, in bytes of data per second.
@@ -91,6 +95,7 @@ pub struct ReaperParts {
 /// Removes tombstones and expired values. See the module's description.
 pub struct Reaper {
     pub(super) parts: ReaperParts,
+    pub(super) sites: OtherSites,
     rounds: VecDeque<Round>,
     unfinished: Unfinished,
     scanning: Allowance,
@@ -126,12 +131,19 @@ impl Reaper {
     pub fn new(parts: ReaperParts) -> Self {
         let now = parts.clock.now();
         Self {
+            sites: OtherSites::default(),
             rounds: VecDeque::new(),
             unfinished: Unfinished::default(),
             scanning: Allowance::new(parts.pace.scan_bytes_per_second, SAVES, now),
             changing: Allowance::new(parts.pace.keys_per_second, SAVES, now),
             parts,
         }
+    }
+
+    /// Gives the reaper its connections to other sites. Without them, it keeps the tombstones of shared keyspaces.
+    #[must_use]
+    pub fn beside(self, sites: OtherSites) -> Self {
+        Self { sites, ..self }
     }
 
     /// Works until it is stopped. Anything unfinished is found again after the next start.
@@ -192,12 +204,12 @@ impl Reaper {
         let Some(placement) = self.parts.placement.current() else {
             return;
         };
-        let owners = Self::owners_of(&placement, partition);
+        let owners = Owners::of(&placement, partition);
         let own = self.parts.placement.node();
-        let Some(place) = turn::place(&owners, own, |owner| self.is_live(owner)) else {
+        let Some(place) = turn::place(&owners, own, |owner| self.owners().is_live(owner)) else {
             return; // a newer placement is just being installed
         };
-        let blocked = self.standing_block(&placement, partition, &owners);
+        let blocked = self.owners().standing_block(&placement, partition, &owners);
         let mut scan = Scan {
             placement,
             partition,
@@ -217,24 +229,6 @@ impl Reaper {
         }
         let tally = (place == 0).then_some(tally);
         self.parts.status.looked_at(partition, tally);
-    }
-
-    /// Returns what is known to prevent removals in a partition, before any owner is asked.
-    fn standing_block(
-        &self,
-        placement: &Placement,
-        partition: PartitionId,
-        owners: &[NodeId],
-    ) -> Option<Blocked> {
-        if placement.move_of(partition).is_some() {
-            let (reason, node) = (Reason::Moving, None);
-            return Some(Blocked { reason, node });
-        }
-        let down = owners.iter().find(|owner| !self.is_live(**owner))?;
-        Some(Blocked {
-            reason: Reason::OwnerDown,
-            node: Some(*down),
-        })
     }
 
     /// Scans on from the cursor, until the partition ends or its changes have taken their slice of time.
@@ -308,11 +302,8 @@ impl Reaper {
         let Ok(keyspace) = self.parts.keyspaces.get(&finding.keyspace) else {
             return; // one that this node does not know, or not yet, keeps what it has
         };
-        if self.parts.site_notes.ships(&keyspace) {
-            let (reason, node) = (Reason::OtherSites, None);
-            return scan.tally.block(Blocked { reason, node }, amount);
-        }
-        if let Some(blocked) = scan.blocked {
+        let obstacle = self.parts.site_notes.obstacle(&keyspace);
+        if let Some(blocked) = obstacle.map(Blocked::from).or(scan.blocked) {
             return scan.tally.block(blocked, amount);
         }
         let ended_ms = finding.state.ended_at_ms().unwrap_or(now_ms);
@@ -320,9 +311,10 @@ impl Reaper {
             Duration::from_millis(now_ms.saturating_sub(ended_ms)).saturating_sub(rule.age);
         let a_pass = self.parts.pace.interval + self.parts.pace.settle;
         let patience = a_pass * PASSES_OF_PATIENCE;
-        if !turn::is_on(scan.place, overdue, patience)
-            || self.is_under_way(scan.partition, &finding)
-        {
+        // Sites take turns as owners do, since each removes a tombstone from all of them.
+        let is_shared = self.parts.site_notes.ships(&keyspace);
+        let place = scan.place + if is_shared { self.sites.place() } else { 0 };
+        if !turn::is_on(place, overdue, patience) || self.is_under_way(scan.partition, &finding) {
             return;
         }
         scan.gathers = true;
@@ -408,7 +400,7 @@ impl Reaper {
         })
     }
 
-    fn address(
+    pub(super) fn address(
         &self,
         placement: &Placement,
         keyspace: &KeyspaceName,
@@ -453,8 +445,11 @@ impl Reaper {
     ) -> Result<(), Blocked> {
         let placement = scan.placement.clone();
         let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
-        self.check_hints(&placement, scan.partition, &named).await?;
-        let answers = self.ask_all(&placement, &scan.owners, &named).await;
+        let owners = self.owners();
+        owners
+            .check_hints(&placement, scan.partition, &named)
+            .await?;
+        let answers = owners.ask_all(&placement, &scan.owners, &named).await;
         let found = confirm(named.len(), &answers)?;
         for (place, node) in &found.damaged {
             let (reason, node) = (Reason::Damaged, Some(*node));
@@ -467,21 +462,38 @@ impl Reaper {
             scan.tally.block(Blocked { reason, node }, amount);
             self.mend_all(scan, &gathered[*place]).await;
         }
-        let confirmed: Vec<_> = found
-            .confirmed
-            .iter()
-            .map(|at| named[*at].clone())
-            .collect();
-        if !confirmed.is_empty() {
-            self.rounds.push_back(Round::new(
+        let confirmed = found.confirmed.iter().map(|at| &gathered[*at]);
+        let (shared, own): (Vec<_>, Vec<_>) = confirmed.partition(|it| self.may_be_shared(it));
+        let [own, mut with_sites] = [&own, &shared].map(|candidates| {
+            Round::new(
                 (scan.partition, placement.epoch()),
                 self.parts.placement.node(),
-                found.vnodes,
-                confirmed,
+                found.vnodes.clone(),
+                candidates.iter().map(|it| it.named()).collect(),
                 (self.parts.clock.now(), self.parts.pace.settle),
-            ));
+            )
+        });
+        if !shared.is_empty() {
+            let verdicts = self.confirm_at_sites(&placement, &mut with_sites).await;
+            for (candidate, verdict) in shared.into_iter().zip(verdicts) {
+                if let Err(blocked) = verdict {
+                    scan.tally.block(blocked, candidate.amount());
+                }
+            }
         }
+        let rounds = [own, with_sites].into_iter();
+        self.rounds
+            .extend(rounds.filter(|round| !round.tombstones.is_empty()));
         Ok(())
+    }
+
+    /// Returns whether other sites may hold a key. Of a keyspace that was just deleted, nobody knows.
+    fn may_be_shared(&self, candidate: &Candidate) -> bool {
+        let notes = &self.parts.site_notes;
+        match self.parts.keyspaces.get(candidate.places().0) {
+            Ok(keyspace) => notes.ships(&keyspace),
+            Err(_) => !notes.sites().is_empty(),
+        }
     }
 
     /// Makes the owners' replicas equal for each record that the candidate names.
@@ -492,27 +504,11 @@ impl Reaper {
                 self.pay_for_changes(1).await; // for the first one it is done
             }
             if let Some(address) = self.address(&scan.placement, keyspace, (key, member)) {
-                self.mend(&scan.placement, &scan.owners, &address).await;
+                self.owners()
+                    .mend(&scan.placement, &scan.owners, &address)
+                    .await;
             }
         }
-    }
-
-    /// Checks rule T5. It matters only in keyspaces that allow sloppy writes, since only those leave hints that never
-    /// expire.
-    async fn check_hints(
-        &self,
-        placement: &Placement,
-        partition: PartitionId,
-        named: &[NamedTombstone],
-    ) -> Result<(), Blocked> {
-        let may_be_kept = named.iter().any(|named| {
-            let keyspace = self.parts.keyspaces.get(&named.keyspace);
-            keyspace.is_ok_and(|keyspace| keyspace.allow_sloppy)
-        });
-        if may_be_kept {
-            self.hints_delivered(placement, partition).await?;
-        }
-        Ok(())
     }
 
     /// Carries out phase 2 for the rounds that are due.
@@ -537,15 +533,26 @@ impl Reaper {
         }
     }
 
-    async fn remove(&mut self, placement: &Placement, round: Round) {
-        let hints = self.check_hints(placement, round.partition, &round.tombstones);
+    async fn remove(&mut self, placement: &Placement, mut round: Round) {
+        let owners = self.owners();
+        let hints = owners.check_hints(placement, round.partition, &round.tombstones);
         if let Err(blocked) = hints.await {
             tracing::debug!(?blocked, "reaping waits");
             return;
         }
+        if !round.receipts.is_empty() {
+            self.remove_at_sites(&mut round).await;
+        }
         let mut left = round.tombstones;
         for (owner, vnode) in round.vnodes {
-            let found = match self.remove_at(placement, (owner, vnode), &left).await {
+            if left.is_empty() {
+                return;
+            }
+            let found = match self
+                .owners()
+                .remove_at(placement, (owner, vnode), &left)
+                .await
+            {
                 Ok(found) => found,
                 Err(reason) => {
                     tracing::debug!(%owner, ?reason, "reaping is left half done");
@@ -560,9 +567,6 @@ impl Reaper {
                     Some(TombstoneFound::Same | TombstoneFound::Absent)
                 )
             });
-            if left.is_empty() {
-                return;
-            }
         }
         let reaped: u64 = left.iter().map(|named| named.records as u64).sum();
         self.parts.metrics.reaped.inc_by(reaped);
@@ -571,6 +575,10 @@ impl Reaper {
 
     /// Returns the deadline for a request that starts now.
     pub(super) fn deadline(&self) -> Instant {
-        self.parts.clock.now() + self.parts.pace.request_timeout
+        self.owners().deadline()
+    }
+
+    pub(super) fn owners(&self) -> Owners<'_> {
+        Owners { parts: &self.parts }
     }
 }

@@ -7,6 +7,8 @@ use annulus_replica::replica::Amount;
 use annulus_ring::{NodeId, PartitionId};
 use parking_lot::Mutex;
 
+use crate::site_notes::Obstacle;
+
 /// Why a tombstone that is old enough can't be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
@@ -27,12 +29,12 @@ pub enum Reason {
     /// An owner's record is damaged and can't be read.
     Damaged,
     /// Other sites share the keyspace, and may still have the deleted value.
-    OtherSites,
+    Site(Obstacle),
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 15] = [
         Self::OwnerDown,
         Self::MemberDown,
         Self::OwnerFailed,
@@ -41,7 +43,13 @@ impl Reason {
         Self::HintsUndelivered,
         Self::CopiesDiffer,
         Self::Damaged,
-        Self::OtherSites,
+        Self::Site(Obstacle::Away),
+        Self::Site(Obstacle::Differs),
+        Self::Site(Obstacle::NotReady),
+        Self::Site(Obstacle::RefusesKeyspace),
+        Self::Site(Obstacle::TooOld),
+        Self::Site(Obstacle::ListsDiffer),
+        Self::Site(Obstacle::Replaced),
     ];
 
     /// Returns its name in metrics and the admin API.
@@ -55,7 +63,13 @@ impl Reason {
             Self::HintsUndelivered => "hints_undelivered",
             Self::CopiesDiffer => "copies_differ",
             Self::Damaged => "damaged",
-            Self::OtherSites => "other_sites",
+            Self::Site(Obstacle::Away) => "site_away",
+            Self::Site(Obstacle::Differs) => "site_differs",
+            Self::Site(Obstacle::NotReady) => "site_not_ready",
+            Self::Site(Obstacle::RefusesKeyspace) => "site_refuses_keyspace",
+            Self::Site(Obstacle::TooOld) => "site_too_old",
+            Self::Site(Obstacle::ListsDiffer) => "site_lists_differ",
+            Self::Site(Obstacle::Replaced) => "site_replaced",
         }
     }
 }
@@ -65,6 +79,13 @@ impl Reason {
 pub struct Blocked {
     pub reason: Reason,
     pub node: Option<NodeId>,
+}
+
+impl From<Obstacle> for Blocked {
+    fn from(obstacle: Obstacle) -> Self {
+        let (reason, node) = (Reason::Site(obstacle), None);
+        Self { reason, node }
+    }
 }
 
 /// Counts for one partition of which this node is the first live owner.

@@ -4,7 +4,7 @@ use annulus_causality::VnodeId;
 use annulus_proto::model::{FieldRefused, RequestError};
 use annulus_proto::peer::v1::{
     ConfirmTombstones, CountHints, CountHintsReply, ForgetCaches, ForgetCachesReply,
-    RemoveTombstones, Tombstone, reply,
+    RemoveTombstones, Tombstone, TombstonesReply, reply,
 };
 use annulus_replica::replica::{Reclaim, ReclaimStep};
 use annulus_replica::storage::key_encoding::Member;
@@ -79,6 +79,9 @@ impl Responder {
             });
         }
         let found = self.0.replica.reclaim_all(steps).await?;
-        Ok(reply::Body::Tombstones(write_reply(&found)))
+        Ok(reply::Body::Tombstones(TombstonesReply {
+            sites: Some(self.0.coordinator.known_sites()),
+            ..write_reply(&found)
+        }))
     }
 }

@@ -21,6 +21,8 @@ pub struct Awaited {
     pub address: KeyAddress,
     /// The key's state, encoded.
     pub state: Bytes,
+    /// When the reading of the state began.
+    pub read_at: Instant,
     /// When the client gives up.
     pub deadline: Instant,
     /// Takes the result: a majority of the site's owners holds the state, or why that is not known.

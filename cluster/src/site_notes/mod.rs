@@ -6,6 +6,7 @@
 //! | [`marks`] | partitions with writes that a site lacks and that are not noted (pure) |
 //! | [`awaited`] | states that clients wait for a site to hold |
 //! | [`refused`] | keyspaces that a site does not accept (pure) |
+//! | [`standing`] | whether tombstones may be removed together with a site (pure) |
 //!
 //! An owner notes only writes that it creates itself, and none that it merges, so that no write circulates between
 //! sites. If there is no room for a note, the partition is marked, and compared with the other site as a whole.
@@ -21,12 +22,14 @@ mod lives_test;
 mod marks;
 mod notes;
 mod refused;
+mod standing;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::KeyspaceName;
+use annulus_proto::peer::v1::KnownSites;
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
 use annulus_replica::replica::KeyAddress;
@@ -34,6 +37,7 @@ use annulus_ring::PartitionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
 
 pub use self::awaited::Awaited;
 use self::awaited::AwaitedQueue;
@@ -42,6 +46,10 @@ use self::marks::Marks;
 use self::notes::Notes;
 pub use self::notes::Sent;
 use self::refused::Refused;
+pub use self::standing::{Group, Obstacle, Standing, same_group};
+
+/// Time from the reading of a state until no other site merges it any more. The pause of reaping covers it.
+pub const STATE_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Time without a successful call after which a site counts as away. One of its nodes may fail while the others answer.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
@@ -55,6 +63,8 @@ struct Inner {
     /// Names of the shared keyspaces, as users gave them.
     keyspaces: BTreeSet<String>,
     sites: Vec<Arc<SiteLacks>>,
+    /// Hash of the names of sites and keyspaces; 0: there are no other sites.
+    fingerprint: u64,
 }
 
 /// What one site lacks: noted keys, marked partitions and refused keyspaces.
@@ -64,6 +74,7 @@ pub struct SiteLacks {
     notes: Mutex<Notes>,
     marks: Mutex<Marks>,
     refused: Mutex<Refused>,
+    standing: Mutex<Standing>,
     unreached_since: Mutex<Option<Instant>>,
     noted: Notify,
     awaited: Mutex<AwaitedQueue>,
@@ -99,14 +110,19 @@ impl SiteNotes {
                 notes: Mutex::new(Notes::new(most_bytes)),
                 marks: Mutex::default(),
                 refused: Mutex::default(),
+                standing: Mutex::default(),
                 unreached_since: Mutex::default(),
                 noted: Notify::new(),
                 awaited: Mutex::default(),
                 is_awaited: Notify::new(),
             })
         };
-        let sites = sites.into_iter().map(lacks).collect();
-        Self(Arc::new(Inner { keyspaces, sites }))
+        let names: BTreeSet<String> = sites.into_iter().collect();
+        Self(Arc::new(Inner {
+            fingerprint: fingerprint(&names, &keyspaces),
+            keyspaces,
+            sites: names.into_iter().map(lacks).collect(),
+        }))
     }
 
     /// Returns the other sites.
@@ -123,6 +139,44 @@ impl SiteNotes {
         let is_whole = matches!(conflict, ConflictPolicy::Siblings | ConflictPolicy::Lww)
             && !keyspace.is_cache();
         is_whole && !self.0.sites.is_empty() && self.0.keyspaces.contains(keyspace.name.given())
+    }
+
+    /// Returns why tombstones of a keyspace are kept for other sites, as far as that is known without asking them.
+    pub fn obstacle(&self, keyspace: &Keyspace) -> Option<Obstacle> {
+        if !self.ships(keyspace) {
+            return None;
+        }
+        self.0.sites.iter().find_map(|site| {
+            let refuses = site.refuses(&keyspace.name);
+            site.obstacle()
+                .or(refuses.then_some(Obstacle::RefusesKeyspace))
+        })
+    }
+
+    /// Returns the names of all sites, with that of this one.
+    pub fn names(&self, own: &str) -> BTreeSet<String> {
+        let others = self.0.sites.iter().map(|site| site.name.clone());
+        others.chain([own.to_owned()]).collect()
+    }
+
+    /// Returns all sites with their clusters. `own`: this site's name and cluster.
+    pub fn group(&self, (name, cluster): (&str, Uuid)) -> Group {
+        let others = self.0.sites.iter().map(|site| {
+            let cluster = site.standing.lock().clusters().first().cloned();
+            (site.name.clone(), cluster.unwrap_or_default())
+        });
+        let own = (name.to_owned(), cluster.to_string());
+        others.chain([own]).collect()
+    }
+
+    /// Returns what this node tells the others of its ring about the other sites.
+    pub fn known(&self) -> KnownSites {
+        let sites = self.0.sites.iter();
+        let clusters = sites.flat_map(|site| site.standing.lock().clusters().clone());
+        KnownSites {
+            fingerprint: self.0.fingerprint,
+            cluster_ids: clusters.collect(),
+        }
     }
 
     /// Returns the existing keyspaces that are configured to be shared, including those that can't be.
@@ -151,6 +205,17 @@ impl SiteNotes {
     }
 }
 
+/// Returns a hash of the names of the other sites and of the shared keyspaces; 0 if there are no other sites.
+fn fingerprint(sites: &BTreeSet<String>, keyspaces: &BTreeSet<String>) -> u64 {
+    if sites.is_empty() {
+        return 0;
+    }
+    let names = serde_json::json!([sites, keyspaces]).to_string();
+    let hash = blake3::hash(names.as_bytes());
+    let first = hash.as_bytes().first_chunk().copied().unwrap_or_default();
+    u64::from_le_bytes(first) | 1
+}
+
 impl SiteLacks {
     /// Returns the site's name.
     pub fn name(&self) -> &str {
@@ -176,6 +241,22 @@ impl SiteLacks {
     pub fn is_away(&self, now: Instant) -> bool {
         let since = *self.unreached_since.lock();
         since.is_some_and(|since| now >= since + AWAY_AFTER)
+    }
+
+    /// Notes that a cluster has called or answered under the site's name.
+    pub fn met(&self, cluster: &str) {
+        self.standing.lock().met(cluster);
+    }
+
+    /// Notes which sites it names, beside those that this node names.
+    pub fn set_names(&self, theirs: &BTreeSet<String>, own: &BTreeSet<String>) {
+        self.standing.lock().names(theirs, own);
+    }
+
+    /// Returns why no tombstone can be removed together with the site, as far as that is known without asking it.
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        let known = self.standing.lock().obstacle();
+        known.or(self.has_failed().then_some(Obstacle::Away))
     }
 
     /// Queues a state that a client waits for. Returns `false` if there is no room for it.

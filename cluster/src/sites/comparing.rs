@@ -8,19 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
-use annulus_proto::site::v1::{RecordDigest, RecordState};
+use annulus_proto::site::v1::{RecordDigest, RecordState, ShareResponse};
 use annulus_replica::replica::{KeyAddress, KeyDigest};
 use annulus_ring::PartitionId;
 use tokio::time::{Instant, sleep};
 
 use super::SitesParts;
 use super::due::{Begun, Copies, Due};
-use super::link::MOST_BYTES;
+use super::link::{LONGEST_READING, MOST_BYTES};
 use super::record::{record, shared_keyspace};
 use super::way::{Way, WayError};
 use crate::overload::{Allowance, Class};
-use crate::site_notes::SiteLacks;
+use crate::site_notes::{Obstacle, SiteLacks};
 
 /// Time between two checks which partitions are due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -49,6 +50,8 @@ pub(super) struct Comparer {
     asked: Option<Instant>,
     taken: BTreeSet<KeyspaceName>,
     cluster: String,
+    /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
+    logged: Option<Obstacle>,
     sending: Allowance,
 }
 
@@ -63,6 +66,7 @@ impl Comparer {
             asked: None,
             taken: BTreeSet::new(),
             cluster: String::new(),
+            logged: None,
             sending: Allowance::new(rate, SAVES, now),
         }
     }
@@ -141,11 +145,10 @@ impl Comparer {
         }
         let named = self.parts.notes.named(&self.parts.keyspaces);
         let asked = named.iter().map(|keyspace| shared_keyspace(keyspace));
-        let (places, cluster) = self.way.share(asked.collect()).await?;
-        if !self.cluster.is_empty() && self.cluster != cluster {
-            self.due = Due::default(); // it is a new one, and has nothing
-        }
-        self.cluster = cluster;
+        let placement = self.parts.placement.current();
+        let own = placement.map_or_else(String::new, |it| it.cluster_id().to_string());
+        let (places, answer) = self.way.share(asked.collect(), own).await?;
+        self.note_who_answers(answer);
         let refused = places.into_iter().map(|place| &named[place].name);
         let refused: BTreeSet<_> = refused.cloned().collect();
         for keyspace in refused.iter().filter(|name| !self.site.refuses(name)) {
@@ -167,6 +170,33 @@ impl Comparer {
         self.taken = names.filter(|name| !refused.contains(name)).collect();
         self.asked = Some(now);
         Ok(())
+    }
+
+    /// Notes which cluster answers and which sites it names. Logs it if tombstones have to be kept because of that.
+    fn note_who_answers(&mut self, answer: ShareResponse) {
+        if !self.cluster.is_empty() && self.cluster != answer.cluster_id {
+            self.due = Due::default(); // it is a new one, and has nothing
+        }
+        self.cluster = answer.cluster_id;
+        self.site.met(&self.cluster);
+        let own = self.parts.notes.names(&self.parts.settings.name);
+        let theirs = answer.sites.into_iter().collect();
+        self.site.set_names(&theirs, &own);
+        let obstacle = self.site.obstacle();
+        let why = match obstacle {
+            Some(Obstacle::TooOld) => "its version takes no part in removing them; upgrade it",
+            Some(Obstacle::ListsDiffer) => {
+                "it names other sites than this one; each site has to name all others"
+            }
+            Some(Obstacle::Replaced) => {
+                "two clusters were met under its name; once the earlier one is gone for good, restart the nodes here"
+            }
+            _ => "",
+        };
+        if std::mem::replace(&mut self.logged, obstacle) != obstacle && !why.is_empty() {
+            let site = self.site.name();
+            tracing::warn!(site, "tombstones are kept for another site: {why}");
+        }
     }
 
     /// Compares a partition, unless it is unchanged. If the site refuses nothing any more, but did so before an
@@ -224,7 +254,9 @@ impl Comparer {
                 let bytes: usize = digests.iter().map(size_of_digest).sum();
                 let differing = self.way.compare(digests).await?;
                 self.pay(bytes).await;
-                let differing = differing.into_iter().map(|place| &addresses[place]);
+                let differing = differing
+                    .into_iter()
+                    .map(|(at, is_absent)| (&addresses[at], is_absent));
                 refusals.append(&mut self.send(differing.collect()).await?);
             }
             begun.after = page.next;
@@ -259,11 +291,15 @@ impl Comparer {
         Some((address, digest))
     }
 
-    /// Sends the states of these records. Returns the reasons for those that the site refused.
-    async fn send(&mut self, addresses: Vec<&KeyAddress>) -> Result<Vec<String>, WayError> {
+    /// Sends the states of these records, each given with whether the site has none. Returns the reasons for those that
+    /// the site refused.
+    async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<String>, WayError> {
         let (mut states, mut bytes, mut refusals) = (Vec::new(), 0, Vec::new());
-        for address in addresses {
-            if let Some(state) = self.parts.replica.read(address).await? {
+        let mut read_at = self.parts.clock.now();
+        for (address, is_absent) in records {
+            if let Some(state) = self.parts.replica.read(address).await?
+                && !(is_absent && self.is_being_reaped(address, &state))
+            {
                 let state = state.encode();
                 bytes += state.len();
                 let record = record(address.keyspace(), address.key());
@@ -272,23 +308,33 @@ impl Comparer {
                     state,
                 });
             }
-            if bytes >= MOST_BYTES {
+            if bytes >= MOST_BYTES || self.parts.clock.now() >= read_at + LONGEST_READING {
                 let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
-                refusals.append(&mut self.merge(full).await?);
+                refusals.append(&mut self.merge(full, read_at).await?);
+                read_at = self.parts.clock.now();
             }
         }
-        refusals.append(&mut self.merge((states, bytes)).await?);
+        refusals.append(&mut self.merge((states, bytes), read_at).await?);
         Ok(refusals)
+    }
+
+    /// Returns whether the state is a tombstone that the site may just have removed. If it was sent back, it would have
+    /// to be removed again. If the site never had it, the reaper sends it.
+    fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
+        let rule = self.parts.replica.tombstone_rule();
+        rule.is_due(state, self.parts.clock.wall_ms())
+            && self.parts.notes.obstacle(address.keyspace()).is_none()
     }
 
     async fn merge(
         &mut self,
         (states, bytes): (Vec<RecordState>, usize),
+        read_at: Instant,
     ) -> Result<Vec<String>, WayError> {
         if states.is_empty() {
             return Ok(Vec::new());
         }
-        let mut refusals = self.way.merge(states).await?;
+        let mut refusals = self.way.merge(states, read_at).await?;
         let (site, metrics) = (self.site.name(), &self.parts.metrics);
         metrics.sent(site, bytes);
         refusals.retain(|refusal| !refusal.is_empty());

@@ -8,8 +8,8 @@ use annulus_proto::site::v1::RecordState;
 use super::SitesParts;
 use super::link::{MOST_BYTES, MOST_KEYS};
 use super::record::record;
-use super::way::Way;
-use crate::site_notes::{Awaited, SiteLacks};
+use super::way::{Way, WayError};
+use crate::site_notes::{Awaited, STATE_LIFETIME, SiteLacks};
 
 /// One of several couriers for a site. See the module's description.
 pub(super) struct Courier {
@@ -42,6 +42,8 @@ impl Courier {
         });
         let deadlines = taken.iter().map(|awaited| awaited.deadline);
         let deadline = deadlines.fold(self.parts.clock.now(), Ord::max);
+        let ends = taken.iter().map(|awaited| awaited.read_at + STATE_LIFETIME);
+        let deadline = ends.fold(deadline, Ord::min);
         match self.way.merge_awaited(states.collect(), deadline).await {
             Ok(refusals) => {
                 self.way.succeeded();
@@ -50,8 +52,10 @@ impl Courier {
                 refusals.iter().map(|code| self.result(code)).collect()
             }
             Err(error) => {
-                // No pause is needed: clients are refused while the site is away.
-                self.way.pause(&error);
+                // A client may leave too little time for a site that is well.
+                if !matches!(error, WayError::Late) {
+                    self.way.pause(&error); // none is needed: clients are refused while the site is away
+                }
                 vec![Err(error.to_string()); taken.len()]
             }
         }

@@ -19,6 +19,9 @@ pub(super) const MOST_KEYS: usize = 256;
 /// Most bytes of states in one call, unless a single state is larger.
 pub(super) const MOST_BYTES: usize = 1 << 20;
 
+/// Longest time for reading the states of one call. The rest of their lifetime is for the way and the merge.
+pub(super) const LONGEST_READING: Duration = Duration::from_secs(3);
+
 /// Pause after this node's own storage failed.
 const OWN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -63,8 +66,9 @@ impl Link {
             return Err(error.into());
         }
         let (mut sent, mut states, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let read_at = self.parts.clock.now();
         for key in taken {
-            if bytes >= MOST_BYTES {
+            if bytes >= MOST_BYTES || self.parts.clock.now() >= read_at + LONGEST_READING {
                 self.site.put_back(&key);
                 continue;
             }
@@ -84,7 +88,7 @@ impl Link {
         if sent.is_empty() {
             return Ok(());
         }
-        let refusals = match self.way.merge(states).await {
+        let refusals = match self.way.merge(states, read_at).await {
             Ok(refusals) => refusals,
             Err(error) => {
                 for key in &sent {

@@ -8,6 +8,8 @@
 //! | [`link`] | sends keys that were written here |
 //! | [`courier`] | sends states that clients wait for |
 //! | [`comparing`], [`due`] | compares whole partitions; which one is next (pure) |
+//! | [`time`] | deadlines that hold between sites (pure) |
+//! | [`tombstones`] | asks other sites to confirm and to remove tombstones |
 //! | [`metrics`] | how far other sites are behind |
 //!
 //! Invariants: sending a state never creates a version; a site that can't be reached costs a limited amount of memory,
@@ -22,6 +24,8 @@ mod due;
 mod link;
 mod metrics;
 mod record;
+mod time;
+mod tombstones;
 mod way;
 
 use std::collections::BTreeMap;
@@ -39,6 +43,8 @@ use self::courier::Courier;
 use self::link::Link;
 pub use self::metrics::SiteMetrics;
 pub use self::record::{read_keyspace, read_record};
+pub use self::time::OwnTime;
+pub use self::tombstones::{OtherSites, SiteAnswer, write_verdict};
 use self::way::Way;
 use crate::membership::MembershipView;
 use crate::net::Network;

@@ -4,14 +4,16 @@
 //! so that load balancers can spread the connections. A node that does not reach the owners there counts as a failure,
 //! too, although it answers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::ErrorCode;
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{
-    CompareRequest, MergeRequest, RecordDigest, RecordState, ShareRequest, ShareResponse,
-    SharedKeyspace,
+    CompareRequest, ConfirmTombstonesRequest, ConfirmTombstonesResponse, MergeRequest,
+    MergeResponse, RecordDigest, RecordState, RemoveTombstonesRequest, RemoveTombstonesResponse,
+    ShareRequest, ShareResponse, SharedKeyspace,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::replica::ReplicaError;
@@ -20,10 +22,11 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use super::time::HeardTime;
 use super::{CALL_TIMEOUT, SitesParts};
 use crate::net::Network;
 use crate::peer::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
-use crate::site_notes::SiteLacks;
+use crate::site_notes::{STATE_LIFETIME, SiteLacks};
 
 /// Timeout for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,6 +63,9 @@ pub(super) enum WayError {
     /// The answer does not match the request.
     #[error("its answer does not fit what was asked")]
     Odd,
+    /// The states did not arrive within their lifetime.
+    #[error("the states arrived too late to be merged")]
+    Late,
     /// The site's version does not know what it was asked.
     #[error("its version of Annulus is too old for this; upgrade it")]
     TooOld,
@@ -99,6 +105,8 @@ pub(super) struct Way {
     certificates: Option<SiteCertificates>,
     clock: Arc<dyn Clock>,
     connected: Option<Connected>,
+    /// The time of the node that last answered. It is forgotten with the connection, before the clocks can drift apart.
+    heard: Option<HeardTime>,
 }
 
 impl Way {
@@ -118,36 +126,43 @@ impl Way {
             certificates: parts.certificates.clone(),
             clock: parts.clock.clone(),
             connected: None,
+            heard: None,
         }
     }
 
-    /// Asks which of these keyspaces the site does not accept. Returns their indexes, and the id of the site's cluster.
+    /// Returns the name of the site.
+    pub(super) fn site_name(&self) -> &str {
+        self.site.name()
+    }
+
+    /// Asks which of these keyspaces the site does not accept. Returns their indexes, and the rest of the answer.
     pub(super) async fn share(
         &mut self,
         keyspaces: Vec<SharedKeyspace>,
-    ) -> Result<(Vec<usize>, String), WayError> {
+        cluster_id: String,
+    ) -> Result<(Vec<usize>, ShareResponse), WayError> {
         let asked = keyspaces.len();
         let request = ShareRequest {
             from: self.own_name.clone(),
             to: self.site.name().to_owned(),
             keyspaces,
+            cluster_id,
         };
         let mut client = self.client().await?;
         let answer = in_time(client.share(request)).await;
-        let ShareResponse {
-            refused,
-            cluster_id,
-        } = self.judged(answer)?;
-        Ok((places(refused, asked)?, cluster_id))
+        let mut answer = self.judged(answer)?;
+        Ok((places(std::mem::take(&mut answer.refused), asked)?, answer))
     }
 
     /// Sends states for the site to merge. Returns the reason for each that it refused, and an empty text for the
-    /// others.
+    /// others. `read_at`: when the reading of the first one began.
     pub(super) async fn merge(
         &mut self,
         states: Vec<RecordState>,
+        read_at: Instant,
     ) -> Result<Vec<String>, WayError> {
-        self.call_merge(states, within_ms(), false).await
+        self.merge_by(states, (read_at + STATE_LIFETIME, false))
+            .await
     }
 
     /// Sends states like [`Self::merge`], which a majority of the site's owners has to hold by the deadline.
@@ -156,47 +171,63 @@ impl Way {
         states: Vec<RecordState>,
         deadline: Instant,
     ) -> Result<Vec<String>, WayError> {
-        let left = deadline.saturating_duration_since(self.clock.now());
-        let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        self.call_merge(states, left_ms.min(within_ms()), true)
-            .await
+        self.merge_by(states, (deadline, true)).await
+    }
+
+    async fn merge_by(
+        &mut self,
+        states: Vec<RecordState>,
+        terms @ (_, by_majority): (Instant, bool),
+    ) -> Result<Vec<String>, WayError> {
+        let sent = states.len();
+        let mut answer = self.call_merge(states.clone(), terms).await?;
+        if answer.is_late {
+            // The time of the node that answers was not known. Now it is.
+            answer = self.call_merge(states, terms).await?;
+        }
+        if answer.is_late {
+            return Err(WayError::Late);
+        }
+        if by_majority && !answer.by_majority {
+            return Err(WayError::TooOld);
+        }
+        if answer.refusals.len() != sent {
+            return Err(WayError::Odd);
+        }
+        if reaches_no_owners(&answer.refusals) {
+            self.leave_soon();
+        }
+        Ok(answer.refusals)
     }
 
     async fn call_merge(
         &mut self,
         states: Vec<RecordState>,
-        within_ms: u32,
-        by_majority: bool,
-    ) -> Result<Vec<String>, WayError> {
-        let sent = states.len();
+        (deadline, by_majority): (Instant, bool),
+    ) -> Result<MergeResponse, WayError> {
+        let mut client = self.client().await?;
+        let not_after = self.heard.map(|heard| heard.convert(deadline));
         let request = MergeRequest {
             from: self.own_name.clone(),
             to: self.site.name().to_owned(),
-            within_ms,
+            within_ms: within_ms(),
             states,
             by_majority,
+            not_after: Some(not_after.unwrap_or_default()),
         };
-        let mut client = self.client().await?;
         let answer = in_time(client.merge(request)).await;
         let answer = self.judged(answer)?;
-        if by_majority && !answer.by_majority {
-            return Err(WayError::TooOld);
-        }
-        let refusals = answer.refusals;
-        if refusals.len() != sent {
-            return Err(WayError::Odd);
-        }
-        if reaches_no_owners(&refusals) {
-            self.leave_soon();
-        }
-        Ok(refusals)
+        let at = self.clock.now();
+        self.heard = answer.time.map(|told| HeardTime { told, at });
+        Ok(answer)
     }
 
-    /// Sends digests of records. Returns the indexes of those that the site holds in another state.
+    /// Sends digests of records. Returns the indexes of those that the site holds in another state, each with whether
+    /// it has no record at all.
     pub(super) async fn compare(
         &mut self,
         records: Vec<RecordDigest>,
-    ) -> Result<Vec<usize>, WayError> {
+    ) -> Result<Vec<(usize, bool)>, WayError> {
         let sent = records.len();
         let request = CompareRequest {
             from: self.own_name.clone(),
@@ -206,7 +237,32 @@ impl Way {
         };
         let mut client = self.client().await?;
         let answer = in_time(client.compare(request)).await;
-        places(self.judged(answer)?.differing, sent)
+        let answer = self.judged(answer)?;
+        let absent: BTreeSet<_> = places(answer.absent, sent)?.into_iter().collect();
+        let differing = places(answer.differing, sent)?.into_iter();
+        Ok(differing.map(|at| (at, absent.contains(&at))).collect())
+    }
+
+    /// Asks the site to confirm tombstones. The names of the two sites are filled in.
+    pub(super) async fn confirm_tombstones(
+        &mut self,
+        mut request: ConfirmTombstonesRequest,
+    ) -> Result<ConfirmTombstonesResponse, WayError> {
+        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        let mut client = self.client().await?;
+        let answer = in_time(client.confirm_tombstones(request)).await;
+        self.judged(answer)
+    }
+
+    /// Asks the site to remove tombstones. The names of the two sites are filled in.
+    pub(super) async fn remove_tombstones(
+        &mut self,
+        mut request: RemoveTombstonesRequest,
+    ) -> Result<RemoveTombstonesResponse, WayError> {
+        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        let mut client = self.client().await?;
+        let answer = in_time(client.remove_tombstones(request)).await;
+        self.judged(answer)
     }
 
     /// Returns how long to wait after a failure. Only the first of several failures in a row is logged.
@@ -281,6 +337,7 @@ impl Way {
         let client = SitesClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        self.heard = None;
         self.connected = Some(Connected {
             client: client.clone(),
             until: now + LASTS,

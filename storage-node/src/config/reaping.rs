@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_cluster::reaping::Pace;
+use annulus_cluster::site_notes::STATE_LIFETIME;
 use annulus_replica::replica::TombstoneRule;
 use serde::Deserialize;
 
@@ -99,10 +100,11 @@ impl Reaping {
     /// each ends by its deadline, but a message's age may be underestimated by the duration of a greeting, for which
     /// another request timeout leaves room.
     pub(crate) fn pace(&self, limits: &Limits) -> Pace {
+        let longest = limits.max_request_timeout.max(BACKGROUND_DEADLINE);
         Pace {
             interval: self.interval,
-            settle: limits.max_request_timeout.max(BACKGROUND_DEADLINE)
-                + limits.max_request_timeout,
+            settle: longest + limits.max_request_timeout,
+            settle_sites: longest.max(STATE_LIFETIME) + limits.max_request_timeout,
             request_timeout: REQUEST_TIMEOUT.min(limits.max_request_timeout),
             scan_bytes_per_second: self.scan_bytes_per_second,
             keys_per_second: self.keys_per_second,

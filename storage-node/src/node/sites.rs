@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::net::Network;
-use annulus_cluster::sites::{self, SiteMetrics, SitesParts};
+use annulus_cluster::reaping::{ForSites, ReaperParts};
+use annulus_cluster::sites::{self, OtherSites, OwnTime, SiteMetrics, SitesParts};
 use annulus_tls::SiteCertificates;
 use prometheus_client::registry::Registry;
 
@@ -51,16 +51,19 @@ impl SitesPort {
         })))
     }
 
-    /// Starts the tasks that send to other sites, and returns what is needed to serve their requests; `None` if there
-    /// are no other sites. The tasks end at the background's `stop`.
+    /// Starts the tasks that send to other sites, which end at the background's `stop`.
+    ///
+    /// Returns what is needed to serve their requests (`None` if there are no other sites), and the reaper's connections.
     pub(super) fn serve(
         self,
         around: &Upkeep<'_>,
-        coordinator: &Coordinator,
+        reaper: &ReaperParts,
         background: &Background,
         registry: &mut Registry,
-    ) -> Option<SitesServing> {
-        let open = self.0?;
+    ) -> (Option<SitesServing>, OtherSites) {
+        let Some(open) = self.0 else {
+            return (None, OtherSites::default());
+        };
         let metrics = SiteMetrics::default();
         metrics.register(registry, around.site_notes, around.clock);
         let parts = SitesParts {
@@ -85,16 +88,20 @@ impl SitesPort {
         tracing::info!(address = %open.address, "listening for other sites");
         let door = SitesDoor {
             name: around.config.sites.name.clone(),
-            coordinator: coordinator.clone(),
+            coordinator: reaper.coordinator.clone(),
+            reaping: ForSites::new(around.config.sites.name.clone(), reaper.clone()),
+            time: OwnTime::new(around.randomness.u64(), around.clock.now()),
+            recent: around.config.hints.ttl,
             keyspaces: around.keyspaces.clone(),
             notes: around.site_notes.clone(),
             replica: around.data.replica.clone(),
             clock: around.clock.clone(),
         };
-        Some(SitesServing {
-            listener: open.listener,
-            door,
-        })
+        let listener = open.listener;
+        (
+            Some(SitesServing { listener, door }),
+            OtherSites::new(&parts),
+        )
     }
 }
 

@@ -13,7 +13,7 @@ use annulus_cluster::hints::{Replayer, ReplayerParts};
 use annulus_cluster::membership::MembershipView;
 use annulus_cluster::moves::{MoveMetrics, MovePace, Moves, MovesParts};
 use annulus_cluster::peer::Peers;
-use annulus_cluster::reaping::{Reaper, ReaperParts, ReapingMetrics, ReapingStatus};
+use annulus_cluster::reaping::{ReaperParts, ReapingMetrics, ReapingStatus};
 use annulus_cluster::rebuild::{OtherCopies, RebuildMetrics, Rebuilder, RebuilderParts};
 use annulus_cluster::site_notes::SiteNotes;
 use annulus_replica::clock::Clock;
@@ -115,16 +115,11 @@ impl Upkeep<'_> {
         })
     }
 
-    /// Starts the reaper, which removes tombstones of deleted keys. It ends at the background's `stop`.
-    pub(super) fn reap(
-        &self,
-        coordinator: &Coordinator,
-        background: &Background,
-        registry: &mut Registry,
-    ) -> ReapingStatus {
-        let (status, metrics) = (ReapingStatus::default(), ReapingMetrics::default());
+    /// Returns the parts of the reaper, which removes tombstones of deleted keys.
+    pub(super) fn reaper(&self, coordinator: &Coordinator, registry: &mut Registry) -> ReaperParts {
+        let metrics = ReapingMetrics::default();
         metrics.register(registry);
-        let reaper = Reaper::new(ReaperParts {
+        ReaperParts {
             placement: self.data.placement.clone(),
             keyspaces: self.keyspaces.clone(),
             replica: self.data.replica.clone(),
@@ -136,11 +131,9 @@ impl Upkeep<'_> {
             overload: self.data.overload.clone(),
             clock: self.clock.clone(),
             pace: self.config.reaping.pace(&self.config.limits),
-            status: status.clone(),
+            status: ReapingStatus::default(),
             metrics,
-        });
-        background.links.spawn(reaper.run(background.stop.clone()));
-        status
+        }
     }
 
     /// Starts this node's part in moving partitions between nodes. It ends at the background's `stop`.

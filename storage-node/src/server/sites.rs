@@ -1,24 +1,27 @@
 //! The service for other sites: what their nodes send is merged into the copies of all owners here.
 //!
-//! Invariant: another site only reaches records of keyspaces that both sites share.
+//! Invariants: another site only reaches records of keyspaces that both sites share; no state is merged after the end of
+//! its lifetime.
 //!
-//! Leaves to others: who is let in (`listener`), how owners are reached (`coordinator`).
+//! Leaves to others: who is let in (`listener`), how owners are reached (`coordinator`), tombstones (`reaping`).
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::KeyState;
+use annulus_causality::{HlcStamp, KeyState};
 use annulus_cluster::coordinator::Coordinator;
-use annulus_cluster::peer::MAX_MESSAGE_BYTES;
+use annulus_cluster::peer::{MAX_MESSAGE_BYTES, MAX_TOMBSTONES};
+use annulus_cluster::reaping::ForSites;
 use annulus_cluster::site_notes::SiteNotes;
-use annulus_cluster::sites::{CALL_TIMEOUT, MOST_RECORDS, read_keyspace, read_record};
+use annulus_cluster::sites::{CALL_TIMEOUT, MOST_RECORDS, OwnTime, read_keyspace, read_record};
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
-    CompareRequest, CompareResponse, MergeRequest, MergeResponse, RecordDigest, RecordState,
-    ShareRequest, ShareResponse,
+    CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
+    MergeRequest, MergeResponse, Record, RecordState, RemoveTombstonesRequest,
+    RemoveTombstonesResponse, ShareRequest, ShareResponse,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::Keyspaces;
@@ -42,6 +45,10 @@ pub(crate) struct SitesDoor {
     /// Name of this site, as the other sites know it.
     pub(crate) name: String,
     pub(crate) coordinator: Coordinator,
+    pub(crate) reaping: ForSites,
+    pub(crate) time: OwnTime,
+    /// Age up to which a state is taken that comes without a deadline.
+    pub(crate) recent: Duration,
     pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) notes: SiteNotes,
     pub(crate) replica: Replica,
@@ -106,9 +113,20 @@ impl SitesService {
         self.parts.clock.now() + within.min(CALL_TIMEOUT)
     }
 
+    /// Returns until when the states of a call may be merged; `None`: it is too late, or nobody can tell.
+    fn merge_deadline(&self, request: &MergeRequest) -> Option<Instant> {
+        let (now, deadline) = (self.parts.clock.now(), self.deadline(request.within_ms));
+        let Some(not_after) = request.not_after else {
+            return Some(deadline);
+        };
+        let left = self.parts.time.left(not_after, now)?;
+        Some(deadline.min(now + left.min(CALL_TIMEOUT)))
+    }
+
+    /// Merges one state. `is_dated`: whether the deadline counts from the reading of the state.
     async fn merge_one(
         &self,
-        sent: RecordState,
+        (sent, is_dated): (RecordState, bool),
         terms: (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
         let known = (&*self.parts.keyspaces, &self.parts.notes);
@@ -118,14 +136,45 @@ impl SitesService {
             let message = format!("state: {error}");
             RequestError::rejected(ErrorCode::InvalidArgument, message)
         })?;
+        if !is_dated {
+            self.check_recent(&state)?;
+        }
         self.parts.coordinator.take_in(record, state, terms).await
     }
 
-    async fn is_same(&self, sent: RecordDigest, deadline: Instant) -> Result<bool, RequestError> {
+    /// Refuses a state without a deadline unless it is as young as a hint may be. Then no tombstone of it is gone yet.
+    fn check_recent(&self, state: &KeyState) -> Result<(), RequestError> {
+        let written_ms = state.max_stamp().map_or(0, HlcStamp::ms);
+        let age_ms = self.parts.clock.wall_ms().saturating_sub(written_ms);
+        if Duration::from_millis(age_ms) < self.parts.recent {
+            return Ok(());
+        }
+        let message = "an old state without a deadline may have been deleted since; upgrade the site that sends it";
+        Err(RequestError::rejected(ErrorCode::Unsupported, message))
+    }
+
+    /// Returns the digest that this site has of a record; `None`: it has no record.
+    async fn digest(
+        &self,
+        record: Option<Record>,
+        deadline: Instant,
+    ) -> Result<Option<u64>, RequestError> {
         let known = (&*self.parts.keyspaces, &self.parts.notes);
-        let record = read_record(sent.record, known)?;
-        let own = self.parts.coordinator.digest(record, deadline).await?;
-        Ok(own == Some(sent.digest))
+        let record = read_record(record, known)?;
+        self.parts.coordinator.digest(record, deadline).await
+    }
+
+    /// Admits a call about tombstones, of which fewer fit into one call than of other records.
+    fn admit_tombstones(
+        &self,
+        sites: (&str, &str),
+        tombstones: usize,
+    ) -> Result<SemaphorePermit<'_>, Status> {
+        if tombstones > MAX_TOMBSTONES {
+            let message = format!("a call has {MAX_TOMBSTONES} tombstones at most");
+            return Err(Status::invalid_argument(message));
+        }
+        self.admit(sites, tombstones)
     }
 }
 
@@ -139,6 +188,10 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         let _call = self.admit(sites, request.keyspaces.len())?;
         let known = (&*self.parts.keyspaces, &self.parts.notes);
+        let mut others = self.parts.notes.sites().iter();
+        if let Some(site) = others.find(|site| site.name() == request.from) {
+            site.met(&request.cluster_id);
+        }
         let mut refused = Vec::new();
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
             match read_keyspace((&shared.name, &shared.conflict), known) {
@@ -159,6 +212,7 @@ impl Sites for SitesService {
         Ok(Response::new(ShareResponse {
             refused,
             cluster_id: placement.cluster_id().to_string(),
+            sites: Vec::from_iter(self.parts.notes.names(&self.parts.name)),
         }))
     }
 
@@ -169,13 +223,20 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         let _call = self.admit(sites, request.states.len())?;
-        let deadline = self.deadline(request.within_ms);
-        let by_majority = request.by_majority;
+        let time = || Some(self.parts.time.tell(self.parts.clock.now()));
+        let Some(deadline) = self.merge_deadline(&request) else {
+            return Ok(Response::new(MergeResponse {
+                time: time(),
+                is_late: true,
+                ..MergeResponse::default()
+            }));
+        };
+        let (by_majority, is_dated) = (request.by_majority, request.not_after.is_some());
         let level = by_majority.then_some(Consistency::Quorum);
         let merges = (0_u32..)
             .zip(request.states)
             .map(|(place, sent)| async move {
-                let merged = self.merge_one(sent, (level, deadline)).await;
+                let merged = self.merge_one((sent, is_dated), (level, deadline)).await;
                 let refusal = merged.map_or_else(
                     |error| {
                         tracing::debug!(%error, "a state of another site was not taken");
@@ -190,6 +251,8 @@ impl Sites for SitesService {
         Ok(Response::new(MergeResponse {
             refusals: refusals.into_values().collect(),
             by_majority,
+            time: time(),
+            is_late: false,
         }))
     }
 
@@ -204,13 +267,40 @@ impl Sites for SitesService {
         let looks = (0_u32..)
             .zip(request.records)
             .map(|(place, sent)| async move {
-                // A record that can't be read now counts as different: it is sent, and refused then if it still can't
-                // be read.
-                let is_same = self.is_same(sent, deadline).await.unwrap_or(false);
-                (!is_same).then_some(place)
+                (place, sent.digest, self.digest(sent.record, deadline).await)
             });
-        let looks = stream::iter(looks).buffer_unordered(AT_ONCE);
-        let differing = looks.filter_map(std::future::ready).collect().await;
-        Ok(Response::new(CompareResponse { differing }))
+        let mut looks = stream::iter(looks).buffer_unordered(AT_ONCE);
+        let mut answer = CompareResponse::default();
+        while let Some((place, theirs, own)) = looks.next().await {
+            // A record that can't be read now counts as different: it is sent, and refused then if it still can't be
+            // read.
+            if own != Ok(Some(theirs)) {
+                answer.differing.push(place);
+            }
+            if own == Ok(None) {
+                answer.absent.push(place);
+            }
+        }
+        Ok(Response::new(answer))
+    }
+
+    async fn confirm_tombstones(
+        &self,
+        request: Request<ConfirmTombstonesRequest>,
+    ) -> Result<Response<ConfirmTombstonesResponse>, Status> {
+        let request = request.into_inner();
+        let sites = (&*request.from, &*request.to);
+        let _call = self.admit_tombstones(sites, request.tombstones.len())?;
+        Ok(Response::new(self.parts.reaping.confirm(request).await))
+    }
+
+    async fn remove_tombstones(
+        &self,
+        request: Request<RemoveTombstonesRequest>,
+    ) -> Result<Response<RemoveTombstonesResponse>, Status> {
+        let request = request.into_inner();
+        let sites = (&*request.from, &*request.to);
+        let _call = self.admit_tombstones(sites, request.tombstones.len())?;
+        Ok(Response::new(self.parts.reaping.remove(request).await))
     }
 }

@@ -25,6 +25,7 @@ pub(super) fn pace() -> Pace {
     Pace {
         interval: Duration::from_secs(1),
         settle: Duration::from_secs(11),
+        settle_sites: Duration::ZERO, // simulated clusters have no other sites
         request_timeout: Duration::from_secs(1),
         scan_bytes_per_second: 1 << 20,
         keys_per_second: 1000,

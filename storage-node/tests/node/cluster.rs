@@ -23,6 +23,9 @@ use crate::process::{FREE_SPACE, free_addresses};
 /// Timeout for everything that must happen, long enough for a busy machine.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
+/// The id and the hash seed of a cluster, unless a test has several.
+const USUAL: (Uuid, HashSeed) = (Uuid::from_u128(9), HashSeed(7));
+
 /// A ring of nodes. Its data is deleted when this is dropped.
 pub(crate) struct Cluster {
     nodes: Vec<Option<Node>>,
@@ -80,6 +83,16 @@ impl Cluster {
         engine: EngineKind,
         change: impl Fn(&mut Config),
     ) -> Self {
+        Self::start_as(USUAL, count, engine, change).await
+    }
+
+    /// Starts nodes like [`Self::start_with`], as the cluster with this id and hash seed.
+    pub(crate) async fn start_as(
+        cluster: (Uuid, HashSeed),
+        count: usize,
+        engine: EngineKind,
+        change: impl Fn(&mut Config),
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (mut nodes, mut configs) = (Vec::new(), Vec::new());
         for number in 0..count {
@@ -89,7 +102,7 @@ impl Cluster {
             configs.push(config);
         }
         let addresses: Vec<_> = nodes.iter().map(Node::addresses).collect();
-        let placement = founding(&nodes);
+        let placement = founding_as(cluster, &nodes);
         let nodes = nodes.into_iter().map(Some).collect();
         let http = reqwest::Client::new();
         let cluster = Self {
@@ -298,6 +311,10 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 
 /// Returns the first placement of these nodes.
 pub(crate) fn founding(nodes: &[Node]) -> Placement {
+    founding_as(USUAL, nodes)
+}
+
+fn founding_as((id, seed): (Uuid, HashSeed), nodes: &[Node]) -> Placement {
     let mut members: Vec<_> = nodes
         .iter()
         .enumerate()
@@ -306,14 +323,7 @@ pub(crate) fn founding(nodes: &[Node]) -> Placement {
     members.sort_by_key(|member| member.id);
     let copies = ReplicationFactor::new(u8::try_from(nodes.len().min(3)).unwrap()).unwrap();
     let partitions = PartitionCount::new(16).unwrap();
-    found(
-        Uuid::from_u128(9),
-        HashSeed(7),
-        partitions,
-        copies,
-        &members,
-    )
-    .unwrap()
+    found(id, seed, partitions, copies, &members).unwrap()
 }
 
 /// Returns a node as a member of the placement.
@@ -334,13 +344,18 @@ pub(crate) fn member(number: usize, id: NodeId, addresses: Addresses) -> annulus
 }
 
 /// Waits until a condition is true.
-pub(crate) async fn until(mut is_so: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(is_so: impl AsyncFnMut() -> bool) {
+    until_within(SOON, is_so).await;
+}
+
+/// Waits until a condition is true that is known to take its time.
+pub(crate) async fn until_within(limit: Duration, mut is_so: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !is_so().await {
             tokio::time::sleep(Duration::from_millis(10)).await; // paced: between two looks
         }
     };
-    tokio::time::timeout(SOON, waiting)
+    tokio::time::timeout(limit, waiting)
         .await
         .expect("it does not come to pass");
 }

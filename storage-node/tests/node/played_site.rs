@@ -8,8 +8,9 @@ use std::time::Duration;
 use annulus_node::config::{Config, EngineKind};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
-    CompareRequest, CompareResponse, MergeRequest, MergeResponse, Record, ShareRequest,
-    ShareResponse,
+    CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
+    MergeRequest, MergeResponse, Record, RemoveTombstonesRequest, RemoveTombstonesResponse,
+    ShareRequest, ShareResponse,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -19,7 +20,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
 use crate::cluster::{Cluster, until};
-use crate::sites::figure;
+use crate::reaping::{hurry, keys};
+use crate::sites::{figure, held_up};
 
 /// Number of keys that put four into one of the 16 partitions at least.
 const KEYS: usize = 49;
@@ -36,6 +38,10 @@ struct Played {
     refuses_first: bool,
     /// Number of connections, from the first, that lead to a node which does not reach the others.
     cut_off: usize,
+    /// The id of its cluster, after a common beginning.
+    cluster: usize,
+    /// The sites that it names.
+    sites: Vec<String>,
     connections: Vec<SocketAddr>,
     held: BTreeSet<Vec<u8>>,
     refused: BTreeSet<Vec<u8>>,
@@ -89,7 +95,8 @@ impl Sites for PlayedSite {
         let refused = places.filter(|_| !takes).map(|(place, _)| place);
         Ok(Response::new(ShareResponse {
             refused: refused.collect(),
-            cluster_id: "played".to_owned(),
+            cluster_id: format!("played-{}", played.cluster),
+            sites: played.sites.clone(),
         }))
     }
 
@@ -133,12 +140,31 @@ impl Sites for PlayedSite {
             !played.held.contains(&key)
         });
         let differing = lacking.map(|(place, _)| place).collect();
-        Ok(Response::new(CompareResponse { differing }))
+        let absent = Vec::new();
+        Ok(Response::new(CompareResponse { differing, absent }))
+    }
+
+    async fn confirm_tombstones(
+        &self,
+        _: Request<ConfirmTombstonesRequest>,
+    ) -> Result<Response<ConfirmTombstonesResponse>, Status> {
+        Err(Status::unimplemented("as an earlier version"))
+    }
+
+    async fn remove_tombstones(
+        &self,
+        _: Request<RemoveTombstonesRequest>,
+    ) -> Result<Response<RemoveTombstonesResponse>, Status> {
+        Err(Status::unimplemented("as an earlier version"))
     }
 }
 
 /// Starts a cluster of one node that shares `data` with a played site.
 async fn start_beside(site: &PlayedSite) -> Cluster {
+    start_beside_with(site, |_| ()).await
+}
+
+async fn start_beside_with(site: &PlayedSite, change: impl Fn(&mut Config)) -> Cluster {
     let addresses = vec![site.start().await.to_string()];
     let configure = |config: &mut Config| {
         "fra".clone_into(&mut config.sites.name);
@@ -147,6 +173,7 @@ async fn start_beside(site: &PlayedSite) -> Cluster {
         config.sites.listen = "127.0.0.1:0".parse().unwrap();
         config.sites.compare_interval = Duration::from_secs(1);
         config.sites.compare_bytes_per_second = 1 << 30;
+        change(config);
     };
     Cluster::start_with(1, EngineKind::Memory, configure).await
 }
@@ -204,4 +231,28 @@ async fn a_site_that_does_not_say_that_a_majority_holds_a_write_has_not_confirme
     assert_eq!(error["outcome"], "unknown", "{answer:?}");
     assert!(error["message"].as_str().unwrap().contains("too old"));
     assert_eq!(cluster.get(0, "/v1/data/k").await.body["value"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn where_a_removal_can_not_be_shown_to_be_safe_the_tombstone_stays_and_the_status_says_why() {
+    let site = PlayedSite::default();
+    let cluster = start_beside_with(&site, hurry).await;
+    for (method, body) in [("PUT", r#"{"value": 1}"#), ("DELETE", "")] {
+        let answer = cluster.send(0, method, "/v1/data/k", body).await;
+        assert!(answer.status < 300, "{answer:?}");
+    }
+    for (sites, number, reason) in [
+        ("", 0, "site_too_old"),
+        ("ams fra zrh", 0, "site_lists_differ"),
+        ("ams fra", 0, "site_refuses_keyspace"),
+        ("ams fra", 1, "site_replaced"),
+    ] {
+        {
+            let mut played = site.0.lock();
+            played.sites = sites.split_whitespace().map(str::to_owned).collect();
+            played.cluster = number;
+        }
+        until(async || held_up(&cluster, reason).await == 1).await;
+    }
+    assert_eq!(keys(&cluster, 0).await, 1);
 }

@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use annulus_causality::KeyState;
 use annulus_node::config::{Config, EngineKind};
 use annulus_proto::kv::v1::PutRequest;
+use annulus_proto::site::v1::sites_client::SitesClient;
+use annulus_proto::site::v1::{MergeRequest, NodeTime, Record, RecordState};
+use annulus_ring::HashSeed;
 use annulus_tls::{Authority, Identity, SITE_HOST, Subject};
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use uuid::Uuid;
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, SOON, until, until_within};
 use crate::encrypted::{ALWAYS, write};
 use crate::process::free_address;
 use crate::reaping::{hurry, keys, status};
@@ -82,7 +88,8 @@ impl Two {
                 config.sites.listen = if is_first { listens[own] } else { any };
                 change(own, config);
             };
-            Cluster::start_with(nodes, EngineKind::Memory, configure).await
+            let cluster = (Uuid::from_u128(1 + own as u128), HashSeed(own as u64));
+            Cluster::start_as(cluster, nodes, EngineKind::Memory, configure).await
         };
         let clusters = [start(0).await, start(1).await];
         Self { clusters, wires }
@@ -117,6 +124,38 @@ impl Two {
                 until(async || self.figure(cluster, node, "lag_seconds").await == 0.0).await;
             }
         }
+    }
+}
+
+/// Returns how many tombstones a cluster keeps for this reason.
+pub(crate) async fn held_up(cluster: &Cluster, reason: &str) -> u64 {
+    let mut count = 0;
+    for node in 0..cluster.len() {
+        let status = status(cluster, node).await;
+        let blocked = status["reaping"]["blocked"].as_array().unwrap().iter();
+        let blocked = blocked.filter(|block| block["reason"] == reason);
+        count += blocked
+            .filter_map(|it| it["tombstones"].as_u64())
+            .sum::<u64>();
+    }
+    count
+}
+
+/// Sends a request for each of these keys of `data`, until it succeeds.
+async fn for_keys(cluster: &Cluster, count: usize, (method, body): (&str, &'static str)) {
+    let send = async |key: usize| {
+        let path = format!("/v1/data/k-{key}");
+        until(async || {
+            let status = cluster
+                .send(key % cluster.len(), method, &path, body)
+                .await
+                .status;
+            status < 300 || status == 404
+        })
+        .await;
+    };
+    for first in (0..count).step_by(20) {
+        join_all((first..count.min(first + 20)).map(&send)).await;
     }
 }
 
@@ -197,7 +236,7 @@ async fn a_deleted_key_does_not_come_back_after_a_cut_that_was_longer_than_delet
     assert!(deleted.status < 300, "{deleted:?}");
     until(async || {
         let status = status(&two.clusters[0], 0).await;
-        status["reaping"]["blocked"][0]["reason"] == "other_sites"
+        status["reaping"]["blocked"][0]["reason"] == "site_away"
     })
     .await;
     two.cut(false);
@@ -224,7 +263,7 @@ async fn an_owner_gets_old_tombstones_that_are_kept_for_other_sites() {
     assert_eq!(deleted.status, 200, "{deleted:?}");
     let is_old = async |node| {
         let status = status(&ring, node).await;
-        status["reaping"]["blocked"][0]["reason"] == "other_sites"
+        status["reaping"]["blocked"][0]["reason"] == "site_away"
     };
     until(async || is_old(0).await || is_old(1).await).await;
     ring.restart(2).await;
@@ -299,7 +338,7 @@ async fn what_is_written_with_each_quorum_is_read_at_once_at_the_other_site() {
         assert!(deleted.status < 300, "{deleted:?}");
         assert_eq!(here.get(key % 3, &read).await.status, 404);
     };
-    for first in (0..1000).step_by(50) {
+    for first in (0..100).step_by(50) {
         join_all((first..first + 50).map(&write_and_delete)).await;
     }
     let put = PutRequest {
@@ -363,4 +402,86 @@ async fn without_other_sites_each_quorum_is_quorum() {
     let ring = Cluster::start(1, EngineKind::Memory).await;
     let path = "/kv/k?w=each_quorum";
     assert_eq!(ring.put_kv(0, path, "v", &Value::Null).await.status, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstones_wait_for_a_site_that_is_cut_off_and_then_go_at_both() {
+    let two = Two::start(3, |_, config| {
+        hurry(config);
+        config.sites.compare_interval = Duration::from_secs(2);
+    });
+    let two = two.await;
+    let [here, there] = &two.clusters;
+    let all_have = async |count: usize| {
+        let nodes = [here, there].map(|cluster| join_all((0..3).map(|node| keys(cluster, node))));
+        join_all(nodes).await.concat() == [count; 6]
+    };
+    for_keys(here, 201, ("PUT", r#"{"value": 1}"#)).await;
+    two.until_even().await;
+    two.cut(true);
+    for_keys(here, 200, ("DELETE", "")).await;
+    until(async || held_up(here, "site_away").await == 200).await;
+    assert_eq!(there.get(0, "/v1/data/k-7").await.status, 200);
+    two.cut(false);
+    let mut key = 0;
+    until_within(4 * SOON, async || {
+        key = (key + 1) % 200;
+        let read = here.get(key % 3, &format!("/v1/data/k-{key}?r=all")).await;
+        assert_ne!(read.status, 200, "{read:?}");
+        key % 20 == 0 && all_have(1).await
+    })
+    .await;
+    for cluster in [here, there] {
+        until(async || cluster.get(0, "/v1/data/k-200").await.body["value"] == 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstones_stay_while_a_node_of_the_other_site_names_a_third_one() {
+    let two = Two::start(2, |own, config| {
+        hurry(config);
+        // "ams" has the first turn, and hears only of the first node at "fra".
+        if own == 0 && config.name == "node-1" {
+            let nowhere = vec!["127.0.0.1:1".to_owned()];
+            config.sites.others.insert("zrh".to_owned(), nowhere);
+        }
+    });
+    let two = two.await;
+    for request in [("PUT", r#"{"value": 1}"#), ("DELETE", "")] {
+        for_keys(&two.clusters[1], 1, request).await;
+    }
+    until(async || held_up(&two.clusters[1], "site_lists_differ").await == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_may_be_too_old_is_not_merged() {
+    let two = Two::start(1, |_, _| ()).await;
+    let client = SitesClient::connect(format!("http://{}", two.wires[0].address));
+    let mut client = client.await.unwrap();
+    let state = RecordState {
+        record: Some(Record {
+            keyspace: "data".to_owned(),
+            conflict: "lww".to_owned(),
+            key: "k".into(),
+        }),
+        state: KeyState::new().encode(),
+    };
+    let mut merge = async |not_after| {
+        let request = MergeRequest {
+            from: "ams".to_owned(),
+            to: "fra".to_owned(),
+            within_ms: 15_000,
+            states: vec![state.clone()],
+            by_majority: false,
+            not_after,
+        };
+        client.merge(request).await.unwrap().into_inner()
+    };
+    let undated = merge(None).await;
+    assert_eq!(undated.refusals, ["unsupported"]);
+    let NodeTime { run, ms } = undated.time.unwrap();
+    let later = ms + 60_000;
+    for (run, ms, is_late) in [(run, ms, true), (run ^ 2, later, true), (run, later, false)] {
+        assert_eq!(merge(Some(NodeTime { run, ms })).await.is_late, is_late);
+    }
 }

@@ -29,6 +29,7 @@ use crate::site_notes::SiteNotes;
 const PACE: Pace = Pace {
     interval: Duration::from_millis(10),
     settle: Duration::from_millis(1),
+    settle_sites: Duration::ZERO,
     request_timeout: Duration::from_secs(5),
     scan_bytes_per_second: 1 << 30,
     keys_per_second: 1 << 20,

@@ -158,6 +158,7 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     let pace = Pace {
         interval: Duration::from_millis(50),
         settle: Duration::ZERO,
+        settle_sites: Duration::ZERO,
         request_timeout: Duration::from_secs(5),
         scan_bytes_per_second: 1 << 30,
         keys_per_second: 400,

@@ -1,0 +1,233 @@
+//! Carries out this site's part of the two phases for the reaper of another site.
+//!
+//! The keys of one call lie in any partitions here, since each ring has its own hash. Nothing is kept between the
+//! phases: the caller gets a receipt with the placement's epoch and the vnodes, and brings it back.
+//!
+//! Invariant: a tombstone is confirmed and removed by the same rules as for this site's own reaper.
+
+use std::collections::BTreeMap;
+
+use annulus_causality::VnodeId;
+use annulus_proto::site::v1::{
+    ConfirmTombstonesRequest, ConfirmTombstonesResponse, Receipt, RemoveTombstonesRequest,
+    RemoveTombstonesResponse, Tombstone, Vnode,
+};
+use annulus_replica::clock::milliseconds;
+use annulus_replica::replica::{KeyAddress, TombstoneFound};
+use annulus_ring::{NodeId, PartitionId, Placement, RingEpoch};
+use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
+
+use super::owners::Owners;
+use super::phases::{Confirmation, confirm};
+use super::reaper::ReaperParts;
+use super::tally::{Blocked, Reason};
+use crate::peer::NamedTombstone;
+use crate::peer::reclaiming::read_digest;
+use crate::site_notes::{Group, Obstacle, same_group};
+use crate::sites::{read_record, write_verdict};
+
+/// Most partitions of one call whose owners are asked at the same time.
+const PARTITIONS_AT_ONCE: usize = 32;
+
+/// The tombstones of a call that lie in one partition here.
+#[derive(Debug)]
+struct Part {
+    partition: PartitionId,
+    tombstones: Vec<NamedTombstone>,
+    /// Their places in the call.
+    places: Vec<usize>,
+}
+
+/// Answers the reapers of other sites. See the module's description.
+#[derive(Debug)]
+pub struct ForSites {
+    own_name: String,
+    parts: ReaperParts,
+}
+
+impl ForSites {
+    pub fn new(own_name: String, parts: ReaperParts) -> Self {
+        Self { own_name, parts }
+    }
+
+    /// Says for each tombstone whether all owners here hold it (phase 1).
+    pub async fn confirm(&self, request: ConfirmTombstonesRequest) -> ConfirmTombstonesResponse {
+        let count = request.tombstones.len();
+        let confirmed = self.confirm_all(request).await;
+        let (verdicts, receipt) = match confirmed {
+            Ok((verdicts, receipt)) => (verdicts, Some(receipt)),
+            Err(obstacle) => (vec![Err(obstacle); count], None),
+        };
+        ConfirmTombstonesResponse {
+            verdicts: verdicts.into_iter().map(write_verdict).collect(),
+            pause_ms: milliseconds(self.parts.pace.settle_sites),
+            receipt,
+        }
+    }
+
+    async fn confirm_all(
+        &self,
+        request: ConfirmTombstonesRequest,
+    ) -> Result<(Vec<Result<(), Obstacle>>, Receipt), Obstacle> {
+        let placement = self.parts.placement.current().ok_or(Obstacle::NotReady)?;
+        let theirs = request.sites.into_iter();
+        let theirs: Group = theirs.map(|site| (site.name, site.cluster_id)).collect();
+        self.check_group(&placement, &theirs)?;
+        let mut verdicts = vec![Err(Obstacle::RefusesKeyspace); request.tombstones.len()];
+        let mut receipt = Receipt {
+            cluster_id: placement.cluster_id().to_string(),
+            epoch: placement.epoch().0,
+            vnodes: Vec::new(),
+        };
+        let parts = self.split(&placement, request.tombstones);
+        let confirming = parts.iter().map(|part| self.confirm_part(&placement, part));
+        let confirming: Vec<_> = confirming.collect();
+        for (part, found) in parts.iter().zip(some_at_once(confirming).await) {
+            for (at, place) in part.places.iter().enumerate() {
+                verdicts[*place] = verdict_on(at, found.as_ref().ok());
+            }
+            let vnodes = found.into_iter().flat_map(|found| found.vnodes);
+            let vnodes = vnodes.map(|vnode| write_vnode(part.partition, vnode));
+            receipt.vnodes.extend(vnodes);
+        }
+        let members = self.owners().members_name_same_sites(&placement).await;
+        members.map_err(|blocked| match blocked.reason {
+            Reason::Site(obstacle) => obstacle,
+            _ => Obstacle::NotReady,
+        })?;
+        Ok((verdicts, receipt))
+    }
+
+    /// Checks that the caller asks exactly the clusters that this site exchanges states with.
+    fn check_group(&self, placement: &Placement, theirs: &Group) -> Result<(), Obstacle> {
+        let notes = &self.parts.site_notes;
+        if let Some(obstacle) = notes.sites().iter().find_map(|site| site.obstacle()) {
+            return Err(obstacle);
+        }
+        let own = notes.group((&self.own_name, placement.cluster_id()));
+        same_group(&own, theirs)
+    }
+
+    async fn confirm_part(
+        &self,
+        placement: &Placement,
+        part: &Part,
+    ) -> Result<Confirmation, Blocked> {
+        let (owners, named) = (self.owners(), &part.tombstones);
+        let nodes = Owners::of(placement, part.partition);
+        if let Some(blocked) = owners.standing_block(placement, part.partition, &nodes) {
+            return Err(blocked);
+        }
+        owners.check_hints(placement, part.partition, named).await?;
+        confirm(named.len(), &owners.ask_all(placement, &nodes, named).await)
+    }
+
+    /// Removes tombstones from the vnodes that confirmed them (phase 2), and says for each whether it is gone.
+    pub async fn remove(&self, request: RemoveTombstonesRequest) -> RemoveTombstonesResponse {
+        let mut gone = vec![false; request.tombstones.len()];
+        let (Some(held), Some(receipt)) = (self.parts.placement.in_use(), request.receipt) else {
+            return RemoveTombstonesResponse { gone };
+        };
+        let placement: &Placement = &held.placement;
+        let mut parts = self.split(placement, request.tombstones);
+        let is_own = receipt.cluster_id == placement.cluster_id().to_string();
+        parts.retain(|part| is_own && held.admits(RingEpoch(receipt.epoch), Some(part.partition)));
+        let removing = parts.iter();
+        let removing = removing.map(|part| self.remove_part(placement, part, &receipt));
+        let removing: Vec<_> = removing.collect();
+        for (part, removed) in parts.iter().zip(some_at_once(removing).await) {
+            for (place, is_gone) in part.places.iter().zip(removed.unwrap_or_default()) {
+                gone[*place] = is_gone;
+            }
+        }
+        RemoveTombstonesResponse { gone }
+    }
+
+    /// Returns for each tombstone whether it is gone at all owners; `None`: something is in the way.
+    async fn remove_part(
+        &self,
+        placement: &Placement,
+        part: &Part,
+        receipt: &Receipt,
+    ) -> Option<Vec<bool>> {
+        let (owners, named) = (self.owners(), &part.tombstones);
+        let mut removals = Vec::new();
+        for owner in Owners::of(placement, part.partition) {
+            let vnode = read_vnode(receipt, part.partition, owner)?;
+            removals.push(owners.remove_at(placement, (owner, vnode), named));
+        }
+        let hints = owners.check_hints(placement, part.partition, named);
+        hints.await.ok()?;
+        let mut gone = vec![true; named.len()];
+        for answer in join_all(removals).await {
+            for (is_gone, found) in gone.iter_mut().zip(answer.ok()?) {
+                *is_gone &= matches!(found, TombstoneFound::Same | TombstoneFound::Absent);
+            }
+        }
+        Some(gone)
+    }
+
+    /// Sorts tombstones by their partitions. Leaves out those that are not of a shared keyspace, or can't be read.
+    fn split(&self, placement: &Placement, tombstones: Vec<Tombstone>) -> Vec<Part> {
+        let known = (&*self.parts.keyspaces, &self.parts.site_notes);
+        let mut parts = BTreeMap::new();
+        for (place, Tombstone { record, digest }) in tombstones.into_iter().enumerate() {
+            let read = (read_record(record, known), read_digest(&digest));
+            let (Ok((keyspace, key)), Ok(digest)) = read else {
+                continue;
+            };
+            let partition = KeyAddress::of(placement, keyspace.clone(), key.clone()).partition();
+            let part = parts.entry(partition).or_insert_with(|| Part {
+                partition,
+                tombstones: Vec::new(),
+                places: Vec::new(),
+            });
+            part.places.push(place);
+            part.tombstones.push(NamedTombstone {
+                keyspace: keyspace.name.clone(),
+                key,
+                member: None,
+                through: None,
+                records: 1,
+                digest,
+            });
+        }
+        parts.into_values().collect()
+    }
+
+    fn owners(&self) -> Owners<'_> {
+        Owners { parts: &self.parts }
+    }
+}
+
+/// Returns the verdict on one tombstone of a partition. `found`: what its owners answered, if all did.
+fn verdict_on(at: usize, found: Option<&Confirmation>) -> Result<(), Obstacle> {
+    match found {
+        Some(found) if found.confirmed.contains(&at) => Ok(()),
+        Some(found) if found.different.contains(&at) => Err(Obstacle::Differs),
+        _ => Err(Obstacle::NotReady),
+    }
+}
+
+fn write_vnode(partition: PartitionId, (node, vnode): (NodeId, VnodeId)) -> Vnode {
+    Vnode {
+        partition: partition.0.into(),
+        node_id: node.0.to_string(),
+        vnode: vnode.0,
+    }
+}
+
+/// Returns the vnode with which an owner confirmed; `None`: it did not.
+fn read_vnode(receipt: &Receipt, partition: PartitionId, owner: NodeId) -> Option<VnodeId> {
+    let (partition, node_id) = (u32::from(partition.0), owner.0.to_string());
+    let mut vnodes = receipt.vnodes.iter();
+    let found = vnodes.find(|it| it.partition == partition && it.node_id == node_id);
+    found.map(|it| VnodeId(it.vnode))
+}
+
+/// Does the work of several partitions, some at a time. Returns the results in the same order.
+async fn some_at_once<F: Future>(work: Vec<F>) -> Vec<F::Output> {
+    let work = stream::iter(work).buffered(PARTITIONS_AT_ONCE);
+    work.collect().await
+}
