@@ -25,11 +25,13 @@ use crate::site_notes::{Awaited, STATE_LIFETIME, SiteLacks};
 const MOST_TRIES: usize = 3;
 
 impl Coordinator {
-    /// Returns whether a write has to wait for other sites. Refuses it if that is known to be in vain.
+    /// Returns whether a write has to wait for other sites. Refuses it if that is known to be in vain. `is_written`:
+    /// an earlier try has made the write here, so it can't be called rejected.
     pub(super) fn waits_for_sites(
         &self,
         keyspace: &Keyspace,
         (level, sloppy): (Option<Consistency>, bool),
+        is_written: bool,
     ) -> Result<bool, RequestError> {
         if level != Some(Consistency::EachQuorum) {
             return Ok(false);
@@ -53,8 +55,13 @@ impl Coordinator {
         }
         let now = self.0.clock.now();
         let mut sites = notes.sites().iter();
-        sites.try_for_each(|site| check_site(site, keyspace, now))?;
-        Ok(true)
+        match sites.try_for_each(|site| check_site(site, keyspace, now)) {
+            Err(error) if is_written => {
+                let message = "this site holds the write, but another site can't confirm it now; it gets it later";
+                Err(RequestError::unknown(error.code, message))
+            }
+            checked => checked.map(|()| true),
+        }
     }
 
     /// Waits until all other sites hold a write that was just made here. `written`: the clock of its answer.

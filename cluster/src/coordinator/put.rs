@@ -61,7 +61,8 @@ impl Coordinator {
         check_unconditional(&keyspace, put.condition.as_ref())?;
         let (key, tried) = ((&put.keyspace, &put.key), (put.request_id, put.tried_for));
         let first_try = self.check_known(key, tried, put.deadline).await?;
-        let waits = self.waits_for_sites(&keyspace, (put.write, put.sloppy))?;
+        let waits =
+            self.waits_for_sites(&keyspace, (put.write, put.sloppy), first_try.is_some())?;
         let placement = self.0.placement.require()?;
         let write = ForwardedWrite {
             write_quorum: quorum_of("w", put.write.unwrap_or(keyspace.write), &placement)?,
@@ -100,7 +101,11 @@ impl Coordinator {
         let key = (&delete.keyspace, &delete.key);
         let tried = (delete.request_id, delete.tried_for);
         let first_try = self.check_known(key, tried, delete.deadline).await?;
-        let waits = self.waits_for_sites(&keyspace, (delete.write, delete.sloppy))?;
+        let waits = self.waits_for_sites(
+            &keyspace,
+            (delete.write, delete.sloppy),
+            first_try.is_some(),
+        )?;
         let placement = self.0.placement.require()?;
         let write = ForwardedWrite {
             write_quorum: quorum_of("w", delete.write.unwrap_or(keyspace.write), &placement)?,

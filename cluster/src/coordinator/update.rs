@@ -147,7 +147,7 @@ impl Coordinator {
         update: &Update,
     ) -> Result<Placed, RequestError> {
         // Values with types are never shared, so this can only refuse.
-        self.waits_for_sites(keyspace, (update.write, false))?;
+        self.waits_for_sites(keyspace, (update.write, false), false)?;
         let lot = u32::try_from(self.0.randomness.u64() >> 32).unwrap_or_default();
         // Steps that insert elements at the same place need lots of their own.
         let steps = update.steps.iter().zip(0..);

@@ -26,6 +26,7 @@ use super::time::HeardTime;
 use super::{CALL_TIMEOUT, SitesParts};
 use crate::net::Network;
 use crate::peer::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
+use crate::placement::PlacementStore;
 use crate::site_notes::{STATE_LIFETIME, SiteLacks};
 
 /// Timeout for making a connection.
@@ -98,6 +99,7 @@ impl Connected {
 pub(super) struct Way {
     site: Arc<SiteLacks>,
     own_name: String,
+    placement: PlacementStore,
     addresses: Vec<String>,
     next: usize,
     failures: u32,
@@ -119,6 +121,7 @@ impl Way {
         Self {
             site,
             own_name: parts.settings.name.clone(),
+            placement: parts.placement.clone(),
             addresses,
             next: first,
             failures: 0,
@@ -206,6 +209,7 @@ impl Way {
         (deadline, by_majority): (Instant, bool),
     ) -> Result<MergeResponse, WayError> {
         let mut client = self.client().await?;
+        let own = self.placement.current();
         let not_after = self.heard.map(|heard| heard.convert(deadline));
         let request = MergeRequest {
             from: self.own_name.clone(),
@@ -214,9 +218,14 @@ impl Way {
             states,
             by_majority,
             not_after: Some(not_after.unwrap_or_default()),
+            cluster_id: own
+                .map(|it| it.cluster_id().to_string())
+                .unwrap_or_default(),
         };
         let answer = in_time(client.merge(request)).await;
         let answer = self.judged(answer)?;
+        // Each connection may lead elsewhere, so it is not enough to know who answers the comparisons.
+        self.site.met(&answer.cluster_id);
         let at = self.clock.now();
         self.heard = answer.time.map(|told| HeardTime { told, at });
         Ok(answer)

@@ -82,6 +82,18 @@ impl SitesDoor {
 }
 
 impl SitesService {
+    /// Notes which cluster calls under a site's name. Returns the id of this node's cluster.
+    fn meet(&self, from: &str, cluster_id: &str) -> Result<String, Status> {
+        let mut others = self.parts.notes.sites().iter();
+        if let Some(site) = others.find(|site| site.name() == from) {
+            site.met(cluster_id);
+        }
+        let placement = self.parts.coordinator.placement().ok_or_else(|| {
+            Status::unavailable("this node has not been told its placement yet; try another")
+        })?;
+        Ok(placement.cluster_id().to_string())
+    }
+
     /// Admits a call if it is addressed to this site and comes from a known one.
     fn admit(
         &self,
@@ -188,10 +200,7 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         let _call = self.admit(sites, request.keyspaces.len())?;
         let known = (&*self.parts.keyspaces, &self.parts.notes);
-        let mut others = self.parts.notes.sites().iter();
-        if let Some(site) = others.find(|site| site.name() == request.from) {
-            site.met(&request.cluster_id);
-        }
+        let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let mut refused = Vec::new();
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
             match read_keyspace((&shared.name, &shared.conflict), known) {
@@ -205,13 +214,9 @@ impl Sites for SitesService {
                 Err(error) => return Err(Status::unavailable(error.to_string())),
             }
         }
-        let placement = self.parts.coordinator.placement();
-        let placement = placement.ok_or_else(|| {
-            Status::unavailable("this node has not been told its placement yet; try another")
-        })?;
         Ok(Response::new(ShareResponse {
             refused,
-            cluster_id: placement.cluster_id().to_string(),
+            cluster_id,
             sites: Vec::from_iter(self.parts.notes.names(&self.parts.name)),
         }))
     }
@@ -223,11 +228,13 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         let _call = self.admit(sites, request.states.len())?;
+        let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let time = || Some(self.parts.time.tell(self.parts.clock.now()));
         let Some(deadline) = self.merge_deadline(&request) else {
             return Ok(Response::new(MergeResponse {
                 time: time(),
                 is_late: true,
+                cluster_id,
                 ..MergeResponse::default()
             }));
         };
@@ -253,6 +260,7 @@ impl Sites for SitesService {
             by_majority,
             time: time(),
             is_late: false,
+            cluster_id,
         }))
     }
 

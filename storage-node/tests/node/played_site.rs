@@ -40,6 +40,8 @@ struct Played {
     cut_off: usize,
     /// The id of its cluster, after a common beginning.
     cluster: usize,
+    /// The id of the cluster that takes states; empty if it is not told.
+    merges_as: String,
     /// The sites that it names.
     sites: Vec<String>,
     connections: Vec<SocketAddr>,
@@ -125,6 +127,7 @@ impl Sites for PlayedSite {
         }
         Ok(Response::new(MergeResponse {
             refusals,
+            cluster_id: played.merges_as.clone(),
             ..MergeResponse::default()
         }))
     }
@@ -255,4 +258,21 @@ async fn where_a_removal_can_not_be_shown_to_be_safe_the_tombstone_stays_and_the
         until(async || held_up(&cluster, reason).await == 1).await;
     }
     assert_eq!(keys(&cluster, 0).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tombstone_stays_if_states_went_to_another_cluster_than_the_one_that_is_asked() {
+    let site = PlayedSite::default();
+    {
+        let mut played = site.0.lock();
+        played.takes_keyspaces = true;
+        played.sites = ["ams", "fra"].map(str::to_owned).to_vec();
+        "another".clone_into(&mut played.merges_as);
+    }
+    let cluster = start_beside_with(&site, hurry).await;
+    for (method, body) in [("PUT", r#"{"value": 1}"#), ("DELETE", "")] {
+        let answer = cluster.send(0, method, "/v1/data/k", body).await;
+        assert!(answer.status < 300, "{answer:?}");
+    }
+    until(async || held_up(&cluster, "site_replaced").await == 1).await;
 }

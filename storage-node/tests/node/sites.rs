@@ -472,8 +472,8 @@ async fn a_state_that_may_be_too_old_is_not_merged() {
             to: "fra".to_owned(),
             within_ms: 15_000,
             states: vec![state.clone()],
-            by_majority: false,
             not_after,
+            ..MergeRequest::default()
         };
         client.merge(request).await.unwrap().into_inner()
     };
