@@ -659,7 +659,7 @@ spec:
                 - others
                 type: object
               tls:
-                description: Which connections are encrypted; none by default.
+                description: Which connections are encrypted. In a new cluster all are by default, and clients have to log in.
                 nullable: true
                 properties:
                   authority:
@@ -677,21 +677,21 @@ spec:
                     nullable: true
                     type: string
                   clients:
-                    default: Disabled
-                    description: From clients. Some time with `Optional` before `Required` lets them change over.
+                    description: Whether clients' connections are encrypted, and who may ask.
                     enum:
                     - Disabled
                     - Optional
                     - Required
                     - Authenticated
+                    nullable: true
                     type: string
                   nodes:
-                    default: Disabled
-                    description: Between nodes, and from the operator to nodes. With `Optional`, plain connections are still taken.
+                    description: Whether connections are encrypted.
                     enum:
                     - Disabled
                     - Optional
                     - Required
+                    nullable: true
                     type: string
                 type: object
               traces:
@@ -719,9 +719,9 @@ spec:
             - message: service.loadBalancerClass is for service.type LoadBalancer
               rule: '!has(self.service) || !has(self.service.loadBalancerClass) || self.service.type == ''LoadBalancer'''
             - message: 'tls.clients Authenticated needs tls.nodes Required: who reaches the nodes'' other ports would need no password'
-              rule: '!has(self.tls) || self.tls.clients != ''Authenticated'' || self.tls.nodes == ''Required'''
+              rule: '!has(self.tls) || !has(self.tls.clients) || !has(self.tls.nodes) || self.tls.clients != ''Authenticated'' || self.tls.nodes == ''Required'''
             - message: 'sites needs tls.nodes Optional or Required: other sites know nodes by certificates'
-              rule: '!has(self.sites) || (has(self.tls) && self.tls.nodes != ''Disabled'')'
+              rule: '!has(self.sites) || !has(self.tls) || !has(self.tls.nodes) || self.tls.nodes != ''Disabled'''
             - message: redis.databases[].keyspace must be one with conflict types or strong, which kv and data are not
               rule: '!has(self.redis) || self.redis.databases.all(d, !(d.keyspace in [''kv'', ''data'']))'
             - message: consistency.read must not exceed replicationFactor

@@ -61,16 +61,45 @@ spec:
                   - rights
                   type: object
                 type: array
+              certificate:
+                default: false
+                description: Whether the user has a certificate to log in with. It is in the Secret, counts for a year, and is renewed there each month.
+                type: boolean
               cluster:
                 description: Name of the KVCluster.
                 type: string
+              password:
+                default: true
+                description: Whether the user has a password. It is in the Secret.
+                type: boolean
               rotation:
                 default: 0
                 description: |-
-                  Another number makes another password. The one of the number before counts as well, so that applications can change over; after a
-                  leak, count up by two.
+                  Another number makes another password and certificate. Those of the number before count as well, so that applications can change
+                  over; after a leak, count up by two.
                 minimum: 0.0
                 type: integer
+              serviceAccounts:
+                description: ServiceAccounts whose tokens log in as this user, if these are for the audience `annulus.dev/<namespace>/<cluster>`.
+                items:
+                  description: A ServiceAccount.
+                  properties:
+                    name:
+                      description: Its name.
+                      maxLength: 253
+                      pattern: ^[a-z0-9][-.a-z0-9]*$
+                      type: string
+                    namespace:
+                      description: Its namespace; by default that of the user.
+                      maxLength: 63
+                      nullable: true
+                      pattern: ^[a-z0-9][-a-z0-9]*$
+                      type: string
+                  required:
+                  - name
+                  type: object
+                maxItems: 64
+                type: array
             required:
             - cluster
             type: object
