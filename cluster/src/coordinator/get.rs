@@ -8,13 +8,14 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::{NodeIndex, Placement};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::hot_keys::Use;
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::read_plan::{Answer, Ask, Finding, Question, ReadPlan, Step};
 use super::request::{Found, Get};
 use super::strong::may_be_old;
+use super::waiting_values::Room;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
 
 /// Shortest time after which a read counts as slow. Less is usual variation, and no sign of trouble.
@@ -33,6 +34,13 @@ pub(super) struct Read {
     /// Version vector that the answer must cover; `None`: no requirement.
     pub(super) min_context: Option<VersionVector>,
     pub(super) deadline: Instant,
+}
+
+/// How an attempt to ask the owners ends.
+enum Attempt {
+    Found(Finding),
+    /// There is no room for a value of this many bytes.
+    NoRoom(usize),
 }
 
 impl Coordinator {
@@ -130,13 +138,35 @@ impl Coordinator {
         Ok(finding.merged)
     }
 
-    /// Asks owners until the read has its result. Answers that come later are dropped.
+    /// Asks owners until the read has its result. Begins again if it has to wait for room for a large value.
     async fn find(
         &self,
         placement: &Arc<Placement>,
         candidates: &[NodeIndex],
         read: &Read,
     ) -> Result<Finding, RoundError> {
+        let mut room = None;
+        loop {
+            let bytes = match self.try_to_find(placement, candidates, read, room).await? {
+                Attempt::Found(finding) => return Ok(finding),
+                Attempt::NoRoom(bytes) => bytes,
+            };
+            let waiting = timeout_at(read.deadline, self.0.waiting_values.wait_for(bytes));
+            room = waiting.await.map_err(|_| {
+                let message = "too many large values are being read; try again later";
+                RequestError::rejected(ErrorCode::Timeout, message)
+            })?;
+        }
+    }
+
+    /// Asks owners until the read has its result, or a value has no room. Answers that come later are dropped.
+    async fn try_to_find<'a>(
+        &'a self,
+        placement: &Arc<Placement>,
+        candidates: &[NodeIndex],
+        read: &Read,
+        mut room: Room<'a>,
+    ) -> Result<Attempt, RoundError> {
         let policy = read.address.keyspace().conflict.into();
         let min_context = read.min_context.clone();
         let now_ms = self.0.clock.wall_ms();
@@ -154,7 +184,7 @@ impl Coordinator {
                         self.ask(placement, candidates[question.0], question, read)
                     }));
                 }
-                Step::Done(finding) => return Ok(finding),
+                Step::Done(finding) => return Ok(Attempt::Found(finding)),
                 Step::OutOfReach { answered } => {
                     return Err(self
                         .unanswered(read, answered, last_failure.as_ref())
@@ -167,6 +197,9 @@ impl Coordinator {
             step = tokio::select! {
                 biased; // answers that are there count first; and no draw of lots that a seed can't repeat
                 Some((question, answer)) = answers.next() => match answer {
+                    Ok(Answer::State(Some(state))) if !self.0.waiting_values.may_keep(state.value_bytes(), &mut room) => {
+                        return Ok(Attempt::NoRoom(state.value_bytes()));
+                    }
                     Ok(answer) => plan.answered(question.0, answer),
                     Err(OwnerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
                     Err(OwnerFailure::Failed(error)) => {

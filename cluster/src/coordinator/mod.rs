@@ -17,6 +17,7 @@
 //! | [`owners`] | requests to one owner, local or remote; the order in which owners are asked |
 //! | [`several`] | one question to several owners |
 //! | [`together`], [`gathering`] | one question about several keys; which reads ask together (pure) |
+//! | [`waiting_values`] | the limit on large values that wait for other owners |
 //! | [`repair`] | the driver of read repair |
 //! | [`quorum`], [`read_plan`], [`mod@merge_replies`], [`read_repair`], [`speculation`] | decisions (pure) |
 //! | [`channels`] | publish/subscribe: messages to all clients that listen |
@@ -72,6 +73,7 @@ mod strong;
 mod together;
 mod update;
 mod values;
+mod waiting_values;
 
 #[cfg(any(test, feature = "simulation"))]
 pub mod tests;
@@ -97,6 +99,7 @@ use self::hot_keys::Heat;
 use self::owners::OwnerFailure;
 use self::speculation::SpeculationBudget;
 use self::together::Waiting;
+use self::waiting_values::WaitingValues;
 use crate::disk_pace::DiskStanding;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
@@ -181,6 +184,7 @@ struct Inner {
     ends: Ends,
     heat: Heat,
     gathering: Gathering<Waiting>,
+    waiting_values: WaitingValues,
 }
 
 impl Coordinator {
@@ -222,6 +226,7 @@ impl Coordinator {
             ends: Ends::default(),
             heat: Heat::default(),
             gathering: Gathering::default(),
+            waiting_values: WaitingValues::new(),
         }))
     }
 
