@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::dialer::Dialer;
-use crate::identity::Identity;
+use crate::identity::{Identity, Role};
 
 /// Protocols offered on accepted connections: HTTP/2, or HTTP/1 where that is served.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -136,7 +136,18 @@ impl Acceptor {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Accepted, Option<Caller>)> {
         let stream = TlsAcceptor::from(self.0.clone()).accept(stream).await?;
         let shown = stream.get_ref().1.peer_certificates();
-        let caller = shown.and_then(|chain| Caller::of(Chain(chain.to_vec()), UnixTime::now()));
+        let now = UnixTime::now();
+        let caller = shown.and_then(|chain| Caller::of(Chain(chain.to_vec()), now));
+        // A resumed session has had no look at the dates. Nodes may go on, so that a late renewal splits no ring.
+        if caller
+            .as_ref()
+            .is_some_and(|it| it.accepted < now && !matches!(it.identity.role, Role::Node(_)))
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "its certificate has expired",
+            ));
+        }
         Ok((stream, caller))
     }
 }

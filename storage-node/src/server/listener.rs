@@ -19,13 +19,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_cluster::access::Refusals;
 use annulus_cluster::net::{Acceptor, Connection, Network};
 use annulus_cluster::peer::WINDOW_BYTES;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -142,6 +143,8 @@ impl Listener {
             http: http_builder(self.protocol, &limits),
             served: served.into(),
             protocol: self.protocol,
+            name: self.name,
+            refusals: Refusals::default(),
             door: self.door.clone(),
             waits,
             drain: stop.drain.clone(),
@@ -218,6 +221,9 @@ impl Listener {
 }
 
 struct Server {
+    /// Name of the port, for the log.
+    name: &'static str,
+    refusals: Refusals,
     http: auto::Builder<TokioExecutor>,
     served: Served,
     protocol: Protocol,
@@ -233,6 +239,12 @@ impl Server {
             Entry::Open(stream, caller) => (stream, caller),
             Entry::Plain(stream) if self.protocol == Protocol::Http => {
                 return tell(stream, self.waits, &not_encrypted()).await;
+            }
+            Entry::Refused(last) => {
+                if let Some(refused) = self.refusals.count(Instant::now()) {
+                    tracing::warn!(target: "audit", port = self.name, refused, %last, "connections were refused");
+                }
+                return;
             }
             Entry::Plain(_) | Entry::Over => return,
         };

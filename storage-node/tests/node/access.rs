@@ -316,6 +316,7 @@ async fn hot_keys_are_named_only_to_those_who_may_read_them() {
     let users = &mut both.access.as_mut().unwrap().users;
     let mut shop = users[0].clone();
     "shop".clone_into(&mut shop.name);
+    shop.token_subjects.clear();
     shop.grants[0].keyspaces = vec!["data".to_owned()];
     users.push(shop);
     let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
@@ -488,6 +489,7 @@ async fn a_users_certificate_counts_until_its_mark_is_revoked() {
     for (signer, identity) in [
         (&company, "annulus://c/user/cart/1"),
         (&authority, "annulus://c/user/cart/2"),
+        (&authority, "annulus://d/user/cart/1"),
         (&authority, "annulus://c/operator"),
     ] {
         assert!(list(shown(signer, identity)).await.is_none(), "{identity}");

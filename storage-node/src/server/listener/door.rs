@@ -43,7 +43,9 @@ pub(crate) enum Entry {
     Open(Connection, Option<Caller>),
     /// Refused because it is not encrypted. Its client may be told so.
     Plain(Connection),
-    /// Closed: no data came in time, the handshake failed or the node is draining.
+    /// Closed for this reason: the handshake failed, or the certificate does not count here.
+    Refused(io::Error),
+    /// Closed: no data came in time, or the node is draining.
     Over,
 }
 
@@ -75,7 +77,7 @@ impl Door {
             Ok(Ok((connection, caller))) => Entry::Open(connection, caller),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "a connection is not let in");
-                Entry::Over
+                Entry::Refused(error)
             }
             Err(_) => Entry::Over,
         }
@@ -98,12 +100,27 @@ impl Door {
             (connection, _) => return Ok((connection, None)),
         };
         let (stream, caller) = acceptor.accept(stream).await?;
-        if !self.knows(caller.as_ref().map(|caller| &*caller.identity)) {
-            let why = "its certificate is of no node that may come in here";
+        let identity = caller.as_ref().map(|caller| &*caller.identity);
+        if !self.knows(identity) {
+            let shown = identity.map_or_else(|| "nobody".to_owned(), ToString::to_string);
+            let why = format!("its certificate is of {shown}, who may not come in here");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let connection = Connection::Encrypted(Box::new(stream));
-        Ok((connection, caller))
+        Ok((
+            connection,
+            caller.filter(|it| !self.is_foreign(&it.identity)),
+        ))
+    }
+
+    /// Whether a certificate is of another cluster that has the same authority. Its holder is taken for anybody.
+    fn is_foreign(&self, caller: &Identity) -> bool {
+        match self {
+            Self::Anybody(own) | Self::Clients(Some(own), _) => {
+                caller.cluster != own.held().identity.cluster
+            }
+            Self::Open | Self::Nodes(_) | Self::Clients(None, _) | Self::Sites(_) => false,
+        }
     }
 
     /// Whether the holder of this certificate may connect. That a trusted authority signed it was checked before.

@@ -57,7 +57,7 @@ pub(super) async fn enter(
     let (stream, caller) = match way_in.let_in(stream, idle, &drain).await {
         Entry::Open(stream, caller) => (stream, caller),
         Entry::Plain(stream) => return refuse(stream, "this port speaks TLS").await,
-        Entry::Over => return,
+        Entry::Refused(_) | Entry::Over => return,
     };
     let is_plain = matches!(stream, Connection::System(_));
     let ending = async {
@@ -134,6 +134,9 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
                     tracing::debug!("a connection is cut that takes less than it listens to");
                     break true;
                 };
+                if !talk.session.may_listen() {
+                    break true;
+                }
                 talk.session.pass_on(&message, &mut talk.out);
             }
         }

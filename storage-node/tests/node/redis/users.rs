@@ -152,3 +152,29 @@ async fn a_certificate_or_a_token_stands_for_the_password() {
     operator.install_access(access(Vec::new())).await.unwrap();
     assert!(redis.ask("get a").await.starts_with("!NOAUTH "));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_is_no_user_any_more_hears_no_further_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    let mut users = vec![user("both", (true, true)), user("reader", (true, false))];
+    operator
+        .install_access(access(users.clone()))
+        .await
+        .unwrap();
+    let mut listener = Redis::connect_encrypted(&kept.certificate, addresses.redis).await;
+    let listens = [
+        ("auth reader secret", "OK"),
+        ("subscribe news", "[subscribe news 1]"),
+    ];
+    listener.talk(&listens).await;
+    users.pop();
+    operator.install_access(access(users)).await.unwrap();
+    let mut speaker = Redis::connect_encrypted(&kept.certificate, addresses.redis).await;
+    assert_eq!(speaker.ask("auth both secret").await, "OK");
+    speaker.ask("publish news secret").await;
+    assert!(listener.is_closed().await);
+}
