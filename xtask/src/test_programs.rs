@@ -11,7 +11,7 @@ use crate::cache::root;
 use crate::steps::cargo;
 
 /// Names of test programs that start processes and wait for them.
-const OF_PROCESSES: [&str; 10] = [
+const OF_PROCESSES: [&str; 11] = [
     "attempts",
     "backup",
     "command_line",
@@ -20,6 +20,7 @@ const OF_PROCESSES: [&str; 10] = [
     "locks",
     "node",
     "readme",
+    "secure_ring",
     "short_run",
     "two_versions",
 ];

@@ -1,0 +1,239 @@
+//! One client tries to take a node's connections, its memory or its log. Each attack has a ring of its own.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use annulus_client::Login;
+use axum::body::{Body, to_bytes};
+use axum::http::{Method, Response};
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tonic::Code;
+
+use crate::calls::{code, endpoint, get, http, put, put_of, soon, target, text, until};
+use crate::dev_process::PATIENCE;
+use crate::ring::{APP, Port, Ring};
+
+const MIB: usize = 1 << 20;
+
+/// Writes a value of 1 MiB, and reads it 1,024 times on one connection to node 1 whose window is closed. Returns the
+/// answers that have the value, once all heads have come. Others can still read small values then.
+async fn untaken_answers(ring: &Ring) -> Vec<Response<Body>> {
+    let (other, login) = (ring.channel(1, Port::Grpc), ring.login());
+    for (key, bytes) in [("large", MIB), ("small", 1)] {
+        let written = put(&other, &login, put_of(key, vec![b'x'; bytes])).await;
+        written.unwrap();
+    }
+    let address = ring.address(1, Port::Http);
+    let closed = endpoint(&address).initial_stream_window_size(0);
+    let stuck = ring.nobody().connect_lazy(&closed, target(&address));
+    let read = (Method::GET, "/kv/large?timeout=30s");
+    let reads = (0..1_024).map(|_| http(&stuck, Some(&login), read.clone(), Body::empty()));
+    let answers = join_all(reads).await.into_iter().flatten();
+    let found: Vec<_> = answers.filter(|answer| answer.status() == 200).collect();
+    assert!(!found.is_empty());
+    get(&other, &login, "small").await.unwrap();
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_takes_no_answers_holds_little_memory() {
+    // With several nodes, a read keeps its value while it waits for the others.
+    let ring = Ring::start(3);
+    let (pids, memory) = (ring.pids(), ring.peak_mib(1));
+    let untaken = untaken_answers(&ring).await;
+    let taken = ring.peak_mib(1) - memory;
+    println!("{} answers wait; {taken} MiB more", untaken.len());
+    assert!(taken < 300, "{taken} MiB");
+    assert_eq!(ring.pids(), pids);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_takes_no_answers_is_cut() {
+    /// Time for which nodes let a client take nothing.
+    const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+    let ring = Ring::start(1);
+    let pids = ring.pids();
+    let mut untaken = untaken_answers(&ring).await;
+    let began = Instant::now();
+    // The window is never opened, so this waits until the node cuts the connection.
+    let body = to_bytes(untaken.swap_remove(0).into_body(), usize::MAX);
+    let ended = timeout(ANSWER_TIMEOUT + PATIENCE, body).await;
+    ended.expect("the connection is cut").unwrap_err();
+    println!("cut after {:?}", began.elapsed());
+    let (other, login) = (ring.channel(1, Port::Grpc), ring.login());
+    until("large values are read again", async || {
+        get(&other, &login, "large").await.is_ok()
+    })
+    .await;
+    assert_eq!(ring.pids(), pids);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_huge_time_to_live_is_refused_without_taking_memory() {
+    let ring = Ring::start(1);
+    let (login, memory) = (ring.login(), ring.peak_mib(1));
+    let many = r#"{"":0},"#.repeat(1_500_000 / 7);
+    let body = Bytes::from(format!(r#"{{"value":1,"ttl":[{many}1]}}"#));
+    let write = async || {
+        let channel = ring.channel(1, Port::Http);
+        let write = (Method::PUT, "/v1/data/x");
+        let answer = http(&channel, Some(&login), write, body.clone().into()).await;
+        let answer = answer.unwrap();
+        let (status, said) = (answer.status(), text(answer).await);
+        assert!(status == 400 && said.contains("ttl"), "{status} {said}");
+    };
+    // As a tree of values, a single one of these bodies would take 140 MB.
+    write().await;
+    let by_one = ring.peak_mib(1) - memory;
+    assert!(by_one < 50, "{by_one} MiB");
+    for _ in 0..4 {
+        join_all((0..50).map(|_| write())).await;
+    }
+    let by_all = ring.peak_mib(1) - memory;
+    println!("{by_one} MiB more for one, {by_all} MiB for 50 at a time");
+    assert!(by_all < 300, "{by_all} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_without_their_last_byte_are_given_up_and_others_write_on() {
+    /// Bytes of each call. Together they are more than a node keeps of requests.
+    const BYTES: usize = 3 * MIB / 2;
+    let ring = Ring::start(1);
+    let (pids, login) = (ring.pids(), ring.login());
+    let mut begun = vec![0; 5 + BYTES - 1];
+    begun[1..5].copy_from_slice(&u32::try_from(BYTES).unwrap().to_be_bytes());
+    let begun = Bytes::from(begun);
+    let stuck = ring.channel(1, Port::Grpc);
+    let begin = async |login| {
+        let body = stream::iter([Ok::<_, Infallible>(begun.clone())]).chain(stream::pending());
+        let call = (Method::POST, "/annulus.kv.v1.KeyValue/Put");
+        let answer = http(&stuck, login, call, Body::from_stream(body)).await;
+        answer.as_ref().map(code)
+    };
+    assert_eq!(begin(None).await, Some(Code::Unauthenticated));
+
+    let began = Instant::now();
+    let codes = join_all((0..200).map(|_| begin(Some(&login)))).await;
+    println!("all are given up after {:?}", began.elapsed());
+    assert!(codes.contains(&Some(Code::DeadlineExceeded)), "{codes:?}");
+    assert!(!codes.contains(&Some(Code::Ok)), "{codes:?}");
+    let other = ring.channel(1, Port::Grpc);
+    let written = put(&other, &login, put_of("large", vec![b'x'; MIB])).await;
+    written.unwrap();
+    assert_eq!(ring.pids(), pids);
+}
+
+/// Connects from one of the many addresses that loopback has.
+async fn connect_from(from: Ipv4Addr, to: SocketAddr) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((from, 0).into()).unwrap();
+    soon("a connection", socket.connect(to)).await.unwrap()
+}
+
+/// Asks whether the node lives, as the kubelet does: on a new connection, from an address of its own.
+async fn probe(admin: SocketAddr) {
+    let mut connection = connect_from(Ipv4Addr::new(127, 2, 0, 1), admin).await;
+    let request = b"GET /livez HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n";
+    connection.write_all(request).await.unwrap();
+    let mut answer = String::new();
+    let read = soon("a probe", connection.read_to_string(&mut answer)).await;
+    assert!(answer.starts_with("HTTP/1.1 200 "), "{read:?} {answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probes_are_answered_while_thousands_of_connections_say_one_byte() {
+    /// More than a port accepts.
+    const CONNECTIONS: usize = 13_000;
+    /// Number of their addresses. It takes more than four to fill a port.
+    const ADDRESSES: u8 = 5;
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    assert!(most >= 14_000, "this test needs 14,000 files, not {most}");
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
+    let ring = Ring::start(1);
+    let pids = ring.pids();
+    let admin = ring.address(1, Port::Admin).parse().unwrap();
+
+    let mut begun = Vec::new();
+    for (number, address) in (1..=CONNECTIONS).zip((1..=ADDRESSES).cycle()) {
+        let mut connection = connect_from(Ipv4Addr::new(127, 1, 0, address), admin).await;
+        let _ = connection.write_all(b"P").await; // it may be closed already
+        begun.push(connection);
+        if number % 100 == 0 {
+            probe(admin).await;
+        }
+    }
+    for (number, mut connection) in begun.into_iter().enumerate() {
+        let mut said = Vec::new();
+        let _ = soon("the node closes it", connection.read_to_end(&mut said)).await; // or resets it
+        if number % 100 == 0 {
+            probe(admin).await;
+        }
+    }
+    let refused = "annulus_node_connections_refused_total";
+    println!("{} found the port full", ring.metric(1, refused).await);
+    assert_eq!(ring.pids(), pids);
+}
+
+/// Reads a key at a steady pace until `is_over`. Returns the time that 99 of 100 reads took at most.
+async fn p99_of_reads(ring: &Ring, is_over: impl Fn(usize) -> bool) -> Duration {
+    let (channel, login) = (ring.channel(1, Port::Grpc), ring.login());
+    get(&channel, &login, "key").await.unwrap();
+    let mut pace = interval(Duration::from_millis(5));
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut times = Vec::new();
+    while times.is_empty() || !is_over(times.len()) {
+        pace.tick().await;
+        let began = Instant::now();
+        get(&channel, &login, "key").await.unwrap();
+        times.push(began.elapsed());
+    }
+    times.sort();
+    times[times.len() * 99 / 100]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_passwords_fail_no_request_of_others_and_do_not_fill_the_log() {
+    /// A thousand each second, for five seconds only: a whole minute would take most of the time of all these tests.
+    const GUESSES: u64 = 5_000;
+    let ring = Ring::start(1);
+    let guesser = ring.channel(1, Port::Grpc);
+    let written = put(&guesser, &ring.login(), put_of("key", "v")).await;
+    written.unwrap();
+    let quiet = p99_of_reads(&ring, |reads| reads == 400).await;
+
+    let log = || std::fs::read_to_string(ring.file(1, "log")).unwrap();
+    let (lines, is_over) = (log().lines().count(), Cell::new(false));
+    let began = Instant::now();
+    let guess = async |number: u64| {
+        tokio::time::sleep_until(began + Duration::from_millis(number)).await; // paced: the rate of the attack
+        let login = Login::new(APP, &format!("guess-{number}")).unwrap();
+        let refusal = get(&guesser, &login, "key").await.unwrap_err();
+        assert_eq!(refusal.code(), Code::Unauthenticated, "{refusal}");
+    };
+    let guessing = async {
+        let guesses = stream::iter(0..GUESSES);
+        guesses.for_each_concurrent(32, guess).await;
+        is_over.set(true);
+    };
+    let (attacked, ()) = tokio::join!(p99_of_reads(&ring, |_| is_over.get()), guessing);
+    let took = began.elapsed();
+    println!("p99 of others: {quiet:?} before, {attacked:?} during {GUESSES} guesses in {took:?}");
+
+    let denied = ring.metric(1, "annulus_node_requests_denied_total").await;
+    assert_eq!(denied, GUESSES);
+    let audit = ring.audit(1);
+    let told = audit.iter().filter(|line| line.contains("were refused"));
+    let minutes = usize::try_from(took.as_secs() / 60).unwrap();
+    assert!((1..=minutes + 1).contains(&told.count()), "{audit:?}");
+    let log = log();
+    assert!(log.lines().count() - lines < 50, "{log}");
+    assert!(!log.contains("guess-"), "{log}");
+}

@@ -1,0 +1,28 @@
+//! Attacks on the processes of `annulus dev --secure`, from outside and over loopback only.
+//!
+//! | file | what |
+//! |---|---|
+//! | `bad_clients` | clients that try to take a node's connections, memory or log |
+//! | `bad_nodes` | a node's certificate in wrong hands, and a wrong process at a node's address |
+//! | `certificates` | which protocols and certificates are accepted, and how a node gets a new one |
+//! | `strangers` | what is open without any credential |
+//! | `users` | the rights of a user, in each protocol |
+//! | `ring`, `calls`, `openssl` | the means of these tests |
+//!
+//! Nodes run with their default limits. Times are printed, but only generous bounds are asserted, because other tests
+//! share the machine. Needs the program `openssl`.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test fails by panicking, in its helpers too"
+)]
+
+mod bad_clients;
+mod bad_nodes;
+mod calls;
+mod certificates;
+#[path = "../dev_process/mod.rs"]
+mod dev_process;
+mod openssl;
+mod ring;
+mod strangers;
+mod users;
