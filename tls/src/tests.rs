@@ -271,3 +271,20 @@ async fn what_is_no_certificate_of_a_node_is_refused_with_the_file() {
     write(directory, &pem);
     assert!(refusal().await.contains("ca.crt"));
 }
+
+#[tokio::test]
+async fn a_user_can_not_resume_a_session_after_the_certificate_has_expired() {
+    let signer = Signer::new();
+    let server = signer.credentials(SERVER, ALWAYS);
+    let until = Duration::from_secs(UnixTime::now().as_secs() + 3);
+    let user = signer.credentials("annulus://c/user/cart/1", Lifetime { until, ..ALWAYS });
+    let refused = async {
+        let mut pace = tokio::time::interval(SECOND / 10);
+        while meet(&server, &user, SERVER).await.is_ok() {
+            pace.tick().await;
+        }
+        assert!(UnixTime::now().as_secs() > until.as_secs(), "too early");
+    };
+    let refused = tokio::time::timeout(20 * SECOND, refused).await;
+    refused.expect("the session ends with the certificate");
+}
