@@ -1,6 +1,6 @@
-//! A running cluster switches to encrypted connections while a machine is down, then to authenticated clients, and gets
-//! a new certificate authority while a machine is down again. The operator is killed at each step. Clients may see only
-//! retryable errors, and nothing may be lost.
+//! A running cluster switches to another image and to encrypted connections while a machine is down, then to
+//! authenticated clients, and gets a new certificate authority while a machine is down again. The operator is killed at
+//! each step. Clients may see only retryable errors, and nothing may be lost.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,6 +26,15 @@ const LONGEST_LIFE: Duration = Duration::from_secs(2);
 /// two minutes.
 const STEP: Duration = Duration::from_secs(300);
 const SECRET: &str = "orders-app";
+/// Repository of the nodes' images, which all machines have.
+const IMAGES: &str = "localhost/annulus-node";
+
+/// Returns the manifest of a plain cluster with another image than the installed one. `ANNULUS_E2E_FORMER_TAG` may name
+/// that of an earlier version.
+fn former_cluster() -> String {
+    let tag = std::env::var("ANNULUS_E2E_FORMER_TAG").unwrap_or_else(|_| "next".to_owned());
+    three_nodes("orders") + &format!("  image: {IMAGES}:{tag}\n")
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
@@ -33,12 +42,13 @@ async fn connections_and_authorities_change_under_load() -> Result<()> {
     let seed = seed()?;
     let mut random = StdRng::seed_from_u64(seed);
     with_namespace("changes-over", |namespace| async move {
-        let cluster = KvCluster::create(&namespace, &three_nodes("orders")).await?;
+        let cluster = KvCluster::create(&namespace, &former_cluster()).await?;
         cluster.await_ready(FOUNDING).await?;
         let load = Load::start(&cluster, REQUESTS_PER_SECOND, seed).await?;
 
         let tls = json!({"nodes": "Required", "clients": "Optional"});
-        cluster.patch(json!({"spec": {"tls": tls}})).await?;
+        let upgrade = json!({"spec": {"tls": tls, "image": format!("{IMAGES}:dev")}});
+        cluster.patch(upgrade).await?;
         are_given(&cluster, "speak 0 accept", &mut random).await?;
         plain_is_taken_until_all_encrypt(&cluster, &mut random).await?;
         are_given(&cluster, "require 0 accept", &mut random).await?;
