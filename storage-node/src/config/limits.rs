@@ -24,7 +24,7 @@ pub struct Limits {
     /// `overloaded`, and batch streams are not read further. Default 256 MiB.
     pub max_request_bytes: usize,
     /// Most bytes of values that were read but not yet taken by clients, over all client protocols together. Further
-    /// reads are answered `overloaded`. Default 256 MiB.
+    /// reads are answered `overloaded`. Default 128 MiB.
     pub max_answer_bytes: usize,
     /// Most requests of one batch stream worked on at once. The stream is not read further until one of them is
     /// answered. Default 256.
@@ -64,7 +64,7 @@ impl Default for Limits {
             max_concurrent_requests: 4_096,
             min_concurrent_requests: 128,
             max_request_bytes: 256 << 20,
-            max_answer_bytes: 256 << 20,
+            max_answer_bytes: 128 << 20,
             max_batch_requests_in_flight: 256,
             max_streams_per_connection: 1_024,
             default_request_timeout: Duration::from_secs(2),
