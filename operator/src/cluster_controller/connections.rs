@@ -63,7 +63,10 @@ impl Connections {
 
 /// Keeps a cluster plain whose status was lost while its pods run without certificates. It would count as new otherwise.
 pub(super) fn keep_plain(cluster: &mut KVCluster, world: &World) {
-    let runs = world.nodes.values().any(|view| view.pod.is_some());
+    let runs = world
+        .nodes
+        .values()
+        .any(|view| view.node.is_some() && view.pod.is_some());
     let is_plain = runs && !world.nodes.values().any(NodeView::is_certified);
     if is_plain && cluster.accepted_spec().is_none() {
         let tls = cluster.spec.tls.get_or_insert_default();

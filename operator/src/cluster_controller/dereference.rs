@@ -21,7 +21,7 @@ use crate::cluster_controller::build::has_certificates;
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
 use crate::cluster_controller::lost_machines::{DiskPlace, find_lost_machines};
-use crate::cluster_controller::ownership::is_left_over;
+use crate::cluster_controller::ownership::{awaits_collection, is_left_over};
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVRing};
@@ -329,6 +329,16 @@ fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>
     found.extend(left_over_in(&cache.budgets, cluster));
     found.extend(left_over_in(&cache.service_accounts, cluster));
     found.extend(left_over_in(&cache.cron_jobs, cluster));
+    if ring.is_none() {
+        let nodes = cached(
+            context,
+            &cluster.name_any(),
+            &cluster.namespace().unwrap_or_default(),
+        );
+        let alone = nodes.values().filter(|view| view.node.is_none());
+        let pods = alone.filter_map(|view| view.pod.as_deref());
+        found.extend(pods.filter(|pod| awaits_collection(pod)).map(described));
+    }
     // The list gets into the status, which must not change because of another order.
     found.sort_unstable();
     found

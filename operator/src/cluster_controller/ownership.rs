@@ -1,7 +1,7 @@
 //! Decides who owns an object that has one of the cluster's names: the cluster, a deleted cluster of the same name, or
 //! somebody else. Pure.
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 
 use crate::crd::KVCluster;
@@ -16,6 +16,12 @@ pub(super) fn is_left_over<K: Resource>(object: &K, uid: &str) -> bool {
         .owner_references()
         .iter()
         .any(|owner| owner.kind == kind && owner.uid != uid)
+}
+
+/// Whether garbage collection has yet to begin with a pod whose KVNode is gone. Until then the pod of a deleted cluster
+/// looks like one that serves.
+pub(super) fn awaits_collection(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_none() && !pod.owner_references().is_empty()
 }
 
 /// Whether the object does not belong to the cluster: it is another cluster's, or was not made by the operator. The

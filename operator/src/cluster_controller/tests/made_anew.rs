@@ -83,3 +83,20 @@ async fn a_retained_disk_brings_its_ring_into_a_new_cluster() {
     lab.run_until("Ready").await;
     assert_eq!(lab.ring().unwrap().spec, before);
 }
+
+#[tokio::test]
+async fn the_last_pods_of_the_old_cluster_make_the_new_one_neither_ready_nor_plain() {
+    let lab = Lab::ready(3).await;
+    let pods = lab.api.all::<Value>("pods");
+    lab.make_anew();
+    lab.edit(|cluster| cluster.spec.tls = None);
+    lab.collect_garbage();
+    for pod in pods {
+        lab.api.put("pods", pod);
+    }
+    lab.run().await.unwrap();
+    assert_eq!(lab.api.take_log(), ["PATCH kvclusters/orders"]);
+    assert_ne!(lab.condition("Ready").0, "True");
+    let accepted = lab.cluster().status.unwrap().accepted_spec.unwrap();
+    assert_eq!(accepted["tls"]["clients"], "Authenticated");
+}
