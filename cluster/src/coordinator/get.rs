@@ -37,6 +37,7 @@ pub(super) struct Read {
 }
 
 /// How an attempt to ask the owners ends.
+#[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum Attempt {
     Found(Finding),
     /// There is no room for a value of this many bytes.
