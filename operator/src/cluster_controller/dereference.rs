@@ -329,14 +329,10 @@ fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>
     found.extend(left_over_in(&cache.budgets, cluster));
     found.extend(left_over_in(&cache.service_accounts, cluster));
     found.extend(left_over_in(&cache.cron_jobs, cluster));
-    if ring.is_none() {
-        let nodes = cached(
-            context,
-            &cluster.name_any(),
-            &cluster.namespace().unwrap_or_default(),
-        );
-        let alone = nodes.values().filter(|view| view.node.is_none());
-        let pods = alone.filter_map(|view| view.pod.as_deref());
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let nodes = cached(context, &name, &namespace);
+    if ring.is_none() && nodes.values().all(|view| view.node.is_none()) {
+        let pods = nodes.values().filter_map(|view| view.pod.as_deref());
         found.extend(pods.filter(|pod| awaits_collection(pod)).map(described));
     }
     // The list gets into the status, which must not change because of another order.
