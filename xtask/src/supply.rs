@@ -30,6 +30,7 @@ pub(crate) fn advisories(offline: bool) -> Result<()> {
 /// Writes a software bill of materials for each released program to `target/sbom`.
 pub(crate) fn bill_of_materials() -> Result<()> {
     let tool = tools::cargo_cyclonedx()?;
+    // With build dependencies: the sources of the Lua interpreter come as one.
     let written = execute(Command::new(tool).args([
         "cyclonedx",
         "--format",
@@ -37,7 +38,6 @@ pub(crate) fn bill_of_materials() -> Result<()> {
         "--spec-version",
         "1.5",
         "--all",
-        "--no-build-deps",
     ]));
     let folder = target().join("sbom");
     fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
