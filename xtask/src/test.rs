@@ -45,9 +45,11 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
     let computing = steps.run("tests that compute, begun beside them", || {
         computing.finish()
     });
+    let units = steps.command("unit tests", &mut TestPrograms::units());
     let simulations = steps.run("simulations, begun before", || simulations.finish());
     waiting?;
     computing?;
+    units?;
     simulations?;
     // Nothing else runs at the same time, because this step expects nodes to answer within seconds.
     steps.run("console in a browser", console::in_browser)?;

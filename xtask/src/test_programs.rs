@@ -1,5 +1,5 @@
 //! Runs the workspace's tests in groups that can run at the same time: tests of whole processes, which mostly wait and
-//! have deadlines; simulations; and all others, which mostly compute.
+//! have deadlines; simulations; unit tests, some of which have deadlines, too; and all others, which only compute.
 
 use std::fs;
 use std::path::Path;
@@ -83,11 +83,17 @@ impl TestPrograms {
         cargo(&["test", "--workspace", "--locked", "--doc"])
     }
 
-    /// Returns the command that runs all other tests: those of libraries and programs, and the other integration tests.
-    pub(crate) fn computing(&self) -> Command {
-        let mut command = test(self.computing.iter().map(String::as_str));
+    /// Returns the command that runs the tests in libraries and programs. Some have deadlines by the real clock, so they
+    /// must not run at a low priority.
+    pub(crate) fn units() -> Command {
+        let mut command = test([].into_iter());
         command.args(["--lib", "--bins"]);
         command
+    }
+
+    /// Returns the command that runs all other integration tests.
+    pub(crate) fn computing(&self) -> Command {
+        test(self.computing.iter().map(String::as_str))
     }
 }
 

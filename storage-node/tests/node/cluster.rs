@@ -62,6 +62,27 @@ pub(crate) fn config(dir: &Path, name: &str, engine: EngineKind) -> Config {
     config
 }
 
+/// Starts a node once the former one has let go of its files and ports. In one process that may be later than its end:
+/// its last tasks hold them, and so does a process that another test starts, until it has loaded its program.
+async fn start_after_former(config: Config) -> Result<Node, StartError> {
+    let mut started = None;
+    until(async || {
+        let tried = Node::start(config.clone()).await;
+        let is_held = tried
+            .as_ref()
+            .is_err_and(|error| is_held(&error.to_string()));
+        started = Some(tried);
+        !is_held
+    })
+    .await;
+    started.unwrap()
+}
+
+/// Whether an error says that a directory, a database or a port is in use.
+pub(crate) fn is_held(error: &str) -> bool {
+    error.contains("in use") || error.contains("lock hold by current process")
+}
+
 fn listen_at(config: &mut Config, addresses: Addresses) {
     config.listen.grpc = addresses.grpc;
     config.listen.http = addresses.http;
@@ -183,7 +204,7 @@ impl Cluster {
 
     /// Starts a stopped node without waiting. Returns the error if it refuses to start.
     pub(crate) async fn start_again(&mut self, node: usize) -> Result<(), StartError> {
-        self.nodes[node] = Some(Node::start(self.config_again(node)).await?);
+        self.nodes[node] = Some(start_after_former(self.config_again(node)).await?);
         Ok(())
     }
 
@@ -290,7 +311,7 @@ impl Answer {
 
 /// Starts nodes concurrently, because they wait for each other.
 async fn start_together(configs: Vec<Config>) -> Vec<Option<Node>> {
-    let starts = configs.into_iter().map(Node::start);
+    let starts = configs.into_iter().map(start_after_former);
     let nodes = futures::future::try_join_all(starts).await.unwrap();
     nodes.into_iter().map(Some).collect()
 }

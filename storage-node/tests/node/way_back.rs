@@ -6,11 +6,20 @@ use annulus_node::config::EngineKind;
 use annulus_replica::storage::{Batch, Engine as _, Persistence, RocksEngine, RocksOptions, Space};
 use serde_json::Value;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, is_held, until};
 
 /// Changes the format version in the record which says that hash trees are kept.
-fn set_format(data_dir: &Path, format: u8) {
-    let engine = RocksEngine::open(&data_dir.join("rocksdb"), &RocksOptions::default()).unwrap();
+async fn set_format(data_dir: &Path, format: u8) {
+    let mut opened = None;
+    until(async || {
+        match RocksEngine::open(&data_dir.join("rocksdb"), &RocksOptions::default()) {
+            Ok(engine) => opened = Some(engine),
+            Err(error) => assert!(is_held(&error.to_string()), "{error}"),
+        }
+        opened.is_some()
+    })
+    .await;
+    let engine = opened.unwrap();
     let mut record = engine.get(Space::Meta, b"trees").unwrap().unwrap().to_vec();
     record[0] = format;
     let mut batch = Batch::new();
@@ -25,7 +34,7 @@ async fn an_older_program_refuses_newer_data_and_changes_nothing() {
     assert_eq!(written.status, 201);
     ring.stop(2).await;
     let data_dir = ring.data_dir(2).to_owned();
-    set_format(&data_dir, 2);
+    set_format(&data_dir, 2).await;
     for _ in 0..2 {
         let refused = ring.start_again(2).await.unwrap_err().to_string();
         assert!(refused.contains("start the newer program"), "{refused}");
@@ -36,7 +45,7 @@ async fn an_older_program_refuses_newer_data_and_changes_nothing() {
             "nothing is set aside, nor to be"
         );
     }
-    set_format(&data_dir, 1);
+    set_format(&data_dir, 1).await;
     ring.restart(2).await;
     assert_eq!(ring.get(2, "/kv/key?r=all").await.values(), ["v"]);
 }

@@ -74,12 +74,12 @@ async fn of_those_who_want_an_absent_key_one_gets_it() {
 #[tokio::test]
 async fn no_increment_is_lost() {
     let cluster = Cluster::start(3).await;
-    let ask = Ask::key("count").strong();
+    let ask = Ask::key("count").strong().within_ms(30_000);
     cluster.nodes[0].put(&ask, "0").await.unwrap();
     let count = |node: usize| {
         let (node, ask) = (&cluster.nodes[node], &ask);
         async move {
-            let mut done = 0;
+            let (mut done, mut unknown) = (0, 0);
             while done < 10 {
                 let found = node.get(ask).await.unwrap();
                 let value = shown(&found)[0].parse::<u32>().unwrap();
@@ -87,13 +87,20 @@ async fn no_increment_is_lost() {
                 let next = ask.clone().when(Condition::Version(version));
                 match node.put(&next, &(value + 1).to_string()).await {
                     Ok(_) => done += 1,
+                    // A proposer that is overtaken for long can't tell whether its change was made meanwhile.
+                    Err(error) if error.outcome == Outcome::Unknown => unknown += 1,
                     Err(error) => assert_eq!(error.code, ErrorCode::Conflict, "{error}"),
                 }
             }
+            unknown
         }
     };
-    join_all((0..3).map(count)).await;
-    assert_eq!(cluster.nodes[1].values(&ask).await, ["30"]);
+    let unknown: u32 = join_all((0..3).map(count)).await.into_iter().sum();
+    let sum: u32 = cluster.nodes[1].values(&ask).await[0].parse().unwrap();
+    assert!(
+        (30..=30 + unknown).contains(&sum),
+        "{sum}, {unknown} unknown"
+    );
 }
 
 #[tokio::test]
