@@ -41,7 +41,7 @@ impl From<&str> for Value {
 pub struct TypesOptions {
     /// Keyspace; `types` by default.
     pub keyspace: KeyspaceName,
-    /// Replicas that must answer a read; the keyspace's default by default.
+    /// Replicas that must answer a read, also one that a change depends on; the keyspace's default by default.
     pub read_consistency: Option<Consistency>,
     /// Replicas that must hold a change; the keyspace's default by default.
     pub write_consistency: Option<Consistency>,
@@ -288,6 +288,7 @@ impl Types {
         let request = UpdateRequest {
             keyspace: options.keyspace.to_string(),
             steps: vec![step],
+            read_consistency: to_wire(options.read_consistency),
             write_consistency: to_wire(options.write_consistency),
         };
         let made = self

@@ -511,7 +511,7 @@ components:
     r:
       name: r
       in: query
-      description: How many owners must answer a read - one, quorum, all, local_quorum or a number. A delete reads first; a write does not heed it.
+      description: How many owners must answer a read - one, quorum, all, local_quorum or a number. A delete reads first, and so do many changes of typed values; a PUT does not heed it.
       schema: {type: string}
       example: quorum
     w:

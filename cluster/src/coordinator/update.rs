@@ -156,7 +156,7 @@ impl Coordinator {
         Ok(Placed {
             steps: steps.collect(),
             write_quorum: quorum_of("w", update.write.unwrap_or(keyspace.write), placement)?,
-            read_quorum: quorum_of("r", keyspace.read, placement)?,
+            read_quorum: quorum_of("r", update.read.unwrap_or(keyspace.read), placement)?,
             deadline: update.deadline,
         })
     }

@@ -20,6 +20,7 @@ impl Reaper {
                 self.parts.coordinator.update(Update {
                     keyspace: keyspace.clone(),
                     steps: Step::delete_emptied(key),
+                    read: None,
                     write: None,
                     deadline,
                 })

@@ -155,6 +155,7 @@ mod tests {
         let update = Update {
             keyspace: KeyspaceName::types(),
             steps: steps.collect(),
+            read: None,
             write: None,
             deadline: Instant::now(),
         };

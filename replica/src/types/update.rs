@@ -15,6 +15,8 @@ pub struct Update {
     pub keyspace: KeyspaceName,
     /// The changes. All their keys share a slot; in keyspaces without slots there is only one key.
     pub steps: Vec<Step>,
+    /// Number of owners that are asked for what the update depends on; `None`: as the keyspace says.
+    pub read: Option<Consistency>,
     /// Number of owners that must hold the update; `None`: as the keyspace says.
     pub write: Option<Consistency>,
     /// When the caller stops waiting.

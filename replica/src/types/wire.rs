@@ -31,6 +31,7 @@ pub fn read_update(
     Ok(Update {
         keyspace,
         steps: steps.collect::<Result<_, _>>()?,
+        read: Consistency::from_wire("read_consistency", &message.read_consistency)?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
         deadline,
     })
@@ -42,6 +43,10 @@ pub fn write_update(update: &Update, write_quorum: usize) -> pb::UpdateRequest {
         keyspace: update.keyspace.as_str().to_owned(),
         steps: update.steps.iter().map(write_step).collect(),
         write_consistency: write_quorum.to_string(),
+        read_consistency: update
+            .read
+            .map(|level| level.to_string())
+            .unwrap_or_default(),
     }
 }
 
@@ -356,6 +361,7 @@ mod tests {
         let update = Update {
             keyspace: KeyspaceName::types(),
             steps: steps.collect(),
+            read: None,
             write: None,
             deadline: Instant::now(),
         };

@@ -43,5 +43,6 @@ mod strong;
 mod traces;
 mod trio;
 mod types;
+mod types_under_faults;
 mod way_back;
 mod wrong_clocks;

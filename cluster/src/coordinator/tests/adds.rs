@@ -25,6 +25,7 @@ pub(super) async fn change_key(
             change,
             expiry: Expiry::Keep,
         }],
+        read: None,
         write: None,
         deadline: SystemClock.now() + within,
     };

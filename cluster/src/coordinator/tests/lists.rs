@@ -134,6 +134,7 @@ async fn who_pops_more_in_one_update_than_it_may_is_told_so() {
     let update = Update {
         keyspace: KeyspaceName::types(),
         steps: vec![take(), take()],
+        read: None,
         write: None,
         deadline: SystemClock.now() + SOON,
     };

@@ -85,6 +85,7 @@ impl Call {
         let update = Update {
             keyspace: self.keyspace.name.clone(),
             steps,
+            read: self.parameters.read,
             write: self.parameters.write,
             deadline: self.edge.deadline(&self.admitted, self.parameters.timeout),
         };

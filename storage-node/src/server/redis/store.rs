@@ -190,6 +190,7 @@ impl Store {
         let update = Update {
             keyspace: self.keyspace.name.clone(),
             steps,
+            read: None,
             write: None,
             deadline,
         };

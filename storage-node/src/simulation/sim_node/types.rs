@@ -58,6 +58,7 @@ impl SimNode {
                 change,
                 expiry,
             }],
+            read: None,
             write: None,
             deadline: Instant::now() + timeout,
         };
