@@ -114,7 +114,8 @@ impl Coordinator {
         owners
     }
 
-    pub(super) fn is_down(&self, placement: &Placement, owner: NodeIndex) -> bool {
+    /// Returns whether this node believes an owner to be down.
+    pub fn is_down(&self, placement: &Placement, owner: NodeIndex) -> bool {
         self.0.membership.is_down(placement.node(owner).id)
     }
 

@@ -1,14 +1,14 @@
 //! The ring as Redis Cluster clients see it: 16,384 slots, each assigned to one node.
 //!
-//! That node is the owner that all nodes prefer for writes. Replicas are not shown: a node is the first owner of some
-//! slots and another owner of others, but Redis clients give each node only one role. Any owner serves a slot; other
-//! nodes redirect the client.
+//! That node is the first owner that is not down: the one that all nodes prefer for writes. Replicas are not shown: a
+//! node is the first owner of some slots and another owner of others, but Redis clients give each node only one role.
+//! Any owner serves a slot; other nodes redirect the client.
 
 use std::sync::Arc;
 
 use annulus_cluster::coordinator::Coordinator;
 use annulus_proto::model::Key;
-use annulus_ring::{Node, NodeId, Placement, SLOTS, Token, slot_of};
+use annulus_ring::{Node, NodeId, NodeIndex, Placement, SLOTS, Token, slot_of};
 use bytes::Bytes;
 
 use super::arguments::Arguments;
@@ -60,7 +60,7 @@ impl Cluster {
             return true;
         }
         let placement = self.placement();
-        placement.is_none_or(|it| first_owner(&it, slot_of(key.as_bytes())).id == self.own)
+        placement.is_none_or(|it| self.shown_owner(&it, slot_of(key.as_bytes())).id == self.own)
     }
 
     /// Refuses keys from different slots, and redirects the client if this node has no copy of them.
@@ -85,8 +85,40 @@ impl Cluster {
         {
             return Ok(());
         }
-        let (host, port) = self.place(first_owner(&placement, slot));
+        let (host, port) = self.place(self.shown_owner(&placement, slot));
         Err(Failure::moved(slot, &host, port))
+    }
+
+    /// Returns the owner that clients are sent to: the first that is not down, or the first of all.
+    fn shown_owner<'placement>(
+        &self,
+        placement: &'placement Placement,
+        slot: u16,
+    ) -> &'placement Node {
+        let owners = placement.owners(placement.partitions().of(token(slot)));
+        let is_up = |owner: &&NodeIndex| !self.coordinator.is_down(placement, **owner);
+        placement.node(*owners.iter().find(is_up).unwrap_or(&owners[0]))
+    }
+
+    fn ranges<'placement>(&self, placement: &'placement Placement) -> Vec<Range<'placement>> {
+        let mut ranges: Vec<Range<'_>> = Vec::new();
+        for slot in 0..SLOTS {
+            let node = self.shown_owner(placement, slot);
+            match ranges.last_mut() {
+                Some(range) if range.node.id == node.id => range.last = slot,
+                _ => ranges.push(Range {
+                    first: slot,
+                    last: slot,
+                    node,
+                }),
+            }
+        }
+        ranges
+    }
+
+    fn is_down(&self, placement: &Placement, node: &Node) -> bool {
+        let index = placement.index_of(node.id);
+        index.is_some_and(|index| self.coordinator.is_down(placement, index))
     }
 
     /// Returns the host and port at which these clients reach a node.
@@ -100,7 +132,7 @@ impl Cluster {
 
     /// `CLUSTER SLOTS`.
     fn slots(&self, placement: &Placement) -> Reply {
-        let ranges = ranges(placement).into_iter().map(|range| {
+        let ranges = self.ranges(placement).into_iter().map(|range| {
             let (host, port) = self.place(range.node);
             let node = vec![
                 Reply::Bytes(host.into()),
@@ -116,12 +148,17 @@ impl Cluster {
 
     /// `CLUSTER SHARDS`.
     fn shards(&self, placement: &Placement) -> Reply {
-        let ranges = ranges(placement);
+        let ranges = self.ranges(placement);
         let shards = placement.nodes().iter().map(|node| {
             let own = ranges.iter().filter(|range| range.node.id == node.id);
             let slots = own.flat_map(|range| [range.first, range.last]);
             let (host, port) = self.place(node);
             let host = Reply::Bytes(host.into());
+            let health = if self.is_down(placement, node) {
+                "fail"
+            } else {
+                "online"
+            };
             let about = vec![
                 (Reply::word("id"), Reply::Bytes(name(node).into())),
                 (Reply::word("port"), Reply::Integer(port)),
@@ -129,7 +166,7 @@ impl Cluster {
                 (Reply::word("endpoint"), host),
                 (Reply::word("role"), Reply::word("master")),
                 (Reply::word("replication-offset"), Reply::Integer(0)),
-                (Reply::word("health"), Reply::word("online")),
+                (Reply::word("health"), Reply::word(health)),
             ];
             let slots = slots.map(|slot| Reply::Integer(slot.into()));
             Reply::Map(vec![
@@ -142,19 +179,21 @@ impl Cluster {
 
     /// `CLUSTER NODES`.
     fn nodes(&self, placement: &Placement) -> Reply {
-        let ranges = ranges(placement);
+        let ranges = self.ranges(placement);
         let lines = placement.nodes().iter().map(|node| {
             let (host, port) = self.place(node);
-            let flags = if node.id == self.own {
-                "myself,master"
+            let (flags, link) = if node.id == self.own {
+                ("myself,master", "connected")
+            } else if self.is_down(placement, node) {
+                ("master,fail", "disconnected")
             } else {
-                "master"
+                ("master", "connected")
             };
             let own = ranges.iter().filter(|range| range.node.id == node.id);
             let slots = own.map(|range| format!(" {}-{}", range.first, range.last));
             let slots = slots.collect::<Vec<_>>().concat();
             let (name, epoch) = (name(node), placement.epoch());
-            format!("{name} {host}:{port}@{port} {flags} - 0 0 {epoch} connected{slots}\n")
+            format!("{name} {host}:{port}@{port} {flags} - 0 0 {epoch} {link}{slots}\n")
         });
         Reply::Text(lines.collect::<Vec<_>>().concat())
     }
@@ -165,30 +204,9 @@ fn token(slot: u16) -> Token {
     Token(u64::from(slot) << SLOT_SHIFT)
 }
 
-fn first_owner(placement: &Placement, slot: u16) -> &Node {
-    let owners = placement.owners(placement.partitions().of(token(slot)));
-    placement.node(owners[0])
-}
-
 /// Returns a node's id in Redis's form: 40 hexadecimal digits.
 fn name(node: &Node) -> String {
     format!("{:040x}", node.id.0.as_u128())
-}
-
-fn ranges(placement: &Placement) -> Vec<Range<'_>> {
-    let mut ranges: Vec<Range<'_>> = Vec::new();
-    for slot in 0..SLOTS {
-        let node = first_owner(placement, slot);
-        match ranges.last_mut() {
-            Some(range) if range.node.id == node.id => range.last = slot,
-            _ => ranges.push(Range {
-                first: slot,
-                last: slot,
-                node,
-            }),
-        }
-    }
-    ranges
 }
 
 fn state(placement: &Placement) -> Reply {

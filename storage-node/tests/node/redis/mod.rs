@@ -5,6 +5,7 @@ mod channels;
 mod client;
 mod connections;
 mod scripts;
+mod slots;
 mod transactions;
 mod users;
 mod values;
