@@ -64,6 +64,10 @@ struct Set {
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 
+    /// Can't be changed; it is taken so that the node says why.
+    #[arg(long, hide = true)]
+    conflict: Option<String>,
+
     #[command(flatten)]
     rules: Rules,
 }
@@ -177,7 +181,10 @@ pub(crate) async fn run(
             Ok(Exit::Done)
         }
         KeyspaceCommand::Set(set) => {
-            let rules = KeyspaceRules::from(set.rules);
+            let rules = KeyspaceRules {
+                conflict: set.conflict,
+                ..set.rules.into()
+            };
             if rules == KeyspaceRules::default() {
                 let why = "no rule is given, so nothing would change; `annulus keyspace set --help` lists them";
                 return Err(UsageError(why.to_owned()).into());
