@@ -220,19 +220,18 @@ impl Credentials {
         let key = read_key(&pem.key)?;
         let authorities = Arc::new(authorities(&pem.authorities)?);
         let provider = Arc::new(default_provider());
-        let callers = WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider)
-            // Callers without a certificate are accepted here, to tell them from those with a wrong one. The port
-            // decides about them.
-            .allow_unauthenticated()
-            .build()
-            .map_err(|error| unusable("ca.crt", error))?;
-        let acceptor = |versions: &[&'static SupportedProtocolVersion]| {
-            Acceptor::new(versions, callers.clone(), chain.0.clone(), key.clone_key())
+        let verifier = WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider);
+        let unusable = |error| unusable("ca.crt", error);
+        let nodes = verifier.clone().build().map_err(unusable)?;
+        // Clients need no certificate: the port decides about them.
+        let callers = verifier.allow_unauthenticated().build().map_err(unusable)?;
+        let acceptor = |versions: &[&'static SupportedProtocolVersion], callers| {
+            Acceptor::new(versions, callers, chain.0.clone(), key.clone_key())
         };
         Ok(Self {
             identity: chain.0.first().and_then(Identity::of),
-            acceptor: acceptor(DEFAULT_VERSIONS)?,
-            node_acceptor: acceptor(&[&TLS13])?,
+            acceptor: acceptor(DEFAULT_VERSIONS, callers.clone())?,
+            node_acceptor: acceptor(&[&TLS13], nodes)?,
             dialer: Dialer::showing(authorities.clone(), chain.0.clone(), key)?,
             chain,
             authorities,
@@ -282,7 +281,7 @@ impl Credentials {
         &self.acceptor
     }
 
-    /// Returns the acceptor for connections of nodes, which all use TLS 1.3.
+    /// Returns the acceptor for connections of nodes, which all use TLS 1.3 and present a certificate.
     pub fn node_acceptor(&self) -> &Acceptor {
         &self.node_acceptor
     }

@@ -121,10 +121,17 @@ async fn clients_may_speak_an_older_tls_and_nodes_may_not() {
         let calling = async {
             let stream = TcpStream::connect(address).await.unwrap();
             let name = ServerName::try_from("127.0.0.1").unwrap();
-            connector.connect(name, stream).await.is_ok()
+            let called = connector.connect(name, stream).await;
+            called.map(drop).map_err(|error| error.to_string())
         };
         let (taken, called) = tokio::join!(taking, calling);
-        assert_eq!((taken, called), (is_taken, is_taken));
+        assert_eq!((taken, called.is_ok()), (is_taken, is_taken));
+        let why = called.err();
+        assert!(
+            why.as_ref()
+                .is_none_or(|why| why.contains("ProtocolVersion")),
+            "{why:?}"
+        );
     }
 }
 

@@ -1,6 +1,5 @@
 //! One client tries to take a node's connections, its memory or its log. Each attack has a ring of its own.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::Code;
 
-use crate::calls::{code, endpoint, get, http, put, put_of, soon, target, text, until};
+use crate::calls::{channel, code, endpoint, get, http, put, put_of, soon, target, text, until};
 use crate::dev_process::PATIENCE;
 use crate::ring::{APP, Port, Ring};
 
@@ -150,17 +149,39 @@ async fn probe(admin: SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn probes_are_answered_while_thousands_of_connections_say_one_byte() {
-    /// More than a port accepts.
-    const CONNECTIONS: usize = 13_000;
-    /// Number of their addresses. It takes more than four to fill a port.
-    const ADDRESSES: u8 = 5;
+    crowd_the_admin_port(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes"]
+async fn probes_are_answered_for_two_minutes_of_such_connections() {
+    crowd_the_admin_port(Duration::from_secs(120)).await;
+}
+
+/// Opens more connections than the port accepts, again and again for this time, but at least once.
+async fn crowd_the_admin_port(time: Duration) {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     assert!(most >= 14_000, "this test needs 14,000 files, not {most}");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let ring = Ring::start(1);
-    let pids = ring.pids();
-    let admin = ring.address(1, Port::Admin).parse().unwrap();
+    let (pids, began) = (ring.pids(), Instant::now());
+    loop {
+        one_crowd(ring.address(1, Port::Admin).parse().unwrap()).await;
+        if began.elapsed() >= time {
+            break;
+        }
+    }
+    let refused = "annulus_node_connections_refused_total";
+    println!("{} found the port full", ring.metric(1, refused).await);
+    assert_eq!(ring.pids(), pids);
+}
 
+/// Says one byte on each of many connections, and probes the node until it has closed them all.
+async fn one_crowd(admin: SocketAddr) {
+    /// More than a port accepts.
+    const CONNECTIONS: usize = 13_000;
+    /// Number of their addresses. It takes more than four to fill a port.
+    const ADDRESSES: u8 = 5;
     let mut begun = Vec::new();
     for (number, address) in (1..=CONNECTIONS).zip((1..=ADDRESSES).cycle()) {
         let mut connection = connect_from(Ipv4Addr::new(127, 1, 0, address), admin).await;
@@ -177,19 +198,16 @@ async fn probes_are_answered_while_thousands_of_connections_say_one_byte() {
             probe(admin).await;
         }
     }
-    let refused = "annulus_node_connections_refused_total";
-    println!("{} found the port full", ring.metric(1, refused).await);
-    assert_eq!(ring.pids(), pids);
 }
 
-/// Reads a key at a steady pace until `is_over`. Returns the time that 99 of 100 reads took at most.
-async fn p99_of_reads(ring: &Ring, is_over: impl Fn(usize) -> bool) -> Duration {
+/// Reads a key at a steady pace for some time. Returns the time that 99 of 100 reads took at most.
+async fn p99_of_reads(ring: &Ring, time: Duration) -> Duration {
     let (channel, login) = (ring.channel(1, Port::Grpc), ring.login());
     get(&channel, &login, "key").await.unwrap();
     let mut pace = interval(Duration::from_millis(5));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut times = Vec::new();
-    while times.is_empty() || !is_over(times.len()) {
+    let (mut times, end) = (Vec::new(), Instant::now() + time);
+    while times.is_empty() || Instant::now() < end {
         pace.tick().await;
         let began = Instant::now();
         get(&channel, &login, "key").await.unwrap();
@@ -199,41 +217,75 @@ async fn p99_of_reads(ring: &Ring, is_over: impl Fn(usize) -> bool) -> Duration 
     times[times.len() * 99 / 100]
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn wrong_passwords_fail_no_request_of_others_and_do_not_fill_the_log() {
-    /// A thousand each second, for five seconds only: a whole minute would take most of the time of all these tests.
-    const GUESSES: u64 = 5_000;
-    let ring = Ring::start(1);
-    let guesser = ring.channel(1, Port::Grpc);
-    let written = put(&guesser, &ring.login(), put_of("key", "v")).await;
-    written.unwrap();
-    let quiet = p99_of_reads(&ring, |reads| reads == 400).await;
+/// Sends a wrong password each millisecond, on a thread of its own, so that readers don't wait for the guesser's work.
+/// Returns how many were answered: now and then the node closes the guesser's connection, which is then made anew.
+async fn guess(ring: &Ring, guesses: u64) -> u64 {
+    let (dialer, address) = (ring.nobody(), ring.address(1, Port::Grpc));
+    let guessing = async move {
+        let (guesser, began) = (channel(&dialer, &address), Instant::now());
+        let guess = async |number: u64| {
+            tokio::time::sleep_until(began + Duration::from_millis(number)).await; // paced: the rate of the attack
+            let login = Login::new(APP, &format!("guess-{number}")).unwrap();
+            let refusal = get(&guesser, &login, "key").await.unwrap_err();
+            u64::from(refusal.code() == Code::Unauthenticated)
+        };
+        let answered = stream::iter(0..guesses).map(guess).buffer_unordered(32);
+        answered.collect::<Vec<_>>().await.iter().sum()
+    };
+    let (sender, ended) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        sender.send(runtime.unwrap().block_on(guessing)).unwrap();
+    });
+    ended.await.unwrap()
+}
 
+/// Reads for so many seconds before, during and after an attack with wrong passwords. Returns the p99 of each.
+async fn reads_around_guesses(seconds: u64) -> [Duration; 3] {
+    let (time, guesses) = (Duration::from_secs(seconds), 1_000 * seconds);
+    let ring = Ring::start(1);
+    let channel = ring.channel(1, Port::Grpc);
+    let written = put(&channel, &ring.login(), put_of("key", "v")).await;
+    written.unwrap();
     let log = || std::fs::read_to_string(ring.file(1, "log")).unwrap();
-    let (lines, is_over) = (log().lines().count(), Cell::new(false));
-    let began = Instant::now();
-    let guess = async |number: u64| {
-        tokio::time::sleep_until(began + Duration::from_millis(number)).await; // paced: the rate of the attack
-        let login = Login::new(APP, &format!("guess-{number}")).unwrap();
-        let refusal = get(&guesser, &login, "key").await.unwrap_err();
-        assert_eq!(refusal.code(), Code::Unauthenticated, "{refusal}");
-    };
-    let guessing = async {
-        let guesses = stream::iter(0..GUESSES);
-        guesses.for_each_concurrent(32, guess).await;
-        is_over.set(true);
-    };
-    let (attacked, ()) = tokio::join!(p99_of_reads(&ring, |_| is_over.get()), guessing);
-    let took = began.elapsed();
-    println!("p99 of others: {quiet:?} before, {attacked:?} during {GUESSES} guesses in {took:?}");
+    let lines = log().lines().count();
+
+    let before = p99_of_reads(&ring, time).await;
+    let (during, answered) = tokio::join!(p99_of_reads(&ring, time), guess(&ring, guesses));
+    let after = p99_of_reads(&ring, time).await;
+    println!(
+        "p99 of others: {before:?} before, {during:?} during {guesses} guesses, {after:?} after"
+    );
 
     let denied = ring.metric(1, "annulus_node_requests_denied_total").await;
-    assert_eq!(denied, GUESSES);
+    assert!(
+        guesses * 9 / 10 <= answered && (answered..=guesses).contains(&denied),
+        "{answered} answered, {denied} denied"
+    );
     let audit = ring.audit(1);
     let told = audit.iter().filter(|line| line.contains("were refused"));
-    let minutes = usize::try_from(took.as_secs() / 60).unwrap();
-    assert!((1..=minutes + 1).contains(&told.count()), "{audit:?}");
+    assert!(
+        told.clone().count() < 15 && told.into_iter().any(|line| line.contains("=900 ")),
+        "{audit:?}"
+    );
     let log = log();
     assert!(log.lines().count() - lines < 50, "{log}");
     assert!(!log.contains("guess-"), "{log}");
+    [before, during, after]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_passwords_fail_no_request_of_others_and_do_not_fill_the_log() {
+    reads_around_guesses(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "measures for three minutes, and needs a quiet machine"]
+async fn a_minute_of_wrong_passwords_slows_nobody_down() {
+    /// The resolution of the timers that pace readers and the guesser.
+    const NOISE: Duration = Duration::from_millis(1);
+    let [before, during, after] = reads_around_guesses(60).await;
+    assert!(during <= before.max(after) + NOISE);
 }

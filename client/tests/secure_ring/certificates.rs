@@ -148,7 +148,8 @@ async fn the_port_for_nodes_says_nothing_to_a_caller_without_a_certificate() {
     let peer = ring.address(1, Port::Peer);
     let node = issue(&ring.authority, NODE_2, ALWAYS);
     talk(&peer, "", Some(&node)).await.unwrap();
-    talk(&peer, "", None).await.unwrap_err();
+    let errors = talk(&peer, "", None).await.unwrap_err();
+    assert!(errors.contains("certificate required"), "{errors}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
+//! | `application` | a program that knows nothing but its environment |
 //! | `bad_clients` | clients that try to take a node's connections, memory or log |
 //! | `bad_nodes` | a node's certificate in wrong hands, and a wrong process at a node's address |
 //! | `certificates` | which protocols and certificates are accepted, and how a node gets a new one |
@@ -10,12 +11,14 @@
 //! | `ring`, `calls`, `openssl` | the means of these tests |
 //!
 //! Nodes run with their default limits. Times are printed, but only generous bounds are asserted, because other tests
-//! share the machine. Needs the program `openssl`.
+//! share the machine. The long attacks are run by hand: `cargo test --workspace --test secure_ring -- --ignored
+//! --test-threads 1 --nocapture`. Needs the program `openssl`.
 #![allow(
     clippy::unwrap_used,
     reason = "a test fails by panicking, in its helpers too"
 )]
 
+mod application;
 mod bad_clients;
 mod bad_nodes;
 mod calls;

@@ -1,8 +1,8 @@
 //! The audit log: who did what, as log lines with the target `audit`.
 //!
 //! The log shows what people and the operator do to a cluster, not what applications do to keys. If the same thing is
-//! done repeatedly, it takes one line per minute. Beyond [`MOST_DEEDS`] different deeds per minute, everything else
-//! that one client does is combined into one line, so that nobody can fill the log by always doing something else.
+//! done repeatedly, it takes a few lines per minute. Beyond [`MOST_DEEDS`] different deeds per minute, everything else
+//! that one client does is counted as one deed, so that nobody can fill the log by always doing something else.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ mod tests {
         let tells = |deed: &str| audit.count("cart", (deed, "ok"), now).is_some();
         assert_eq!((tells("a"), tells("a"), tells("b")), (true, false, true));
         let others = (0..3 * MOST_DEEDS).filter(|number| tells(&number.to_string()));
-        assert_eq!(others.count(), MOST_DEEDS - 1);
+        // The rest is told at its 1st, 10th, 100th and 1,000th time.
+        assert_eq!(others.count(), MOST_DEEDS - 2 + 4);
 
         let later = now + Duration::from_secs(60);
         let again = audit.count("cart", ("new", "ok"), later);

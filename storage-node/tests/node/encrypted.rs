@@ -223,4 +223,9 @@ async fn clients_are_told_to_encrypt_and_shown_the_certificate_for_them() {
     assert_eq!(absent.code(), Code::NotFound);
     let mistaken = believe(&between_nodes, addresses.grpc).await;
     assert!(mistaken.is_err(), "that is for nodes");
+
+    let (company, kept) = Authority::make("renewed", ALWAYS).unwrap();
+    let renewed = issue(&company, "annulus://c/node/node-0");
+    write(&clients, &renewed, &kept.certificate);
+    until(async || believe(&kept.certificate, addresses.grpc).await.is_ok()).await;
 }
