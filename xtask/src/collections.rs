@@ -30,6 +30,9 @@ limits: {default_request_timeout: 5s, max_request_timeout: 10s}
 const MEMBERS: usize = 1_000_000;
 const MEMBERS_AT_ONCE: usize = 5_000;
 
+/// Commands of a measurement with one client.
+const SAMPLES: usize = 3_000;
+
 /// Time for which a node does not run, longer than hints are kept.
 const AWAY: Duration = Duration::from_secs(20);
 
@@ -87,8 +90,54 @@ fn measure(data: &Path) -> Result<()> {
         began.elapsed().as_secs_f64()
     );
     println!("{:44} {:>9} {:>9}", "", "measured", "bar");
+    counts(&mut client)?;
+    bytes_of_an_addition(&mut client)?;
     additions()?;
     lost_member(&mut client, data)
+}
+
+/// Measures how long it takes to count the members, after the first time.
+fn counts(client: &mut Client) -> Result<()> {
+    let mut times = Vec::new();
+    for _ in 0..SAMPLES {
+        let began = now();
+        client.ask(&["SCARD", "large"])?;
+        times.push(began.elapsed().as_secs_f64() * 1e3);
+    }
+    times.sort_by(f64::total_cmp);
+    let p99 = times[SAMPLES * 99 / 100];
+    print_bar("p99 of SCARD, ms", p99, 5.0, p99 < 5.0);
+    Ok(())
+}
+
+/// Measures what an addition sends to the other owners, by the kernel's count of all that passes the loopback device. That
+/// includes the client's bytes and the answers, but not the heads of packets.
+fn bytes_of_an_addition(client: &mut Client) -> Result<()> {
+    /// Bytes of a packet's heads: IP, and TCP with time stamps.
+    const HEADS: f64 = 52.0;
+    let sent = || {
+        let devices = fs::read_to_string("/proc/net/dev")?;
+        let mut lines = devices.lines();
+        let own = lines.find_map(|line| line.trim_start().strip_prefix("lo:"));
+        let mut counts = own
+            .context("there is no loopback device")?
+            .split_whitespace();
+        let mut next = || anyhow::Ok(counts.next().unwrap_or_default().parse::<f64>()?);
+        let (bytes, packets) = (next()?, next()?);
+        anyhow::Ok(bytes - packets * HEADS)
+    };
+    let before = sent()?;
+    for member in 0..SAMPLES {
+        client.ask(&["SADD", "large", &format!("another-{member}")])?;
+    }
+    let bytes = (sent()? - before) / f64::from(u32::try_from(SAMPLES)?);
+    print_bar(
+        "bytes sent for an added member",
+        bytes,
+        1024.0,
+        bytes < 1024.0,
+    );
+    Ok(())
 }
 
 /// Compares additions to the set with writes of single keys, in turns.

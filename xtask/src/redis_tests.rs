@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::bench;
 use crate::cache::{cache, target};
@@ -54,10 +54,14 @@ const TAGS: &str = "-slow -needs:debug -needs:repl -needs:save -needs:config-max
 /// Tests that would wait for ever, because Annulus need not serve the client first that has waited longest.
 const SKIPPED: &str = "/multiple blocked clients";
 
+/// What the tests say after the last one of a file.
+const FINISHED: &str = "The End";
+
 /// Time after which a test file that hangs is given up, in seconds.
 const PATIENCE: &str = "1200";
 
-/// Builds and starts a ring, runs the files one after the other, and prints a table with the failed tests.
+/// Builds and starts a ring, runs the files one after the other, and prints a table with the failed tests. Fails
+/// if a file ends early.
 pub(crate) fn run() -> Result<()> {
     let tests = fetch()?;
     execute(&mut TestPrograms::programs())?;
@@ -69,7 +73,7 @@ pub(crate) fn run() -> Result<()> {
 }
 
 fn run_all(tests: &Path) -> Result<()> {
-    let (mut passed, mut all) = (0, 0);
+    let (mut passed, mut all, mut unfinished) = (0, 0, Vec::new());
     println!("| file | passed | of |\n|---|---|---|");
     for (file, of) in FILES {
         let said = run_file(tests, file)?;
@@ -79,8 +83,15 @@ fn run_all(tests: &Path) -> Result<()> {
             eprintln!("{file}: {failed}");
         }
         (passed, all) = (passed + own, all + of);
+        if !said.contains(FINISHED) {
+            unfinished.push(file);
+        }
     }
     println!("| **sum** | **{passed}** | **{all}** |");
+    ensure!(
+        unfinished.is_empty(),
+        "these files ended early: {unfinished:?}"
+    );
     Ok(())
 }
 
