@@ -1,10 +1,10 @@
-//! What is known of one site that decides whether tombstones may be removed together with it: pure.
+//! Decides from what is known of a site whether tombstones may be removed together with it. Pure.
 //!
 //! Invariant: a site under whose name two clusters were met stays an obstacle until this node restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most clusters that are remembered under one name. Two show that there is more than one.
+/// Most clusters that are remembered under one site's name: two are enough to show that the name is ambiguous.
 const MOST_CLUSTERS: usize = 2;
 
 /// Length of a cluster's id.
