@@ -54,7 +54,8 @@ podTemplate: {}
 inheritedMetadata: {}
 # -- Which connections are encrypted. `nodes` and `clients`: Disabled, Optional or Required; `clients` also Authenticated: each
 # request is a KVUser's; `clientSecret`, a certificate of your own for clients; `authority`, any text, of which another one replaces
-# all certificates. When empty, a new cluster has `nodes: Required` and `clients: Authenticated`, and one that runs stays as it is.
+# all certificates; `keepFormerAuthority`, which makes that wait for applications.
+# When empty, a new cluster has `nodes: Required` and `clients: Authenticated`, and one that runs stays as it is.
 tls: {}
 # -- Other clusters that hold the same keyspaces: name, keyspaces, others, service. None when empty.
 sites: {}

@@ -29,6 +29,7 @@ spec:
     clients: Authenticated          # Disabled, Optional, Required
     clientSecret: orders-clients    # a certificate of your own, for clients
     authority: "2026"               # another text replaces all certificates
+    keepFormerAuthority: true       # until applications know the next one
   service:
     type: LoadBalancer              # ClusterIP, NodePort
     loadBalancerClass: example.com/inner

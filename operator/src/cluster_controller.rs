@@ -18,6 +18,7 @@ mod connections;
 mod covers;
 mod dereference;
 mod drive_membership;
+mod encryption_progress;
 mod ending_claims;
 mod evictions;
 mod former_pools;

@@ -63,10 +63,11 @@ async fn connections_and_authorities_change_under_load() -> Result<()> {
         let clients = json!({"clients": "Authenticated"});
         cluster.patch(json!({"spec": {"tls": clients}})).await?;
         are_given(&cluster, "require 0 known", &mut random).await?;
+        is_told(&cluster, "ConnectionsEncrypted").await?;
         plain_is_refused(&cluster).await?;
         tell(&load, "clients are users");
 
-        let another = json!({"authority": "another"});
+        let another = json!({"authority": "another", "keepFormerAuthority": true});
         cluster.patch(json!({"spec": {"tls": another}})).await?;
         eventually("the next authority is believed", STEP, || async {
             let given = given(&cluster).await?;
@@ -74,8 +75,13 @@ async fn connections_and_authorities_change_under_load() -> Result<()> {
             Ok(())
         })
         .await?;
-        let renewed = without_a_machine(&cluster, &app, &load, &mut random).await?;
+        let renewed = without_a_machine(&cluster, &app, &mut random).await?;
+        is_told(&cluster, "AuthorityAnnounced").await?;
+        load.go_on_as(&renewed).await?;
+        let no_more = json!({"keepFormerAuthority": null});
+        cluster.patch(json!({"spec": {"tls": no_more}})).await?;
         are_given(&cluster, "require 3 known", &mut random).await?;
+        is_told(&cluster, "ConnectionsEncrypted").await?;
         the_former_authority_is_nobody(&cluster, &app, &renewed).await?;
         tell(&load, "the authority is another one");
 
@@ -84,6 +90,19 @@ async fn connections_and_authorities_change_under_load() -> Result<()> {
         eprintln!("refusals of {}: {:?}", told.attempts, told.refusals);
         ensure!(told.not_retryable.is_empty(), "{:?}", told.not_retryable);
         told.judge()
+    })
+    .await
+}
+
+/// Waits until the condition `Encrypted` has this reason.
+async fn is_told(cluster: &KvCluster, reason: &str) -> Result<()> {
+    eventually(reason, STEP, || async {
+        let found = cluster.condition("Encrypted").await?;
+        ensure!(
+            found.as_ref().is_some_and(|it| it.reason == reason),
+            "{found:?}"
+        );
+        Ok(())
     })
     .await
 }
@@ -167,14 +186,9 @@ async fn plain_is_taken_until_all_encrypt(cluster: &KvCluster, random: &mut StdR
     without(&machine, cluster, random, meanwhile).await
 }
 
-/// Loses a machine during the switch to the next authority, which waits for it. Meanwhile applications get their new
-/// Secret.
-async fn without_a_machine(
-    cluster: &KvCluster,
-    app: &User,
-    load: &Load,
-    random: &mut StdRng,
-) -> Result<User> {
+/// Loses a machine during the switch to the next authority, which waits for it. Returns the user of the new Secret;
+/// applications still have the former one.
+async fn without_a_machine(cluster: &KvCluster, app: &User, random: &mut StdRng) -> Result<User> {
     let (_, machine) = a_node(cluster).await?;
     let meanwhile = async {
         let renewed = eventually("the Secret has another password", STEP, || async {
@@ -183,11 +197,8 @@ async fn without_a_machine(
             Ok(user)
         })
         .await?;
-        load.go_on_as(&renewed).await?;
-        // Nodes may have reached the second step before the machine was lost, but no later one without it.
         let given = given(cluster).await?;
-        let mut steps = ["require 1 known", "require 2 known"].into_iter();
-        ensure!(steps.any(|step| is_all(&given, step)), "{given:?}");
+        ensure!(is_all(&given, "require 1 known"), "{given:?}");
         Ok::<_, anyhow::Error>(renewed)
     };
     without(&machine, cluster, random, meanwhile).await
@@ -242,6 +253,14 @@ async fn the_former_authority_is_nobody(
         now.believes(&node, "orders").await?;
         let former = before.believes(&node, "orders").await;
         ensure!(former.is_err(), "{} shows the former one", node.pod);
+        let url = format!("{}/kv/any", now.through_door(&node).await?.url);
+        let client = now.who_says(&before.name, &before.password).client(STEP)?;
+        eventually("the former password is refused", STEP, || async {
+            let status = client.get(&url).send().await?.status();
+            ensure!(status == 401, "{status}");
+            Ok(())
+        })
+        .await?;
     }
     Ok(())
 }

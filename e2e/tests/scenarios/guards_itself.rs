@@ -200,6 +200,14 @@ async fn users_outlast_kubernetes(cluster: &KvCluster, lab: &Netns) -> Result<()
             is_answered(user, node, expected).await?;
         }
     }
+
+    // Once more, for an operator that runs and knows the keys so far.
+    lab.stop_api()?;
+    lab.start_api()?;
+    let by_third_key = with_token(&app, &namespace.name).await?;
+    for node in &nodes {
+        is_answered(&by_third_key, node, 404).await?;
+    }
     cluster.await_ready(FOUNDING).await
 }
 

@@ -7,7 +7,7 @@ use annulus_e2e::{
     application,
     conditions::eventually,
     installation::{OPERATOR_NAMESPACE, RELEASE},
-    kvcluster::{FOUNDING, KvCluster, annulus_api, three_secure_nodes},
+    kvcluster::{Endpoint, FOUNDING, KvCluster, annulus_api, three_secure_nodes},
     namespace::with_namespace,
     programs::{annulus, call, forward},
     user::{self, User},
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 /// Time that a changed Secret may take to reach pods.
 const NOTICE: Duration = Duration::from_secs(150);
 /// Time for which nodes may continue with a user's old rights.
-const SOON: Duration = Duration::from_secs(15);
+const SOON: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(7);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,13 +66,8 @@ async fn strangers_are_told_nothing(cluster: &KvCluster, app: &User) -> Result<(
     for node in cluster.all_endpoints(3).await? {
         let door = app.through_door(&node).await?;
         let url = format!("{}/kv/x", door.url);
-        // Nodes first get the list of users, and then the instruction to authenticate clients.
-        let refusal = eventually("clients are asked who they are", NOTICE, || async {
-            let (status, said) = ask(&anybody, Method::GET, url.clone()).await?;
-            ensure!(status == 401, "{status}: {said}");
-            Ok(said)
-        })
-        .await?;
+        let (status, refusal) = ask(&anybody, Method::GET, url.clone()).await?;
+        ensure!(status == 401, "{status}: {refusal}");
         for (name, password) in [
             (app.name.as_str(), "wrong"),
             ("nobody", app.password.as_str()),
@@ -84,9 +79,18 @@ async fn strangers_are_told_nothing(cluster: &KvCluster, app: &User) -> Result<(
         let plain = format!("{}/kv/x", node.url);
         let (status, said) = ask(&anybody, Method::GET, plain).await?;
         ensure!(status == 400 && said.contains("https"), "{status}: {said}");
-        let probe = node.url.replace(":9601", ":9603/readyz");
-        let (status, said) = ask(&anybody, Method::GET, probe).await?;
-        ensure!(status == 200, "probes have no password: {status}: {said}");
+        let admin = Endpoint {
+            url: node.url.replace(":9601", ":9603"),
+            ..node
+        };
+        let encrypted = app.through_door(&admin).await?;
+        for (way, probe) in [&admin, &encrypted]
+            .into_iter()
+            .flat_map(|way| [(way, "livez"), (way, "readyz")])
+        {
+            let (status, said) = ask(&anybody, Method::GET, format!("{}/{probe}", way.url)).await?;
+            ensure!(status == 200, "probes have no password: {status}: {said}");
+        }
     }
     Ok(())
 }
@@ -254,6 +258,7 @@ async fn the_operator_reads_no_secret(namespace: &str) -> Result<()> {
         ("create", true),
         ("get", false),
         ("list", false),
+        ("watch", false),
         ("patch", false),
     ] {
         let may = ["auth", "can-i", verb, "secrets", &operator, "-n", namespace];

@@ -124,6 +124,17 @@ impl Authorities {
         }
     }
 
+    /// Returns the step (rung) on which both authorities are trusted and the former one signs; `None` unless one is being
+    /// replaced.
+    pub(crate) fn first_step(&self) -> Option<u32> {
+        (self.all.len() > 1).then_some(RUNGS * self.first + 1)
+    }
+
+    /// Whether the newest authority was made for another wish than this one, so that it is going to be replaced, too.
+    pub(crate) fn is_overtaken(&self, wish: Option<&str>) -> bool {
+        self.all.last().is_some_and(|last| last.is_unwanted(wish))
+    }
+
     /// Whether the next authority has fully replaced the first, once all nodes are on this step (rung).
     pub(crate) fn is_replaced_at(&self, rung: u32) -> bool {
         self.all.len() > 1 && rung == RUNGS * (self.first + 1)

@@ -17,6 +17,9 @@ use crate::certificates::{Authorities, Issue, Place, next};
 use crate::cluster_controller::apply::{Created, create, described};
 use crate::cluster_controller::build::{NodeSource, certificate, has_certificates};
 use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::encryption_progress::{
+    goes_by, of_authority, of_clients, of_stages, refused,
+};
 use crate::cluster_controller::pod_state::{is_over, waits_for_volumes};
 use crate::cluster_controller::safe::{Kept, Safe};
 use crate::cluster_controller::validate::ValidCluster;
@@ -25,7 +28,7 @@ use crate::context::Context;
 use crate::crd::{ClientEncryption, Encryption, KVCluster, KVNode};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::NodeAddress;
-use crate::status::{Reason, listed};
+use crate::status::Reason;
 
 /// Age at which a certificate is renewed. Certificates live for a year.
 const RENEWED_AFTER: SignedDuration = SignedDuration::from_hours(30 * 24);
@@ -144,27 +147,35 @@ pub(crate) async fn certify<N>(
     let places: Vec<Place> = stages.values().copied().collect();
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
-    let mut certified = Certified {
-        progress: refused(world).or_else(|| Some(progress(&stages, stage, target))),
-        events: Vec::new(),
-    };
+    let mut progress = of_stages(&stages, stage, target);
+    let mut events = Vec::new();
     if stage == 0 && !world.nodes.values().any(NodeView::is_certified) {
-        return Ok(certified);
+        let progress = refused(world).or(Some(progress));
+        return Ok(Certified { progress, events });
     }
-    let kept = authorities(cluster, world, context, &mut certified).await?;
+    let kept = authorities(cluster, world, context, &mut events).await?;
     let rungs = rungs(&world.nodes, &kept.authorities);
-    let (wish, now) = (cluster.tls.authority.as_deref(), (context.now)());
-    let rung = next(&rungs, kept.authorities.target(wish, now));
+    let now = (context.now)();
+    let rung = next(&rungs, wanted_rung(cluster, &kept.authorities, now));
+    let clients = match cluster.tls.clients {
+        ClientEncryption::Disabled | ClientEncryption::Optional => Clients::Accept,
+        ClientEncryption::Required => Clients::Require,
+        ClientEncryption::Authenticated => Clients::Known,
+    };
+    let step = (rung, cluster.tls.authority.as_deref());
+    let change = of_clients(&world.nodes, clients);
+    if let Some(change) = change.or_else(|| of_authority(&world.nodes, &kept.authorities, step)) {
+        progress = change.beside(progress);
+    }
     world.issuing = Some(Issuing {
         stage: match stage {
             0 | 1 => Stage::Accept,
             2 => Stage::Speak,
             _ => Stage::Require,
         },
-        clients: match cluster.tls.clients {
-            ClientEncryption::Disabled | ClientEncryption::Optional => Clients::Accept,
-            ClientEncryption::Authenticated if know_users(world) => Clients::Known,
-            ClientEncryption::Required | ClientEncryption::Authenticated => Clients::Require,
+        clients: match clients {
+            Clients::Known if !know_users(world) => Clients::Require,
+            clients => clients,
         },
         rung,
         reached: rungs
@@ -175,7 +186,15 @@ pub(crate) async fn certify<N>(
         authorities: kept.authorities,
         now,
     });
-    Ok(certified)
+    let progress = refused(world).or(Some(progress));
+    Ok(Certified { progress, events })
+}
+
+/// Returns the step (rung) between two authorities that nodes are to reach for now.
+fn wanted_rung(cluster: &ValidCluster, authorities: &Authorities, now: Timestamp) -> u32 {
+    let held = authorities.first_step();
+    let held = held.filter(|_| cluster.tls.keep_former_authority);
+    held.unwrap_or_else(|| authorities.target(cluster.tls.authority.as_deref(), now))
 }
 
 /// Whether nodes may authenticate clients: all nodes that run know the users' rights, or some nodes authenticate
@@ -191,7 +210,7 @@ async fn authorities<N>(
     cluster: &ValidCluster,
     world: &mut World,
     context: &Context<N>,
-    certified: &mut Certified,
+    events: &mut Vec<(Reason, String)>,
 ) -> Result<Kept, WriteError> {
     let (safe, client, uid) = (&context.safe, &context.client, &cluster.uid);
     let kept = match std::mem::take(&mut world.authorities) {
@@ -211,12 +230,12 @@ async fn authorities<N>(
         if world.nodes.values().any(|view| view.issue().is_some()) {
             let text = "nodes get certificates of a new one, and may refuse each other until all have them";
             let event = (Reason::AuthorityReplaced, text.to_owned());
-            certified.events.push(event);
+            events.push(event);
         }
         return safe.create(client, uid, &first).await;
     };
     let present = &kept.authorities;
-    let target = present.target(wish, now);
+    let target = wanted_rung(cluster, present, now);
     let there = Place::at(target);
     if !rungs(&world.nodes, present).iter().all(|it| *it == there) {
         return Ok(kept);
@@ -266,57 +285,6 @@ fn rungs(nodes: &BTreeMap<String, NodeView>, authorities: &Authorities) -> Vec<P
         goes_by: goes_by(view).and_then(rung),
     });
     places.collect()
-}
-
-/// Returns the certificates and terms that a node reports to use.
-fn goes_by(view: &NodeView) -> Option<Issue> {
-    Issue::parse(&view.report.as_ref()?.certificates)
-}
-
-/// Returns the first complaint of a node about the files of a certificate.
-fn refused(world: &World) -> Option<(Reason, String)> {
-    world.nodes.iter().find_map(|(name, view)| {
-        let report = view.report.as_ref()?;
-        let complaints = [
-            ("its own Secret", &report.certificate_refused),
-            ("spec.tls.clientSecret", &report.client_certificate_refused),
-        ];
-        let (secret, why) = complaints.into_iter().find(|(_, why)| !why.is_empty())?;
-        Some((
-            Reason::CertificateRefused,
-            format!("{name} can't use {secret}: {why}"),
-        ))
-    })
-}
-
-fn progress(stages: &BTreeMap<&String, Place>, stage: u32, target: u32) -> (Reason, String) {
-    let is_there = |place: &Place| *place == Place::at(stage);
-    let waits = stages.iter().filter(|(_, place)| !is_there(place));
-    let waits: Vec<&String> = waits.map(|(name, _)| *name).collect();
-    if stage == target && waits.is_empty() {
-        return match target {
-            0 | 1 => (
-                Reason::ConnectionsPlain,
-                "spec.tls.nodes is Disabled".to_owned(),
-            ),
-            2 => {
-                let text = "nodes speak TLS; spec.tls.nodes is Optional, so others are still taken";
-                (Reason::PlainStillTaken, text.to_owned())
-            }
-            _ => {
-                let text = "nodes and the operator know each other by certificates";
-                (Reason::ConnectionsEncrypted, text.to_owned())
-            }
-        };
-    }
-    let what = match stage {
-        0 => "certificates are taken from the pods",
-        1 => "nodes get certificates; connections are still plain",
-        2 => "nodes begin to speak TLS; plain connections are still taken",
-        _ => "plain connections are refused from now on",
-    };
-    let text = format!("{what}; waiting for {}", listed(&waits));
-    (Reason::EncryptionChanging, text)
 }
 
 /// Overwrites a Secret that the operator can't read.

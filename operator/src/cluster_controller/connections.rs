@@ -15,6 +15,7 @@ pub(crate) struct Connections {
     pub(crate) clients: ClientEncryption,
     pub(crate) client_secret: Option<String>,
     pub(crate) authority: Option<String>,
+    pub(crate) keep_former_authority: bool,
 }
 
 impl Connections {
@@ -47,6 +48,7 @@ impl Connections {
             clients,
             client_secret: asked.client_secret,
             authority: asked.authority,
+            keep_former_authority: asked.keep_former_authority,
         })
     }
 
@@ -57,6 +59,7 @@ impl Connections {
             clients: Some(self.clients),
             client_secret: self.client_secret.clone(),
             authority: self.authority.clone(),
+            keep_former_authority: self.keep_former_authority,
         }
     }
 }

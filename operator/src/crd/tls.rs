@@ -25,6 +25,10 @@ pub struct Tls {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub authority: Option<String>,
+    /// While true, a replacement of the authority waits after its first step: users' Secrets have the new one and new passwords, and the
+    /// former ones still count. Restart applications then, and take this away.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_former_authority: bool,
 }
 
 /// Whether clients' connections are encrypted, and who may ask.

@@ -354,7 +354,12 @@ fn compared(facts: &Facts) -> Verdict {
 fn encrypted(facts: &Facts) -> Verdict {
     match &facts.encryption {
         Some((reason, message)) => {
-            let is_encrypted = *reason == Reason::ConnectionsEncrypted;
+            let is_encrypted = matches!(
+                reason,
+                Reason::ConnectionsEncrypted
+                    | Reason::AuthorityChanging
+                    | Reason::AuthorityAnnounced
+            );
             verdict(is_encrypted, *reason, message.clone())
         }
         None => unknown(Reason::NotReconciled, "nobody could look"),

@@ -159,7 +159,15 @@ impl Facts {
             && self.disks.is_empty()
             && self.outdated.is_empty()
             && self.growing.is_empty()
-            && !matches!(self.encryption, Some((Reason::EncryptionChanging, _)))
+            && !matches!(
+                self.encryption,
+                Some((
+                    Reason::EncryptionChanging
+                        | Reason::ClientsChanging
+                        | Reason::AuthorityChanging,
+                    _
+                ))
+            )
     }
 }
 

@@ -93,7 +93,7 @@ impl ConditionType {
                 "Any one node may be taken away: drains of machines go ahead, one at a time. The PodDisruptionBudget says the same."
             }
             Self::Encrypted => {
-                "Nodes and the operator know each other by certificates, and refuse whoever has none."
+                "Nodes and the operator know each other by certificates, and refuse whoever has none. Clients are treated as spec.tls.clients says."
             }
         }
     }
@@ -192,6 +192,9 @@ reasons! {
     EncryptionChanging, Normal, "Nodes go from plain to encrypted connections, or back, one stage after the other. Requests go on.", "Wait: a stage takes up to two minutes, after all pods were made anew. If it lasts, see to the nodes that the message names: do they answer, and does their image know of certificates?";
     PlainStillTaken, Normal, "Nodes speak TLS, and take plain connections as well.", "Set spec.tls.nodes to Required.";
     ConnectionsEncrypted, Normal, "Connections between nodes, and from the operator to them, are encrypted; others are refused.", "None needed.";
+    ClientsChanging, Normal, "Some nodes still treat clients as spec.tls.clients said before.", "Wait: it takes up to two minutes. If it lasts, see to the nodes that the message names.";
+    AuthorityChanging, Normal, "Nodes go from one certificate authority to the next, one step after the other. Connections stay encrypted.", "Wait: a step takes up to two minutes. If it lasts, see to the nodes that the message names.";
+    AuthorityAnnounced, Normal, "Nodes trust the next certificate authority and the former one, and users' Secrets have both, with new passwords.", "Restart applications that read their Secret only once. Then take spec.tls.keepFormerAuthority away, if it is set. An authority that is replaced for its age is kept for a month.";
     CertificateRefused, Warning, "Nodes can't use the files of a certificate. They go on with the one before, but would not start again.", "The operator writes a node's own Secret anew within five minutes. Mend the one in spec.tls.clientSecret yourself. If it lasts, compare the clocks of the node and the operator.";
     AuthorityReplaced, Warning, "The Secret with the authority that signs a cluster's certificates was missing, and another one was made.", "None needed: nodes get new certificates within two minutes. Find out who deleted the Secret in the operator's namespace.";
     InvalidSpec, Warning, "Parts of the spec cannot be carried out. They are as they were before; healing, moves and all other parts go on.", "Change them as the message says, or set them back. `status.acceptedSpec` is what is carried out meanwhile.";

@@ -685,6 +685,11 @@ spec:
                     - Authenticated
                     nullable: true
                     type: string
+                  keepFormerAuthority:
+                    description: |-
+                      While true, a replacement of the authority waits after its first step: users' Secrets have the new one and new passwords, and the
+                      former ones still count. Restart applications then, and take this away.
+                    type: boolean
                   nodes:
                     description: Whether connections are encrypted.
                     enum:

@@ -205,6 +205,56 @@ async fn certificates_are_renewed_and_authorities_replaced_in_time() {
 }
 
 #[tokio::test]
+async fn the_former_authority_counts_for_as_long_as_people_keep_it() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    let keep = |kept| lab.edit(|it| it.spec.tls.as_mut().unwrap().keep_former_authority = kept);
+    let all_are_on = |rung| lab.issues().iter().flatten().all(|it| it.rung == rung);
+    lab.encrypt(Encryption::Required, Some("another"));
+    keep(true);
+    lab.run_until_encryption_is("AuthorityChanging").await;
+    lab.run_until_encryption_is("AuthorityAnnounced").await;
+    for _ in 0..5 {
+        lab.run().await.unwrap();
+    }
+    assert!(all_are_on(1), "{:?}", lab.issues());
+    assert_eq!(lab.condition("Encrypted").0, "True");
+    for (wish, reason) in [
+        ("third", "AuthorityChanging"),
+        ("another", "AuthorityAnnounced"),
+    ] {
+        lab.encrypt(Encryption::Required, Some(wish));
+        keep(true);
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("Encrypted").1, reason);
+    }
+    keep(false);
+    lab.run_until_encryption_is("AuthorityChanging").await;
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+    assert!(all_are_on(3), "{:?}", lab.issues());
+}
+
+#[tokio::test]
+async fn a_cluster_is_not_called_encrypted_while_nodes_take_clients_that_they_should_refuse() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.edit(|it| it.spec.tls.as_mut().unwrap().clients = Some(ClientEncryption::Required));
+    lab.run().await.unwrap();
+    let changing = ("False".to_owned(), "ClientsChanging".to_owned());
+    assert_eq!(lab.condition("Encrypted"), changing);
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+    let issues = lab.issues();
+    assert!(
+        issues
+            .iter()
+            .flatten()
+            .all(|it| it.clients == Clients::Require)
+    );
+}
+
+#[tokio::test]
 async fn a_lost_authority_is_made_anew() {
     let lab = Lab::new(3);
     lab.encrypt(Encryption::Required, None);
