@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -217,7 +218,20 @@ async fn p99_of_reads(ring: &Ring, time: Duration) -> Duration {
     times[times.len() * 99 / 100]
 }
 
-/// Sends a wrong password each millisecond, on a thread of its own, so that readers don't wait for the guesser's work.
+/// Keeps a process, or else the calling thread, on one processor. On a machine without that one, nothing changes.
+fn pin(process: Option<Pid>, processor: &str) {
+    let thread = std::fs::read_link("/proc/thread-self").unwrap();
+    let mut taskset = std::process::Command::new("taskset");
+    match process {
+        Some(process) => taskset.args(["-acp", processor, &process.to_string()]),
+        None => taskset
+            .args(["-cp", processor])
+            .arg(thread.file_name().unwrap()),
+    };
+    taskset.output().unwrap();
+}
+
+/// Sends a wrong password each millisecond, from a processor of its own, as if from another machine.
 /// Returns how many were answered: now and then the node closes the guesser's connection, which is then made anew.
 async fn guess(ring: &Ring, guesses: u64) -> u64 {
     let (dialer, address) = (ring.nobody(), ring.address(1, Port::Grpc));
@@ -234,6 +248,7 @@ async fn guess(ring: &Ring, guesses: u64) -> u64 {
     };
     let (sender, ended) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
+        pin(None, "1");
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -243,18 +258,17 @@ async fn guess(ring: &Ring, guesses: u64) -> u64 {
 }
 
 /// Reads for so many seconds before, during and after an attack with wrong passwords. Returns the p99 of each.
-async fn reads_around_guesses(seconds: u64) -> [Duration; 3] {
+async fn reads_around_guesses(ring: &Ring, seconds: u64) -> [Duration; 3] {
     let (time, guesses) = (Duration::from_secs(seconds), 1_000 * seconds);
-    let ring = Ring::start(1);
     let channel = ring.channel(1, Port::Grpc);
     let written = put(&channel, &ring.login(), put_of("key", "v")).await;
     written.unwrap();
     let log = || std::fs::read_to_string(ring.file(1, "log")).unwrap();
     let lines = log().lines().count();
 
-    let before = p99_of_reads(&ring, time).await;
-    let (during, answered) = tokio::join!(p99_of_reads(&ring, time), guess(&ring, guesses));
-    let after = p99_of_reads(&ring, time).await;
+    let before = p99_of_reads(ring, time).await;
+    let (during, answered) = tokio::join!(p99_of_reads(ring, time), guess(ring, guesses));
+    let after = p99_of_reads(ring, time).await;
     println!(
         "p99 of others: {before:?} before, {during:?} during {guesses} guesses, {after:?} after"
     );
@@ -278,14 +292,16 @@ async fn reads_around_guesses(seconds: u64) -> [Duration; 3] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_passwords_fail_no_request_of_others_and_do_not_fill_the_log() {
-    reads_around_guesses(3).await;
+    reads_around_guesses(&Ring::start(1), 3).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 #[ignore = "measures for three minutes, and needs a quiet machine"]
 async fn a_minute_of_wrong_passwords_slows_nobody_down() {
-    /// The resolution of the timers that pace readers and the guesser.
-    const NOISE: Duration = Duration::from_millis(1);
-    let [before, during, after] = reads_around_guesses(60).await;
-    assert!(during <= before.max(after) + NOISE);
+    let ring = Ring::start(1);
+    // The node and the reader share one processor.
+    pin(ring.dev.pid(1), "0");
+    pin(None, "0");
+    let [before, during, after] = reads_around_guesses(&ring, 60).await;
+    assert!(during <= before.max(after).mul_f64(1.25));
 }
