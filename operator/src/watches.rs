@@ -22,6 +22,7 @@ use kube::runtime::controller::{
     Action, Config as ControllerConfig, Controller, Error as ControllerError,
 };
 use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
+use kube::runtime::utils::Backoff;
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -153,9 +154,12 @@ pub(crate) async fn run_controller<N: NodeClient>(
         .reflect(clusters_w)
         .applied_objects()
         .predicate_filter(spec_or_identity::<KVCluster>, PredicateConfig::default());
+    let own = watcher::Config::default().labels(&names::own_objects_selector());
+    let rings = watcher(scope.api::<KVRing>(), own)
+        .default_backoff()
+        .touched_objects();
     let latest = clusters.clone();
-    Controller::for_stream(changes, clusters)
-        .with_config(scheduling())
+    controller(changes, clusters)
         .watches_stream(scope.reflected_nodes(writers.nodes), cluster_of)
         .watches_stream(scope.reflected(writers.pods), cluster_of)
         .watches_stream(scope.reflected(writers.claims), cluster_of)
@@ -165,11 +169,7 @@ pub(crate) async fn run_controller<N: NodeClient>(
         .watches_stream(scope.reflected(writers.service_accounts), cluster_of)
         .watches_stream(scope.reflected_users(writers.users), cluster_of_user)
         .watches_stream(scope.reflected(writers.cron_jobs), cluster_of)
-        .watches(
-            scope.api::<KVRing>(),
-            watcher::Config::default().labels(&names::own_objects_selector()),
-            cluster_of,
-        )
+        .watches_stream(rings, cluster_of)
         .graceful_shutdown_on(shutdown.cancelled_owned())
         .run(
             move |cluster, context| in_turn(cluster, latest.clone(), context),
@@ -195,8 +195,7 @@ pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
         .reflect(keyspaces_w)
         .applied_objects()
         .predicate_filter(spec_or_identity::<KVKeyspace>, PredicateConfig::default());
-    Controller::for_stream(changes, keyspaces)
-        .with_config(scheduling())
+    controller(changes, keyspaces)
         .graceful_shutdown_on(shutdown.cancelled_owned())
         .run(reconcile_keyspace, on_keyspace_error::<N>, context)
         .for_each(|result| {
@@ -213,10 +212,36 @@ pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
         .await;
 }
 
-/// Returns the settings of kube's scheduler. Its debouncing is not used, because it could delay a run for ever while
-/// objects keep changing. `Turns` keeps the runs apart instead.
-fn scheduling() -> ControllerConfig {
-    ControllerConfig::default().concurrency(CONCURRENT_CLUSTERS)
+/// Returns a controller for these objects. Each of its watches must back off by itself.
+///
+/// The debouncing of kube's scheduler is not used, because it could delay a run for ever while objects keep changing.
+/// `Turns` keeps the runs apart instead.
+fn controller<K>(
+    changes: impl futures::Stream<Item = Result<K, watcher::Error>> + Send + 'static,
+    store: Store<K>,
+) -> Controller<K>
+where
+    K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+{
+    Controller::for_stream(changes, store)
+        .with_config(ControllerConfig::default().concurrency(CONCURRENT_CLUSTERS))
+        .trigger_backoff(NoPause)
+}
+
+/// Keeps all other watches going when one fails. By default kube pauses them all for up to a minute at each error:
+/// after a restart of the API server, a dozen watches would take a quarter of an hour to come back.
+struct NoPause;
+
+impl Iterator for NoPause {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+}
+
+impl Backoff for NoPause {
+    fn reset(&mut self) {}
 }
 
 /// Waits for the cluster's turn, then runs its reconcile loop.
@@ -377,13 +402,18 @@ mod tests {
     use super::*;
     use crate::fixtures;
 
-    #[tokio::test(start_paused = true)]
-    async fn changes_without_end_put_no_run_off() {
+    fn cached_cluster() -> (KVCluster, Store<KVCluster>) {
         let cluster = fixtures::cluster(3);
         let (clusters, mut writer) = reflector::store();
         writer.apply_watcher_event(&watcher::Event::Init);
         writer.apply_watcher_event(&watcher::Event::InitApply(cluster.clone()));
         writer.apply_watcher_event(&watcher::Event::InitDone);
+        (cluster, clusters)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_without_end_put_no_run_off() {
+        let (cluster, clusters) = cached_cluster();
         let changes = stream::unfold(cluster, |cluster| async move {
             sleep(Duration::from_millis(100)).await;
             Some((Ok(cluster.clone()), cluster))
@@ -391,12 +421,28 @@ mod tests {
         let run =
             |_: Arc<KVCluster>, _: Arc<()>| ready(Ok::<_, Infallible>(Action::await_change()));
         let on_error = |_: Arc<KVCluster>, _: &Infallible, _: Arc<()>| Action::await_change();
-        let runs = Controller::for_stream(changes, clusters)
-            .with_config(scheduling())
+        let runs = controller(changes, clusters)
             .run(run, on_error, Arc::new(()))
             .take_until(sleep(Duration::from_secs(3)))
             .count()
             .await;
         assert!(runs > 2, "{runs} runs in 3 s");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watches_that_fail_hold_up_no_other() {
+        let (cluster, clusters) = cached_cluster();
+        let errors = stream::repeat_with(|| Err(watcher::Error::NoResourceVersion)).take(20);
+        let changes = errors
+            .chain(stream::iter([Ok(cluster)]))
+            .chain(stream::pending());
+        let run =
+            |_: Arc<KVCluster>, _: Arc<()>| ready(Ok::<_, Infallible>(Action::await_change()));
+        let on_error = |_: Arc<KVCluster>, _: &Infallible, _: Arc<()>| Action::await_change();
+        let runs = controller(changes, clusters)
+            .run(run, on_error, Arc::new(()))
+            .take_until(sleep(Duration::from_secs(1)))
+            .filter(|result| ready(result.is_ok()));
+        assert_eq!(runs.count().await, 1);
     }
 }
