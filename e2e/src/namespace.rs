@@ -118,9 +118,13 @@ async fn delete(namespace: &TestNamespace) -> Result<()> {
 
 /// Fails if a log contains errors: a person should look at these even if the scenario noticed nothing wrong.
 async fn refuse_error_lines(namespace: &TestNamespace) -> Result<()> {
+    /// What kube's client logs for each request while a scenario has stopped the API server.
+    const API_IS_AWAY: &str =
+        r#"failed with error client error (Connect)","target":"kube_client::client::builder""#;
     let mut found = Vec::new();
     for (pod, log) in artifacts::logs(namespace).await? {
-        let errors = log.lines().filter(|line| is_error_line(line)).take(5);
+        let lines = log.lines().filter(|line| !line.contains(API_IS_AWAY));
+        let errors = lines.filter(|line| is_error_line(line)).take(5);
         found.extend(errors.map(|line| format!("{pod}: {line}")));
     }
     if !found.is_empty() {
