@@ -11,6 +11,7 @@ use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
 use crate::text::{self, Seen};
+use crate::typed::delete_any;
 use crate::when::When;
 
 /// Deletes a key, or all keys that begin alike.
@@ -98,7 +99,7 @@ pub(crate) async fn run(
     let key = command
         .key
         .expect("clap asks for a key where there is no prefix");
-    let removal = connection.client().await?.delete(&key, &options).await?;
+    let removal = delete_any(&connection.client().await?, &key, &options).await?;
     let answer = Answer {
         keyspace: command.keyspace.to_string(),
         key: String::from_utf8_lossy(key.as_bytes()).into_owned(),

@@ -113,6 +113,11 @@ pub(crate) fn is_unmet(error: &ClientError) -> bool {
     error.message.starts_with("if: ")
 }
 
+/// Returns whether the error means that the keyspace's values have types, which need calls of their own.
+pub(crate) fn has_types(error: &ClientError) -> bool {
+    error.message.starts_with("keyspace: ") && error.message.contains(" have types")
+}
+
 /// Returns whether the error means that there is no such keyspace; nodes report this as the field `keyspace`.
 fn lacks_keyspace(error: &ClientError) -> bool {
     error.message.starts_with("keyspace: ") && error.message.contains(" does not exist")

@@ -2,23 +2,26 @@
 
 use std::io::IsTerminal;
 
-use annulus_client::{Client, Consistency, GetOptions, KeyspaceName, Reading};
+use annulus_client::{Client, Consistency, GetOptions, KeyspaceName, Reading, TypesOptions};
 use serde::Serialize;
 
 use crate::args::{Connection, KeyArgs};
-use crate::exit::Exit;
+use crate::exit::{Exit, has_types};
 use crate::output::{self, Format, say};
 use crate::text::{self, Seen};
+use crate::typed;
 
 /// Reads a key and prints its value, byte for byte.
 ///
 /// Concurrent values (siblings) are printed one a line. Merge them and write the result back with
-/// the context that `-o json` shows.
+/// the context that `-o json` shows. Members of a set, map, list or sorted set are printed one a
+/// line, too.
 ///
 /// Examples:
 ///   annulus get greeting
 ///   annulus get greeting --read-consistency all
 ///   annulus get greeting -o json
+///   annulus get tags --keyspace types
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Get {
@@ -66,7 +69,17 @@ pub(crate) async fn run(
         min_context: command.min_context.and_then(|seen| seen.0),
         ..GetOptions::of(command.key.keyspace.clone())
     };
-    let reading = client.get(&command.key.key, &options).await?;
+    let reading = match client.get(&command.key.key, &options).await {
+        Err(refusal) if has_types(&refusal) && options.min_context.is_none() => {
+            let types = client.types(TypesOptions {
+                keyspace: options.keyspace,
+                read_consistency: options.consistency,
+                ..TypesOptions::default()
+            });
+            return typed::get(&types, &command.key, format).await;
+        }
+        reading => reading?,
+    };
     let answer = answer(&command.key, &reading);
     if reading.is_absent() {
         if format != Format::Table {

@@ -36,6 +36,7 @@ mod secret;
 mod signals;
 mod status;
 mod text;
+mod typed;
 mod versions;
 mod when;
 

@@ -9,6 +9,7 @@ use futures::stream::{Stream, TryStreamExt as _};
 
 use crate::clock;
 use crate::output::say;
+use crate::typed::delete_any;
 
 /// Number of concurrent deletes.
 const AT_ONCE: usize = 64;
@@ -23,7 +24,7 @@ pub(crate) async fn delete_many(
     options: &DeleteOptions,
     keys: impl Stream<Item = Result<Key, ClientError>>,
 ) -> anyhow::Result<u64> {
-    let removals = keys.map_ok(|key| async move { client.delete(&key, options).await });
+    let removals = keys.map_ok(|key| async move { delete_any(client, &key, options).await });
     let mut removals = std::pin::pin!(removals.try_buffer_unordered(AT_ONCE));
     let shows_progress = std::io::stderr().is_terminal();
     let (mut deleted, mut told) = (0, clock::now());
