@@ -75,10 +75,17 @@ D
 # The base has what a Rust program with C++ inside needs, and nothing to log in with. It is made
 # of this host's own packages, because binaries that were built here need at least this C library.
 context_of_base() {
-  local root=$1/root packages=$1/packages
-  mkdir -p "$root"/{etc/ssl/certs,tmp,usr/bin} "$packages"
+  local root=$1/root packages=$1/packages package status
+  mkdir -p "$root"/{etc/ssl/certs,tmp,usr/bin,var/lib/dpkg/status.d} "$packages"
   (cd "$packages" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 libstdc++6 ca-certificates)
-  for package in "$packages"/*.deb; do dpkg-deb -x "$package" "$root"; done
+  for package in "$packages"/*.deb; do
+    dpkg-deb -x "$package" "$root"
+    # Where distroless images name their packages, and so where scanners look.
+    status=$root/var/lib/dpkg/status.d/$(dpkg-deb -f "$package" Package)
+    dpkg-deb -f "$package" >"$status"
+    dpkg-deb -I "$package" md5sums >"$status.md5sums"
+  done
+  cp -L /etc/os-release "$root/etc/"
   cat "$root"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
   rm -rf "$root"/usr/share/{ca-certificates,man,lintian,gcc,gdb} "$root"/usr/sbin "$root"/usr/lib/*/gconv "$root"/etc/ld.so.conf.d
   find "$root/usr/share/doc" -type f ! -name copyright -delete
