@@ -3,7 +3,12 @@
 //! It enforces the `restricted` pod security standard, so every scenario proves that its pods need no privileges. It is
 //! deleted after success. After a failure it is kept, and all evidence is written to `e2e/artifacts/<scenario>/`.
 
-use std::{future::Future, panic::AssertUnwindSafe, time::Duration};
+use std::{
+    future::Future,
+    panic::AssertUnwindSafe,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
@@ -28,9 +33,16 @@ pub struct TestNamespace {
     pub name: String,
     /// Time of its creation, by the API server's clock.
     pub created: Option<Time>,
+    /// Part of the error lines that the scenario causes on purpose.
+    expected_error: Arc<OnceLock<&'static str>>,
 }
 
 impl TestNamespace {
+    /// Lets the logs have error lines that contain this text. Only the first call counts.
+    pub fn expect_error(&self, text: &'static str) {
+        self.expected_error.get_or_init(|| text);
+    }
+
     /// Returns the API of a kind in this namespace.
     pub fn api<K>(&self) -> Api<K>
     where
@@ -96,6 +108,7 @@ async fn create(client: Client, scenario: &str) -> Result<TestNamespace> {
         client,
         name,
         created: created.metadata.creation_timestamp,
+        expected_error: Arc::default(),
     })
 }
 
@@ -118,12 +131,11 @@ async fn delete(namespace: &TestNamespace) -> Result<()> {
 
 /// Fails if a log contains errors: a person should look at these even if the scenario noticed nothing wrong.
 async fn refuse_error_lines(namespace: &TestNamespace) -> Result<()> {
-    /// What kube's client logs for each request while a scenario has stopped the API server.
-    const API_IS_AWAY: &str =
-        r#"failed with error client error (Connect)","target":"kube_client::client::builder""#;
+    let expected = namespace.expected_error.get();
+    let is_expected = |line: &str| expected.is_some_and(|text| line.contains(text));
     let mut found = Vec::new();
     for (pod, log) in artifacts::logs(namespace).await? {
-        let lines = log.lines().filter(|line| !line.contains(API_IS_AWAY));
+        let lines = log.lines().filter(|line| !is_expected(line));
         let errors = lines.filter(|line| is_error_line(line)).take(5);
         found.extend(errors.map(|line| format!("{pod}: {line}")));
     }

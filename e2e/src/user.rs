@@ -53,9 +53,14 @@ pub struct User {
 impl User {
     /// Reads a Secret, as an application's environment contains it.
     pub async fn read(cluster: &KvCluster, secret: &str) -> Result<Self> {
+        let authority = variable(cluster.namespace(), secret, "ANNULUS_CA").await?;
+        Self::trusting(cluster, secret, &authority).await
+    }
+
+    /// Reads the name and the password from a Secret. The user trusts these authorities, given as PEM.
+    pub async fn trusting(cluster: &KvCluster, secret: &str, authority: &str) -> Result<Self> {
         let namespace = cluster.namespace();
         let variable = async |name: &'static str| variable(namespace, secret, name).await;
-        let authority = variable("ANNULUS_CA").await?;
         let mut believed = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
             believed.add(certificate.context("ANNULUS_CA has certificates")?)?;

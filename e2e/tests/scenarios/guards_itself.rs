@@ -29,6 +29,9 @@ const NOTICE: Duration = Duration::from_secs(150);
 /// Time within which nodes must know a new key for tokens, and have a new certificate for a spoilt one.
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(5);
+/// What kube's client logs for each request while the API server is stopped.
+const API_IS_AWAY: &str =
+    r#"failed with error client error (Connect)","target":"kube_client::client::builder""#;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
@@ -176,6 +179,7 @@ async fn users_outlast_kubernetes(cluster: &KvCluster, lab: &Netns) -> Result<()
     let bearer = with_token(&app, &namespace.name).await?;
     let nodes = cluster.all_endpoints(3).await?;
 
+    namespace.expect_error(API_IS_AWAY);
     operator::scale(&namespace.client, 0).await?;
     let meanwhile = async {
         let users = annulus_api(namespace, "KVUser");

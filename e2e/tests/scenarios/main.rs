@@ -13,6 +13,7 @@ mod moves_survive_deaths;
 mod nodes_can_be_lost;
 mod operator_killed;
 mod operator_upgraded;
+mod own_certificate;
 mod replaces_a_lost_disk;
 mod rolls_out;
 mod scales_under_load;
