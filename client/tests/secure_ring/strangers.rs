@@ -2,16 +2,18 @@
 
 use std::process::Stdio;
 
+use annulus_client::Login;
 use axum::body::Body;
 use axum::http::Method;
 use tokio::process::Command;
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::calls::{
     call, http, is_taken_for_a_node, methods, plain, put, put_of, services, soon, text,
 };
 use crate::dev_process::node_program;
-use crate::ring::{Port, Ring};
+use crate::ring::{APP, Port, Ring};
 
 /// Beginnings of the paths of the gRPC methods on the admin port.
 pub(crate) const OF_ADMIN_PORT: [&str; 2] = ["/annulus.admin.", "/annulus.kv.v1.Keyspaces/"];
@@ -107,4 +109,28 @@ async fn a_node_without_certificates_does_not_start_beyond_loopback() {
             assert!(said.contains(word), "{word}: {said}");
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "compares times, and needs a quiet machine"]
+async fn the_time_of_a_refusal_does_not_tell_whether_the_user_exists() {
+    let ring = Ring::start(1);
+    let channel = ring.channel(1, Port::Http);
+    let logins = [APP, "ann"].map(|user| Login::new(user, "wrong").unwrap());
+    let mut times = [Vec::new(), Vec::new()];
+    // In the order A B B A, so that neither gains from coming first.
+    for which in [0, 1, 1, 0].into_iter().cycle().take(8_000) {
+        let (read, began) = ((Method::GET, "/kv/x"), Instant::now());
+        let answer = http(&channel, Some(&logins[which]), read, Body::empty()).await;
+        times[which].push(began.elapsed());
+        let answer = answer.unwrap();
+        let (status, said) = (answer.status(), text(answer).await);
+        assert_eq!(status, 401, "{said}");
+    }
+    let [known, unknown] = times.map(|mut times| {
+        times.sort();
+        times[times.len() / 2]
+    });
+    println!("median of refusals: {known:?} if the user exists, {unknown:?} if not");
+    assert!(known.abs_diff(unknown) < known / 20);
 }
