@@ -5,6 +5,7 @@
 )]
 
 mod dev_process;
+mod large_backup;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -180,7 +181,9 @@ async fn a_lost_ring_comes_back_in_another_size_and_a_damaged_object_does_not() 
     assert!(again < bytes(&first, "bytes") / 4, "{again}: {first}");
     ring.kill_everything();
 
-    let ring = DevRing::start(new, 2, &[]);
+    let ring = DevRing::start(new, 2, &["--partitions", "16"]);
+    let shown = ring.annulus(1, &["ring", "-o", "json"]).ok().json();
+    assert_eq!(shown["owners"].as_array().unwrap().len(), 16);
     let damaged = largest(backups, second["id"].as_str().unwrap());
     let client = connect(&ring).await;
     flip_a_bit(&damaged);

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use annulus_ring::Placement;
+use annulus_ring::{PartitionCount, Placement};
 use anyhow::{Context, bail};
 use clap::ValueHint;
 
@@ -29,6 +29,7 @@ use crate::dev::directory::{DirectoryError, readdressed};
 use crate::dev::driver::Driver;
 pub(crate) use crate::dev::files::replace_by;
 use crate::dev::layout::{Layout, NodeOrdinal};
+use crate::dev::local_ring::{PARTITIONS, Shape};
 pub(crate) use crate::dev::security::LocalUser;
 use crate::dev::security::Security;
 use crate::dev::wanted::{Request, Wanted};
@@ -68,6 +69,10 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(layout::MAX_NODES)))]
     zones: u16,
 
+    /// Partitions of a new ring: a power of two. They can't be changed later.
+    #[arg(long, value_name = "N", default_value_t = PARTITIONS, value_parser = partitions)]
+    partitions: u32,
+
     /// Node i's first port is 100·i above this; what the ring had before, else 9600.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
@@ -84,6 +89,10 @@ pub(crate) struct Dev {
 
     #[command(subcommand)]
     command: Option<DevCommand>,
+}
+
+fn partitions(text: &str) -> anyhow::Result<u32> {
+    Ok(PartitionCount::new(text.parse()?)?.get())
 }
 
 /// How the local ring is to change.
@@ -210,7 +219,11 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     } else {
         layout
     };
-    Driver::new(layout, (nodes, command.zones), program, (now, security))
+    let shape = Shape {
+        zones: command.zones,
+        partitions: command.partitions,
+    };
+    Driver::new(layout, (nodes, shape), program, (now, security))
         .run(command.respawn)
         .await
 }

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::directory::{check_identities, readdressed};
 use super::files;
 use super::layout::{Layout, NodeOrdinal, node_name, ordinal_of};
-use super::local_ring::{LocalRing, Report, Reports, Rest};
+use super::local_ring::{LocalRing, Report, Reports, Rest, Shape};
 use super::node_calls::{fetch_placement, install, install_access, report};
 use super::process::Process;
 use super::security::Security;
@@ -49,8 +49,7 @@ const MAX_WAITING_EVENTS: usize = 256;
 pub(super) struct Driver {
     layout: Layout,
     program: PathBuf,
-    /// Number of zones of a new ring.
-    zones: u16,
+    shape: Shape,
     ring: Option<Placement>,
     /// Certificates and credentials of an encrypted ring.
     security: Option<Security>,
@@ -73,7 +72,7 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         layout: Layout,
-        (first, zones): (BTreeSet<NodeOrdinal>, u16),
+        (first, shape): (BTreeSet<NodeOrdinal>, Shape),
         program: PathBuf,
         (ring, security): (Option<Placement>, Option<Security>),
     ) -> Self {
@@ -81,7 +80,7 @@ impl Driver {
         Self {
             layout,
             program,
-            zones,
+            shape,
             ring,
             security,
             processes: BTreeMap::new(),
@@ -301,7 +300,7 @@ impl Driver {
             let local = LocalRing {
                 placement: self.ring.as_ref(),
                 layout: &self.layout,
-                zones: self.zones,
+                shape: self.shape,
                 wanted: &wanted,
                 reports,
                 ended: &self.ended,

@@ -9,7 +9,7 @@ use annulus_ring_control::{HeldPlacement, NodeReport, Step};
 use uuid::Uuid;
 
 use super::layout::{Layout, NodeOrdinal};
-use super::local_ring::{LocalRing, Report, Reports};
+use super::local_ring::{LocalRing, PARTITIONS, Report, Reports, Shape};
 use super::wanted::Wanted;
 
 /// Returns the placement of a local ring of `nodes` nodes in three zones, with ids 1, 2, …
@@ -26,7 +26,10 @@ pub(crate) fn founded_in(nodes: u16, zones: u16) -> Placement {
     let local = LocalRing {
         placement: None,
         layout: &Layout::new(Path::new("/d"), 9600, nodes).unwrap(),
-        zones,
+        shape: Shape {
+            zones,
+            partitions: PARTITIONS,
+        },
         wanted: &wanted,
         reports: &reports(None, nodes),
         ended: &BTreeSet::new(),

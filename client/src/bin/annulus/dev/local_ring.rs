@@ -13,11 +13,20 @@ use uuid::Uuid;
 use super::layout::{Layout, NodeOrdinal, node_name, ordinal_of, zone};
 use super::wanted::Wanted;
 
-/// Number of partitions of a local ring; clusters have the same by default.
-const PARTITIONS: u32 = 256;
+/// Number of partitions of a local ring, unless another is given; clusters have the same by default.
+pub(crate) const PARTITIONS: u32 = 256;
 
 /// Replication factor, if there are that many nodes.
 const COPIES: usize = 3;
+
+/// What people choose for a new ring.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Shape {
+    /// Number of zones over which new nodes are distributed.
+    pub(crate) zones: u16,
+    /// Number of partitions; a ring that exists keeps its own.
+    pub(crate) partitions: u32,
+}
 
 /// Status report of a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,8 +51,7 @@ pub(crate) struct LocalRing<'a> {
     /// Current placement. `None`: the ring has not been founded, or the directory has lost its placement.
     pub(crate) placement: Option<&'a Placement>,
     pub(crate) layout: &'a Layout,
-    /// Number of zones over which new nodes are distributed.
-    pub(crate) zones: u16,
+    pub(crate) shape: Shape,
     pub(crate) wanted: &'a Wanted,
     pub(crate) reports: &'a Reports,
     /// Nodes without a process. If they are to leave, their data is restored from the other nodes.
@@ -133,7 +141,10 @@ impl LocalRing<'_> {
         let name = node_name(node);
         let mut members = self.placement.into_iter().flat_map(Placement::nodes);
         let member = members.find(|member| member.name == name);
-        member.map_or_else(|| zone(node, self.zones), |member| member.zone.clone())
+        member.map_or_else(
+            || zone(node, self.shape.zones),
+            |member| member.zone.clone(),
+        )
     }
 
     /// Returns the nodes that are given up. A node that has ended is waited for, as people may start it again, unless
@@ -166,7 +177,7 @@ impl LocalRing<'_> {
         };
         Desired {
             nodes: nodes.map(seat).collect(),
-            partitions: ring.map_or(PARTITIONS, |ring| ring.partitions().get()),
+            partitions: ring.map_or(self.shape.partitions, |ring| ring.partitions().get()),
             replication_factor: ring.map_or(copies, |ring| ring.replication_factor().get()),
             rules: ring.map_or(any, Rules::of_majorities),
             limits: MoveLimits::default(),
@@ -200,7 +211,10 @@ mod tests {
         let local = LocalRing {
             placement,
             layout: &Layout::new(Path::new("/d"), 9600, 8).unwrap(),
-            zones: 1,
+            shape: Shape {
+                zones: 1,
+                partitions: PARTITIONS,
+            },
             wanted,
             reports,
             ended,
