@@ -17,8 +17,8 @@ const LEAST: f64 = 0.85;
 const BASE_PORT: &str = "14600";
 const PORT_OF_NODE_1: &str = "127.0.0.1:14700";
 
-/// Order in which the rings are measured; they alternate, so that other load on the machine affects both.
-const TURNS: [Ring; 4] = [Ring::Plain, Ring::Secure, Ring::Plain, Ring::Secure];
+/// How often each ring is measured. They alternate, so that other load on the machine affects both.
+const ROUNDS: usize = 4;
 
 #[derive(Clone, Copy)]
 enum Ring {
@@ -59,21 +59,23 @@ fn measure(annulus: &Path, plain: &str, state: &Path) -> Result<()> {
         ensure!(report.contains(NO_ERRORS), "requests failed: {report}");
         anyhow::Ok([rate(&report)?, figure(&report, "p99_ms")?])
     };
-    println!(
-        "{:12} {:>9} {:>9} {:>9} {:>9} {:>9}",
-        "64 at once", "plain", "secure", "plain", "secure", "ratio"
-    );
+    let heads = format!("{:>9}{:>9}", "plain", "secure").repeat(ROUNDS);
+    println!("{:12}{heads}{:>9}", "64 at once", "ratio");
     let mut least = f64::INFINITY;
     for mix in ["put", "get"] {
-        let mut runs = Vec::new();
-        for ring in TURNS {
-            runs.push(bench(ring, mix)?);
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            rounds.push([bench(Ring::Plain, mix)?, bench(Ring::Secure, mix)?]);
         }
         let row = |name: &str, at: usize| {
-            let [a, b, c, d] = [0, 1, 2, 3].map(|run| runs[run][at]);
-            let ratio = (b + d) / (a + c);
+            let sum = |ring: usize| rounds.iter().map(|runs| runs[ring][at]).sum::<f64>();
+            let ratio = sum(1) / sum(0);
+            let cells = rounds
+                .iter()
+                .flatten()
+                .map(|run| format!("{:9.1}", run[at]));
             let what = format!("{mix}, {name}");
-            println!("{what:12} {a:9.1} {b:9.1} {c:9.1} {d:9.1} {ratio:9.2}");
+            println!("{what:12}{}{ratio:9.2}", cells.collect::<String>());
             ratio
         };
         least = least.min(row("op/s", 0));
