@@ -41,9 +41,13 @@ const MENDED_WITHIN: Duration = Duration::from_secs(120);
 
 const MINUTES: usize = 10;
 
-/// Clients of the queue, and the time between two jobs of each: 1,000 jobs a second in all.
-const WORKERS: usize = 8;
-const JOB_EVERY: Duration = Duration::from_millis(8);
+/// Clients of the queue, and the time between two jobs of each: 1,000 jobs a second in all. Each waits for its answers,
+/// so a few would not keep up that rate.
+const WORKERS: usize = 100;
+const JOB_EVERY: Duration = Duration::from_millis(100);
+
+/// Fewest jobs a second that count as that rate.
+const LEAST_JOBS: f64 = 990.0;
 
 /// Runs all measurements on a new ring.
 pub(crate) fn run(annulus: &Path) -> Result<()> {
@@ -213,9 +217,11 @@ fn queue() -> Result<()> {
                 }
             });
         }
+        let (began, mut jobs) = (now(), 0);
         for minute in 1..=MINUTES {
             sleep(Duration::from_secs(60)); // paced: a row is about a minute
             let mut times: Vec<f64> = popped.try_iter().collect();
+            jobs += u32::try_from(times.len())?;
             times.sort_by(f64::total_cmp);
             let at = |permille: usize| times.get(times.len() * permille / 1000).copied();
             let [p50, p99] = [500, 990].map(|permille| at(permille).unwrap_or(f64::NAN));
@@ -228,6 +234,8 @@ fn queue() -> Result<()> {
             );
         }
         is_over.store(true, Ordering::Relaxed);
+        let rate = f64::from(jobs) / began.elapsed().as_secs_f64();
+        print_bar("jobs a second", rate, LEAST_JOBS, rate >= LEAST_JOBS);
         Ok(())
     })
 }
