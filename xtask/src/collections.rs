@@ -30,6 +30,9 @@ limits: {default_request_timeout: 5s, max_request_timeout: 10s}
 const MEMBERS: usize = 1_000_000;
 const MEMBERS_AT_ONCE: usize = 5_000;
 
+/// Longest time for the first count of the members.
+const COUNTED_WITHIN: Duration = Duration::from_secs(60);
+
 /// Commands of a measurement with one client.
 const SAMPLES: usize = 3_000;
 
@@ -87,7 +90,7 @@ fn measure(data: &Path) -> Result<()> {
             .chain(members);
         client.ask(&command.collect::<Vec<_>>())?;
     }
-    let count = client.ask(&["SCARD", "large"])?;
+    let count = first_count(&mut client)?;
     ensure!(count == format!(":{MEMBERS}"), "there are {count} members");
     println!(
         "{MEMBERS} members in {:.0} s",
@@ -98,6 +101,22 @@ fn measure(data: &Path) -> Result<()> {
     bytes_of_an_addition(&mut client)?;
     additions()?;
     lost_member(&mut client, data)
+}
+
+/// Counts the members for the first time. That reads them all, which may take longer than a request may: the nodes then
+/// go on with the next one.
+fn first_count(client: &mut Client) -> Result<String> {
+    let began = now();
+    loop {
+        match client.ask(&["SCARD", "large"]) {
+            Err(error)
+                if error.to_string().contains("-TRYAGAIN") && began.elapsed() < COUNTED_WITHIN => {}
+            count => {
+                println!("the first count took {:.1?}", began.elapsed());
+                return count;
+            }
+        }
+    }
 }
 
 /// Measures how long it takes to count the members, after the first time.
