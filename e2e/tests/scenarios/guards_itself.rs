@@ -29,9 +29,8 @@ const NOTICE: Duration = Duration::from_secs(150);
 /// Time within which nodes must know a new key for tokens, and have a new certificate for a spoilt one.
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(5);
-/// What kube's client logs for each request while the API server is stopped.
-const API_IS_AWAY: &str =
-    r#"failed with error client error (Connect)","target":"kube_client::client::builder""#;
+/// What kube's client logs for each request that can't connect to the stopped API server, or that was under way.
+const API_IS_AWAY: &str = "failed with error client error (";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
