@@ -18,7 +18,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::Code;
 
 use crate::calls::{channel, code, endpoint, get, http, put, put_of, soon, target, text, until};
-use crate::dev_process::PATIENCE;
 use crate::ring::{APP, Port, Ring};
 
 const MIB: usize = 1 << 20;
@@ -57,15 +56,15 @@ async fn a_client_that_takes_no_answers_holds_little_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_takes_no_answers_is_cut() {
-    /// Time for which nodes let a client take nothing.
-    const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+    /// Time within which nodes cut a client that takes nothing.
+    const CUT_WITHIN: Duration = Duration::from_secs(30);
     let ring = Ring::start(1);
     let pids = ring.pids();
     let mut untaken = untaken_answers(&ring).await;
     let began = Instant::now();
     // The window is never opened, so this waits until the node cuts the connection.
     let body = to_bytes(untaken.swap_remove(0).into_body(), usize::MAX);
-    let ended = timeout(ANSWER_TIMEOUT + PATIENCE, body).await;
+    let ended = timeout(CUT_WITHIN, body).await;
     ended.expect("the connection is cut").unwrap_err();
     println!("cut after {:?}", began.elapsed());
     let (other, login) = (ring.channel(1, Port::Grpc), ring.login());

@@ -1,8 +1,8 @@
 //! Reads several keys with one question to each other owner, instead of one for each key.
 //!
 //! This is for the usual case only: this node owns the key, and the other owners that are asked agree with it, and soon.
-//! All other keys are left to reads of their own ([`super::get`]), which know what to do about moves, differences and
-//! owners that fail.
+//! All other keys are left to reads of their own ([`super::get`]), which know what to do about moves, differences, owners
+//! that fail, and large values that have to wait for room.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use super::get::Read;
 use super::hot_keys::Use;
 use super::read_plan::{Answer, Ask, Finding, ReadPlan, Step};
+use super::waiting_values::Room;
 use super::{Coordinator, quorum_of};
 use crate::peer::PeerFailure;
 
@@ -211,9 +212,7 @@ impl Coordinator {
         let patience = patience.clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
         let until = self.0.clock.now() + patience;
         let until = deadline.map_or(until, |deadline| deadline.min(until));
-        let own = parts
-            .iter()
-            .map(|part| self.read_state(&part.placement, part.own, &part.address, until));
+        let own = parts.iter().map(|part| self.own_state(part, until));
         let others = questions.iter().map(|((owner, epoch, keyspace), asked)| {
             let keys = asked.iter().map(|(at, _)| parts[*at].address.key());
             let what = (keyspace, keys.map(Key::to_bytes).collect());
@@ -221,8 +220,8 @@ impl Coordinator {
             timeout_at(until, self.0.peers.digests(*owner, *epoch, what, until))
         });
         let (own, others) = join(join_all(own), join_all(others)).await;
-        for (part, state) in parts.iter_mut().zip(own) {
-            if let Ok(state) = state {
+        for (part, kept) in parts.iter_mut().zip(own) {
+            if let Some((state, _room)) = kept {
                 part.answered(0, Answer::State(state));
             }
         }
@@ -240,6 +239,17 @@ impl Coordinator {
             }
         }
         has_failed
+    }
+
+    /// Reads this node's state for a part, with the room that it takes while the other owners answer. `None`: the read
+    /// has failed, or there is no room.
+    async fn own_state(&self, part: &Part, until: Instant) -> Option<(Option<KeyState>, Room<'_>)> {
+        let read = self.read_state(&part.placement, part.own, &part.address, until);
+        let state = read.await.ok()?;
+        let bytes = state.as_ref().map_or(0, KeyState::value_bytes);
+        let mut room = None;
+        let may_keep = self.0.waiting_values.may_keep(bytes, &mut room);
+        may_keep.then_some((state, room))
     }
 }
 

@@ -49,7 +49,7 @@ pub struct Limits {
     /// meet connections that are just being closed. Default 2m.
     #[serde(deserialize_with = "fields::duration")]
     pub idle_timeout: Duration,
-    /// How long a client may read nothing of an answer that is ready before its connection is cut. Default 30s.
+    /// How long a client may read nothing of an answer that is ready before its connection is cut. Default 25s.
     #[serde(deserialize_with = "fields::duration")]
     pub answer_timeout: Duration,
     /// How long a client is advised to wait before it retries after `overloaded`. Default 1s.
@@ -72,7 +72,7 @@ impl Default for Limits {
             body_read_timeout: Duration::from_secs(10),
             header_read_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(120),
-            answer_timeout: Duration::from_secs(30),
+            answer_timeout: Duration::from_secs(25),
             overload_retry_after: Duration::from_secs(1),
         }
     }

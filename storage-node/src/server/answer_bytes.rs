@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::RequestError;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::Limits;
@@ -32,6 +33,22 @@ pub(crate) struct AnswerBytes {
 #[derive(Debug, Clone)]
 pub(crate) struct AnswerRoom {
     _permit: Arc<OwnedSemaphorePermit>,
+}
+
+/// Memory of the answers that a stream has encoded since its last frame. It travels in the response's extensions, too.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct StreamRooms(Arc<Mutex<Vec<AnswerRoom>>>);
+
+impl StreamRooms {
+    /// Keeps the memory of an answer that is about to be encoded.
+    pub(crate) fn keep(&self, room: Option<AnswerRoom>) {
+        self.0.lock().extend(room);
+    }
+
+    /// Returns the memory of the answers in the frame that the stream has just made.
+    pub(crate) fn take(&self) -> Vec<AnswerRoom> {
+        std::mem::take(&mut self.0.lock())
+    }
 }
 
 impl AnswerBytes {

@@ -10,6 +10,7 @@ use annulus_proto::model::{ErrorCode, Outcome};
 use axum::body::Body;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -214,20 +215,72 @@ async fn bodies_that_fill_the_memory_are_told_to_come_back() {
 /// A node keeps answers in memory while their client does not read them.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_take_no_answers_hold_only_so_many_bytes() {
-    const VALUE: usize = 1 << 20;
+    leave_answers_untaken(1).await;
+}
+
+/// The last piece of an answer keeps all of it in memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_leave_the_end_of_answers_hold_only_so_many_bytes() {
+    // The value in base64, but not what stands around it.
+    leave_answers_untaken((1 << 20) / 3 * 4).await;
+}
+
+/// Streams of batches have a frame ready each.
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_whose_answers_are_not_taken_hold_only_so_many_bytes() {
+    let ring = with_a_large_value().await;
+    let get = pb::GetRequest {
+        key: "x".into(),
+        ..Default::default()
+    };
+    let request = pb::BatchRequest {
+        id: 1,
+        request: Some(pb::batch_request::Request::Get(get)),
+    };
+    let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
+    let message = [&[0][..], &length, &request.encode_to_vec()].concat();
+    let url = format!(
+        "http://{}/annulus.kv.v1.KeyValue/Batch",
+        ring.addresses(0).grpc
+    );
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build_http::<Body>();
+    let mut untaken = Vec::new();
+    while ring.get(0, "/kv/x").await.status == 200 {
+        let call = http::Request::post(&url).header("content-type", "application/grpc");
+        let call = call.body(Body::from(message.clone())).unwrap();
+        untaken.push(client.request(call).await.unwrap());
+        assert!(untaken.len() <= 64, "no end");
+    }
+    assert_eq!(ring.get(0, "/kv/small").await.status, 200);
+    drop(untaken);
+    crate::cluster::until(async || ring.get(0, "/kv/x").await.status == 200).await;
+}
+
+/// Starts a node with the keys `x`, whose value has 1 MiB, and `small`. Answers may take 64 MiB.
+async fn with_a_large_value() -> Cluster {
     let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
         config.limits.max_answer_bytes = 64 << 20;
     })
     .await;
-    let large = "x".repeat(VALUE);
+    let large = "x".repeat(1 << 20);
     let written = ring.put_kv(0, "/kv/x", &large, &json!(null)).await;
     assert_eq!(written.status, 201);
     let written = ring.put_kv(0, "/kv/small", "x", &json!(null)).await;
     assert_eq!(written.status, 201);
+    ring
+}
+
+/// Reads a large value until that is refused, and takes only the first `window` bytes of each answer.
+async fn leave_answers_untaken(window: u32) {
+    let ring = with_a_large_value().await;
     let url = format!("http://{}/kv/x", ring.addresses(0).http);
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
-        .http2_initial_stream_window_size(1)
+        .http2_initial_stream_window_size(window)
+        .http2_initial_connection_window_size(1 << 30)
         .build_http::<Body>();
     let mut untaken = Vec::new();
     let refused = loop {

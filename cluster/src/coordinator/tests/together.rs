@@ -108,3 +108,20 @@ async fn owners_that_fail_or_hang_leave_keys_unclear() {
         cluster.heal();
     }
 }
+
+#[tokio::test]
+async fn large_values_wait_together_only_as_far_as_there_is_room() {
+    const BYTES: usize = 1 << 19;
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    let large = Change::Set {
+        value: Scalar::Text("x".repeat(BYTES).into()),
+        only: Only::Always,
+    };
+    change_key(node, "a", large, WITHIN).await.unwrap();
+    cluster.converged(&Ask::key("a").typed()).await;
+    let seen = read(node, &["a"; MOST_TOGETHER]).await;
+    let held: usize = seen.iter().map(Seen::bytes).sum();
+    assert!((BYTES..=16 << 20).contains(&held), "{held} bytes");
+    assert!(!seen.contains(&Seen::Absent));
+}

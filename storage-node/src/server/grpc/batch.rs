@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::key_value::{delete, get, put};
-use crate::server::answer_bytes::AnswerRoom;
+use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::ClientEdge;
 use crate::server::request_bytes::{RequestBytes, Room};
 
@@ -25,11 +25,12 @@ const MAX_ANSWER_BYTES: usize = 4 << 20;
 const BESIDE_ANSWER_BYTES: usize = 32;
 
 /// Returns the answers to a stream of requests. After `drain` no further request is read, and the stream ends once
-/// those already read are answered.
+/// those already read are answered. The memory of each answer goes to `rooms`.
 pub(super) fn answers(
     edge: ClientEdge,
     requests: impl Stream<Item = Result<pb::BatchRequest, Status>> + Send + 'static,
     drain: CancellationToken,
+    rooms: StreamRooms,
 ) -> BoxStream<'static, Result<pb::BatchResponse, Status>> {
     let at_once = edge.limits().max_batch_requests_in_flight;
     let bytes = edge.request_bytes().clone();
@@ -38,8 +39,11 @@ pub(super) fn answers(
         .then(move |request| find_room(bytes.clone(), request))
         .map(move |request| begin(edge.clone(), request))
         .buffer_unordered(at_once)
-        // The client takes the answer, so its memory is released.
-        .map(|answered| answered.map(|(response, _room)| response))
+        .map(move |answered| {
+            let (response, room) = answered?;
+            rooms.keep(room);
+            Ok(response)
+        })
         .boxed()
 }
 

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::batch;
 use super::decode::{self, Decoded};
 use super::timeout::timeout;
-use crate::server::answer_bytes::AnswerRoom;
+use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 
 /// The service for reads and writes by key. Cheap to clone.
@@ -91,8 +91,11 @@ impl KeyValue for KeyValueService {
         call: Request<Streaming<pb::BatchRequest>>,
     ) -> Result<Response<Self::BatchStream>, Status> {
         // The client enforces the deadline of the whole stream; each request has its own.
-        let answers = batch::answers(self.edge(&call), call.into_inner(), self.drain.clone());
-        Ok(Response::new(answers))
+        let (edge, rooms) = (self.edge(&call), StreamRooms::default());
+        let answers = batch::answers(edge, call.into_inner(), self.drain.clone(), rooms.clone());
+        let mut response = Response::new(answers);
+        response.extensions_mut().insert(rooms);
+        Ok(response)
     }
 }
 

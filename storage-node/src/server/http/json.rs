@@ -17,5 +17,7 @@ impl<T: Serialize> IntoResponse for JsonLine<T> {
 pub(super) fn line(body: &impl Serialize) -> Vec<u8> {
     let mut text = serde_json::to_vec(body).expect("bodies have names for keys, and become JSON");
     text.push(b'\n');
+    // The buffer doubles whenever it grows, and is kept until the client has taken the answer.
+    text.shrink_to_fit();
     text
 }

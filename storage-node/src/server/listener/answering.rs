@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use annulus_tls::Identity;
 use axum::body::{Body, HttpBody};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use http::{Request, Response, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -16,12 +16,15 @@ use tokio::time::Instant;
 
 use super::socket::SharedPatience;
 use super::unread;
-use crate::server::answer_bytes::AnswerRoom;
+use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::served::Served;
 
 /// Largest piece of an answer, in bytes, that is handed to HTTP/2 at a time: HTTP/2 buffers it until the client opens
 /// its flow-control window.
 const HTTP2_PIECE_BYTES: usize = 64 << 10;
+
+/// Largest frame, in bytes, that may wait in a connection's buffers without its room: a stream itself takes as much.
+const NEGLIGIBLE_BYTES: usize = 4 << 10;
 
 /// Answers the requests of one connection.
 pub(super) struct Answering {
@@ -64,8 +67,9 @@ impl Service<Request<Incoming>> for Answering {
             if closes {
                 working.0.lock().leave_body();
             }
-            let room = response.extensions_mut().remove();
-            Ok(response.map(|body| Answer::new(body, working, room, is_http2)))
+            let extensions = response.extensions_mut();
+            let rooms = (extensions.remove(), extensions.remove());
+            Ok(response.map(|body| Answer::new(body, working, rooms, is_http2)))
         })
     }
 }
@@ -86,35 +90,106 @@ impl Drop for Working {
     }
 }
 
+/// A frame of an answer that the connection has yet to write.
+///
+/// A body is dropped as soon as its last piece is in the connection's buffers, but that piece keeps all of the frame in
+/// memory. So the room and the timeout stay with the pieces.
+struct Unwritten {
+    _rooms: Vec<AnswerRoom>,
+    patience: SharedPatience,
+}
+
+impl Unwritten {
+    fn begin(rooms: Vec<AnswerRoom>, patience: SharedPatience) -> Arc<Self> {
+        patience.lock().offer(Instant::now());
+        Arc::new(Self {
+            _rooms: rooms,
+            patience,
+        })
+    }
+}
+
+impl Drop for Unwritten {
+    fn drop(&mut self) {
+        self.patience.lock().withdraw(Instant::now());
+    }
+}
+
+/// Bytes of an answer, which report when they are written.
+#[derive(Default)]
+pub(super) struct Piece {
+    bytes: Bytes,
+    frame: Option<Arc<Unwritten>>,
+}
+
+impl Piece {
+    fn split_to(&mut self, bytes: usize) -> Self {
+        Self {
+            bytes: self.bytes.split_to(bytes),
+            frame: self.frame.clone(),
+        }
+    }
+}
+
+impl Buf for Piece {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.bytes.advance(bytes);
+        if let Some(frame) = &self.frame {
+            frame.patience.lock().take(Instant::now());
+        }
+    }
+}
+
+/// The memory that is reserved for an answer: for all of it, or for each frame of a stream.
+type Rooms = (Option<AnswerRoom>, Option<StreamRooms>);
+
 /// The part of an answer's body that its client has not read yet.
 pub(super) struct Answer {
     body: Body,
     /// Rest of the last frame, which is sent in pieces.
-    rest: Bytes,
-    piece_bytes: usize,
+    rest: Piece,
+    is_http2: bool,
     is_offered: bool,
     working: Working,
-    _room: Option<AnswerRoom>,
+    rooms: Rooms,
 }
 
 impl Answer {
-    fn new(body: Body, working: Working, room: Option<AnswerRoom>, is_http2: bool) -> Self {
+    fn new(body: Body, working: Working, rooms: Rooms, is_http2: bool) -> Self {
         let is_offered = !body.is_end_stream();
         if is_offered {
             working.0.lock().offer(Instant::now());
         }
         Self {
             body,
-            rest: Bytes::new(),
-            piece_bytes: if is_http2 {
-                HTTP2_PIECE_BYTES
-            } else {
-                usize::MAX
-            },
+            rest: Piece::default(),
+            is_http2,
             is_offered,
             working,
-            _room: room,
+            rooms,
         }
+    }
+
+    /// Ties the reserved memory to the bytes of a frame.
+    fn hold(&self, bytes: Bytes) -> Piece {
+        let (of_all, of_stream) = &self.rooms;
+        let mut rooms = of_stream
+            .as_ref()
+            .map(StreamRooms::take)
+            .unwrap_or_default();
+        let frame = (bytes.len() > NEGLIGIBLE_BYTES).then(|| {
+            rooms.extend(of_all.clone());
+            Unwritten::begin(rooms, self.working.0.clone())
+        });
+        Piece { bytes, frame }
     }
 
     fn note(&mut self, is_offered: bool) {
@@ -131,37 +206,42 @@ impl Answer {
 }
 
 impl HttpBody for Answer {
-    type Data = Bytes;
+    type Data = Piece;
     type Error = axum::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    ) -> Poll<Option<Result<Frame<Piece>, axum::Error>>> {
         let this = self.get_mut();
-        if this.rest.is_empty() {
+        if !this.rest.has_remaining() {
             let frame = Pin::new(&mut this.body).poll_frame(context);
             this.note(matches!(frame, Poll::Ready(Some(_))));
             match ready!(frame) {
-                Some(Ok(frame)) => match frame.into_data() {
+                Some(Ok(frame)) => match frame.map_data(|data| this.hold(data)).into_data() {
                     Ok(data) => this.rest = data,
                     Err(other) => return Poll::Ready(Some(Ok(other))),
                 },
-                end => return Poll::Ready(end),
+                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+                None => return Poll::Ready(None),
             }
         } else {
             this.note(true);
         }
-        let piece = this.rest.split_to(this.piece_bytes.min(this.rest.len()));
+        let piece = if this.is_http2 && this.rest.remaining() > HTTP2_PIECE_BYTES {
+            this.rest.split_to(HTTP2_PIECE_BYTES)
+        } else {
+            std::mem::take(&mut this.rest)
+        };
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        !self.rest.has_remaining() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (rest, body) = (self.rest.len() as u64, self.body.size_hint());
+        let (rest, body) = (self.rest.remaining() as u64, self.body.size_hint());
         let mut hint = SizeHint::new();
         hint.set_lower(body.lower() + rest);
         if let Some(upper) = body.upper() {
