@@ -107,10 +107,10 @@ fn measure(data: &Path) -> Result<()> {
 /// go on with the next one.
 fn first_count(client: &mut Client) -> Result<String> {
     let began = now();
+    let may_pass = |error: &str| error.contains("-TRYAGAIN") || error.contains("-CLUSTERDOWN");
     loop {
         match client.ask(&["SCARD", "large"]) {
-            Err(error)
-                if error.to_string().contains("-TRYAGAIN") && began.elapsed() < COUNTED_WITHIN => {}
+            Err(error) if may_pass(&error.to_string()) && began.elapsed() < COUNTED_WITHIN => {}
             count => {
                 println!("the first count took {:.1?}", began.elapsed());
                 return count;

@@ -11,7 +11,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::cache::{root, target};
 use crate::steps::{execute, now};
-use crate::{bench, dev, tools};
+use crate::test_programs::TestPrograms;
+use crate::{bench, tools};
 
 const NODES: u16 = 3;
 
@@ -30,7 +31,7 @@ const PATIENCE: u64 = 90;
 
 /// Builds the ring's programs, and runs the applications.
 pub(crate) fn build_and_run(seconds: u64) -> Result<()> {
-    execute(&mut dev::build())?;
+    execute(&mut TestPrograms::programs())?;
     run(seconds)
 }
 
