@@ -55,6 +55,9 @@ use crate::site_notes::SiteNotes;
 /// Most records in one call.
 pub const MOST_RECORDS: usize = 1024;
 
+/// Most bytes of a compressed call once it is unpacked: a few bytes must not take much memory.
+pub const MOST_UNPACKED_BYTES: usize = 4 << 20;
+
 /// Timeout for one call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 

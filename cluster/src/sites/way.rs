@@ -5,6 +5,7 @@
 //! too, although it answers.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +19,14 @@ use annulus_proto::site::v1::{
 use annulus_replica::clock::Clock;
 use annulus_replica::replica::ReplicaError;
 use annulus_tls::{BetweenSites, SiteCertificates};
+use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
+use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 
 use super::time::HeardTime;
-use super::{CALL_TIMEOUT, SitesParts};
+use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
 use crate::net::Network;
 use crate::peer::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
 use crate::placement::PlacementStore;
@@ -51,6 +54,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
 /// Longest pause after a failure.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Sizes of the calls that are compressed, in bytes. Smaller ones are not worth it, and larger ones are rare.
+const COMPRESSED: Range<usize> = 4 << 10..MOST_UNPACKED_BYTES / 2;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +88,8 @@ struct Connected {
     client: SitesClient<Channel>,
     until: Instant,
     made_with: Option<Arc<BetweenSites>>,
+    /// Whether the node at the other end has said that it takes compressed calls. Earlier versions don't.
+    takes_zstd: bool,
 }
 
 impl Connected {
@@ -222,12 +230,19 @@ impl Way {
                 .map(|it| it.cluster_id().to_string())
                 .unwrap_or_default(),
         };
+        let takes_zstd = self.connected.as_ref().is_some_and(|it| it.takes_zstd);
+        if takes_zstd && COMPRESSED.contains(&request.encoded_len()) {
+            client = client.send_compressed(CompressionEncoding::Zstd);
+        }
         let answer = in_time(client.merge(request)).await;
         let answer = self.judged(answer)?;
         // Each connection may lead elsewhere, so it is not enough to know who answers the comparisons.
         self.site.met(&answer.cluster_id);
         let at = self.clock.now();
         self.heard = answer.time.map(|told| HeardTime { told, at });
+        if let Some(connected) = &mut self.connected {
+            connected.takes_zstd = answer.takes_zstd;
+        }
         Ok(answer)
     }
 
@@ -351,6 +366,7 @@ impl Way {
             client: client.clone(),
             until: now + LASTS,
             made_with: held,
+            takes_zstd: false,
         });
         Ok(client)
     }

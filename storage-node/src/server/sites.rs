@@ -15,7 +15,9 @@ use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::peer::{MAX_MESSAGE_BYTES, MAX_TOMBSTONES};
 use annulus_cluster::reaping::ForSites;
 use annulus_cluster::site_notes::SiteNotes;
-use annulus_cluster::sites::{CALL_TIMEOUT, MOST_RECORDS, OwnTime, read_keyspace, read_record};
+use annulus_cluster::sites::{
+    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, read_keyspace, read_record,
+};
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
@@ -28,13 +30,17 @@ use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::Replica;
 use axum::Router;
 use futures::stream::{self, StreamExt as _};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
-use tonic::service::Routes;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
+use tower::ServiceExt as _;
 
-/// Most calls worked on at a time; more are refused, and the other site retries them.
+/// Most calls that are read or worked on at a time; more are refused, and the other site retries them.
 const MOST_CALLS: usize = 32;
+
+/// Time after which a call is given up. Its caller has done so long before.
+const LONGEST_CALL: Duration = CALL_TIMEOUT.saturating_mul(2);
 
 /// Number of records of one call that are processed at a time. They are processed in any order, so that one that stalls
 /// keeps no others from being started.
@@ -58,7 +64,6 @@ pub(crate) struct SitesDoor {
 /// gRPC service for nodes of other sites.
 struct SitesService {
     parts: SitesDoor,
-    calls: Semaphore,
 }
 
 impl fmt::Debug for SitesService {
@@ -70,15 +75,36 @@ impl fmt::Debug for SitesService {
 impl SitesDoor {
     /// Returns the router with everything that is served to other sites.
     pub(crate) fn router(self) -> Router {
-        let service = SitesService {
-            parts: self,
-            calls: Semaphore::new(MOST_CALLS),
-        };
-        let service = SitesServer::new(service)
+        let service = SitesServer::new(SitesService { parts: self })
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        Routes::new(service).into_axum_router()
+        let calls = Arc::new(Semaphore::new(MOST_CALLS));
+        Router::new().fallback(move |call| serve(service.clone(), calls.clone(), call))
     }
+}
+
+/// Answers a call within the limits. They apply before its message is read, which takes the memory.
+async fn serve(
+    mut service: SitesServer<SitesService>,
+    calls: Arc<Semaphore>,
+    call: axum::extract::Request,
+) -> http::Response<tonic::body::Body> {
+    let Ok(_call) = calls.try_acquire() else {
+        return busy().into_http();
+    };
+    if call.headers().contains_key("grpc-encoding") {
+        service = service
+            .accept_compressed(CompressionEncoding::Zstd)
+            .max_decoding_message_size(MOST_UNPACKED_BYTES);
+    }
+    match timeout(LONGEST_CALL, service.oneshot(call)).await {
+        Ok(Ok(answer)) => answer,
+        Err(_) => Status::deadline_exceeded("the call took too long").into_http(),
+    }
+}
+
+fn busy() -> Status {
+    Status::resource_exhausted("this node has much to do; try again, or another")
 }
 
 impl SitesService {
@@ -95,11 +121,7 @@ impl SitesService {
     }
 
     /// Admits a call if it is addressed to this site and comes from a known one.
-    fn admit(
-        &self,
-        (from, to): (&str, &str),
-        records: usize,
-    ) -> Result<SemaphorePermit<'_>, Status> {
+    fn admit(&self, (from, to): (&str, &str), records: usize) -> Result<(), Status> {
         if to != self.parts.name {
             let message = format!("this is site {:?}, not {to:?}", self.parts.name);
             return Err(Status::failed_precondition(message));
@@ -113,11 +135,10 @@ impl SitesService {
             let message = format!("a call has {MOST_RECORDS} records at most");
             return Err(Status::invalid_argument(message));
         }
-        let busy = || Status::resource_exhausted("this node has much to do; try again, or another");
         if self.parts.replica.is_busy() {
             return Err(busy());
         }
-        self.calls.try_acquire().map_err(|_| busy())
+        Ok(())
     }
 
     fn deadline(&self, within_ms: u32) -> Instant {
@@ -177,11 +198,7 @@ impl SitesService {
     }
 
     /// Admits a call about tombstones, of which fewer fit into one call than of other records.
-    fn admit_tombstones(
-        &self,
-        sites: (&str, &str),
-        tombstones: usize,
-    ) -> Result<SemaphorePermit<'_>, Status> {
+    fn admit_tombstones(&self, sites: (&str, &str), tombstones: usize) -> Result<(), Status> {
         if tombstones > MAX_TOMBSTONES {
             let message = format!("a call has {MAX_TOMBSTONES} tombstones at most");
             return Err(Status::invalid_argument(message));
@@ -198,7 +215,7 @@ impl Sites for SitesService {
     ) -> Result<Response<ShareResponse>, Status> {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
-        let _call = self.admit(sites, request.keyspaces.len())?;
+        self.admit(sites, request.keyspaces.len())?;
         let known = (&*self.parts.keyspaces, &self.parts.notes);
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let mut refused = Vec::new();
@@ -227,7 +244,7 @@ impl Sites for SitesService {
     ) -> Result<Response<MergeResponse>, Status> {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
-        let _call = self.admit(sites, request.states.len())?;
+        self.admit(sites, request.states.len())?;
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let time = || Some(self.parts.time.tell(self.parts.clock.now()));
         let Some(deadline) = self.merge_deadline(&request) else {
@@ -235,6 +252,7 @@ impl Sites for SitesService {
                 time: time(),
                 is_late: true,
                 cluster_id,
+                takes_zstd: true,
                 ..MergeResponse::default()
             }));
         };
@@ -261,6 +279,7 @@ impl Sites for SitesService {
             time: time(),
             is_late: false,
             cluster_id,
+            takes_zstd: true,
         }))
     }
 
@@ -270,7 +289,7 @@ impl Sites for SitesService {
     ) -> Result<Response<CompareResponse>, Status> {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
-        let _call = self.admit(sites, request.records.len())?;
+        self.admit(sites, request.records.len())?;
         let deadline = self.deadline(request.within_ms);
         let looks = (0_u32..)
             .zip(request.records)
@@ -298,7 +317,7 @@ impl Sites for SitesService {
     ) -> Result<Response<ConfirmTombstonesResponse>, Status> {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
-        let _call = self.admit_tombstones(sites, request.tombstones.len())?;
+        self.admit_tombstones(sites, request.tombstones.len())?;
         Ok(Response::new(self.parts.reaping.confirm(request).await))
     }
 
@@ -308,7 +327,7 @@ impl Sites for SitesService {
     ) -> Result<Response<RemoveTombstonesResponse>, Status> {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
-        let _call = self.admit_tombstones(sites, request.tombstones.len())?;
+        self.admit_tombstones(sites, request.tombstones.len())?;
         Ok(Response::new(self.parts.reaping.remove(request).await))
     }
 }

@@ -16,6 +16,8 @@ use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tonic::Code;
+use tonic::codec::CompressionEncoding;
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, SOON, until, until_within};
@@ -484,4 +486,26 @@ async fn a_state_that_may_be_too_old_is_not_merged() {
     for (run, ms, is_late) in [(run, ms, true), (run ^ 2, later, true), (run, later, false)] {
         assert_eq!(merge(Some(NodeTime { run, ms })).await.is_late, is_late);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_compressed_bytes_take_little_memory() {
+    let two = Two::start(1, |_, _| ()).await;
+    let plain = SitesClient::connect(format!("http://{}", two.wires[0].address));
+    let mut plain = plain.await.unwrap();
+    let mut compressed = plain.clone().send_compressed(CompressionEncoding::Zstd);
+    let zeros = |bytes| MergeRequest {
+        from: "ams".to_owned(),
+        to: "fra".to_owned(),
+        states: vec![RecordState {
+            record: None,
+            state: vec![0; bytes].into(),
+        }],
+        ..MergeRequest::default()
+    };
+    let small = compressed.merge(zeros(2 << 20)).await.unwrap();
+    assert!(small.into_inner().takes_zstd);
+    let large = compressed.merge(zeros(8 << 20)).await.unwrap_err();
+    assert_eq!(large.code(), Code::ResourceExhausted, "{large}");
+    plain.merge(zeros(8 << 20)).await.unwrap();
 }
