@@ -119,6 +119,20 @@ pub enum Mistake {
     OneSetDecides,
     /// A duplicate request changes a key twice, in keyspaces whose owners agree on each change.
     ChangesTwice,
+    /// A site reports that it holds a state as soon as one of its owners does.
+    SiteHoldsAfterOne,
+    /// A note for another site is removed although its key was written again while it was sent.
+    RewrittenNoteGoes,
+    /// States that come from other sites are noted for them, like writes.
+    MergesAreNoted,
+    /// When an owner is lost, only the first of the others compares its copy with other sites.
+    OneSurvivorCompares,
+    /// A comparison with another site removes a mark that was set after it began.
+    NewerMarkGoes,
+    /// A key that another site has refused stays at the front of the queue.
+    RefusedKeyHoldsUp,
+    /// A tombstone of a shared keyspace is removed without the word of other sites.
+    ReapWithoutSites,
     /// The model of the operator treats everything that it has recorded as acknowledged by all nodes.
     NoBarrier,
 }

@@ -6,6 +6,7 @@ use annulus_causality::KeyState;
 use annulus_proto::model::{Consistency, Key, RequestError};
 use annulus_proto::peer::v1::KnownSites;
 use annulus_replica::keyspace::Keyspace;
+use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, ReplicaError};
 use tokio::time::Instant;
 
@@ -34,8 +35,12 @@ impl Coordinator {
             checked.map_err(ReplicaError::from)?;
         }
         let placement = self.0.placement.require()?;
-        let write_quorum = quorum_of("w", level.unwrap_or(keyspace.write), &placement)?;
+        let by_one = mistake::is_made(Mistake::SiteHoldsAfterOne).then_some(Consistency::One);
+        let write_quorum = quorum_of("w", by_one.or(level).unwrap_or(keyspace.write), &placement)?;
         let address = KeyAddress::of(&placement, keyspace, key);
+        if mistake::is_made(Mistake::MergesAreNoted) {
+            self.0.site_notes.note(&address, self.0.clock.now());
+        }
         let given = self.give_to_all(placement, address, state.into(), (write_quorum, deadline));
         match given.await {
             Ok(()) => Ok(()),

@@ -302,7 +302,9 @@ impl Reaper {
         let Ok(keyspace) = self.parts.keyspaces.get(&finding.keyspace) else {
             return; // one that this node does not know, or not yet, keeps what it has
         };
+        let is_shared = self.is_shared(&keyspace);
         let obstacle = self.parts.site_notes.obstacle(&keyspace);
+        let obstacle = obstacle.filter(|_| is_shared);
         if let Some(blocked) = obstacle.map(Blocked::from).or(scan.blocked) {
             return scan.tally.block(blocked, amount);
         }
@@ -312,7 +314,6 @@ impl Reaper {
         let a_pass = self.parts.pace.interval + self.parts.pace.settle;
         let patience = a_pass * PASSES_OF_PATIENCE;
         // Sites take turns as owners do, since each removes a tombstone from all of them.
-        let is_shared = self.parts.site_notes.ships(&keyspace);
         let place = scan.place + if is_shared { self.sites.place() } else { 0 };
         if !turn::is_on(place, overdue, patience) || self.is_under_way(scan.partition, &finding) {
             return;
@@ -489,11 +490,14 @@ impl Reaper {
 
     /// Returns whether other sites may hold a key. Of a keyspace that was just deleted, nobody knows.
     fn may_be_shared(&self, candidate: &Candidate) -> bool {
-        let notes = &self.parts.site_notes;
         match self.parts.keyspaces.get(candidate.places().0) {
-            Ok(keyspace) => notes.ships(&keyspace),
-            Err(_) => !notes.sites().is_empty(),
+            Ok(keyspace) => self.is_shared(&keyspace),
+            Err(_) => !self.parts.site_notes.sites().is_empty(),
         }
+    }
+
+    fn is_shared(&self, keyspace: &Keyspace) -> bool {
+        self.parts.site_notes.ships(keyspace) && !mistake::is_made(Mistake::ReapWithoutSites)
     }
 
     /// Makes the owners' replicas equal for each record that the candidate names.

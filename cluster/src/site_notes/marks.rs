@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use annulus_replica::mistake::{self, Mistake};
 use annulus_ring::PartitionId;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Marks {
 
     /// Removes a mark, unless it has changed since it was read.
     pub(super) fn clear(&mut self, partition: PartitionId, seen: Option<MarkId>) {
-        if self.get(partition) == seen {
+        if self.get(partition) == seen || mistake::is_made(Mistake::NewerMarkGoes) {
             self.marks.remove(&partition);
         }
     }

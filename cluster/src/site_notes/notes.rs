@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use annulus_replica::mistake::{self, Mistake};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -125,7 +126,7 @@ impl Notes {
             return;
         };
         self.ages.remove(&(note.since, note.id));
-        if note.writes == sent.writes {
+        if note.writes == sent.writes || mistake::is_made(Mistake::RewrittenNoteGoes) {
             self.by_key.remove(&sent.key);
             self.bytes -= NOTE_BYTES + sent.key.len();
             return;
@@ -145,6 +146,9 @@ impl Notes {
         note.refusals += 1;
         (note.is_sent, note.again) = (false, None);
         let due = now + pause.min(LONGEST_PAUSE);
+        // At the front of the queue the key is sent again at once, in place of younger ones.
+        let holds_up = mistake::is_made(Mistake::RefusedKeyHoldsUp);
+        let due = if holds_up { note.since } else { due };
         self.queue.insert((due, note.id), sent.key.clone());
     }
 

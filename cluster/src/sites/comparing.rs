@@ -11,8 +11,9 @@ use std::time::Duration;
 use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
 use annulus_proto::site::v1::{RecordDigest, RecordState, ShareResponse};
+use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, KeyDigest};
-use annulus_ring::PartitionId;
+use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
 use super::SitesParts;
@@ -105,9 +106,13 @@ impl Comparer {
         let lost = self
             .due
             .newly_due(&copies, |owner| membership.is_down(owner));
-        let now = self.parts.clock.now();
+        let (own, now) = (self.parts.placement.node(), self.parts.clock.now());
         for partition in lost {
-            self.site.mark(partition, now);
+            let mut others = copies[&partition].iter();
+            let is_before = |other: &NodeId| *other < own && !membership.is_down(*other);
+            if !(mistake::is_made(Mistake::OneSurvivorCompares) && others.any(is_before)) {
+                self.site.mark(partition, now);
+            }
         }
         self.site.keep_marks(|held| copies.contains_key(&held));
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();

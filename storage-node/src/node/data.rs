@@ -70,10 +70,7 @@ pub(super) async fn open(
             opening.await.map_err(data_error)?.map_err(data_error)?
         }
     };
-    let options = ReplicaOptions {
-        tombstones: config.reaping.rule(),
-        ..ReplicaOptions::default()
-    };
+    let options = replica_options(config);
     let replica = Replica::start(&options, store, clock, randomness.clone(), registry);
     if let Err(error @ EngineError::Corruption { .. }) = &replica {
         // The node's own records are damaged: the next start begins with an empty database.
@@ -118,6 +115,14 @@ pub(super) async fn open(
         hints,
         overload,
     })
+}
+
+/// Returns the options of the node's replica, on a real disk or a simulated one.
+pub(super) fn replica_options(config: &Config) -> ReplicaOptions {
+    ReplicaOptions {
+        tombstones: config.reaping.rule(),
+        ..ReplicaOptions::default()
+    }
 }
 
 /// Returns the parts of the hint store, for a disk of unknown size.

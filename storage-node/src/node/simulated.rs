@@ -13,13 +13,13 @@ use annulus_cluster::placement::{Home, PlacementStore};
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::{Replica, ReplicaOptions};
+use annulus_replica::replica::Replica;
 use annulus_replica::storage::Store;
 use annulus_ring::{NodeId, RingEpoch};
 use prometheus_client::registry::Registry;
 use tokio_util::task::TaskTracker;
 
-use super::data::{Data, data_error, hint_parts};
+use super::data::{Data, data_error, hint_parts, replica_options};
 use super::edges::Listeners;
 use super::sites::SitesPort;
 use super::{Background, Node, StartError, Surroundings};
@@ -89,7 +89,7 @@ async fn open(
     let had_data = around.placement.read().is_some();
     let store = Store::over_disk_of_node(Arc::new(engine), had_data).map_err(data_error)?;
     let store = store.with_free_space(around.disk.free_space());
-    let options = ReplicaOptions::default();
+    let options = replica_options(config);
     let replica =
         Replica::start_in_tasks(pace, &options, store, clock, randomness.clone(), registry);
     let replica = replica.map_err(data_error)?;

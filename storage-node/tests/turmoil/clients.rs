@@ -57,7 +57,7 @@ impl Arena {
 }
 
 /// A client's connections to the nodes. After an error, a connection is replaced.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Lines(BTreeMap<usize, Channel>);
 
 impl Lines {

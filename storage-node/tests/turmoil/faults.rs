@@ -8,7 +8,6 @@ use std::time::Duration;
 use annulus_node::simulation::{Chance, SyncTakes};
 
 use crate::broken::Broken;
-use crate::clients::Arena;
 use crate::plan::{Fault, Plan};
 use crate::world::{CLIENTS, OPERATOR, World};
 
@@ -20,7 +19,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Generator of the faults in one run.
 pub(crate) struct Faults {
-    arena: Arc<Arena>,
     chance: Chance,
     plan: Plan,
     next_look: Duration,
@@ -34,9 +32,8 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(crate) fn new(plan: &Plan, arena: Arc<Arena>, epoch: Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(plan: &Plan, epoch: Arc<AtomicU64>) -> Self {
         Self {
-            arena,
             chance: Chance::new(plan.seed, "faults"),
             plan: plan.clone(),
             next_look: Duration::ZERO,
@@ -49,21 +46,24 @@ impl Faults {
         }
     }
 
-    /// Starts and ends faults that are due. Must be called at every step while there are faults.
-    pub(crate) fn look(&mut self, world: &mut World) {
+    /// Starts and ends faults that are due, and returns the one that it started. Must be called at every step while
+    /// there are faults.
+    pub(crate) fn look(&mut self, world: &mut World) -> Option<Fault> {
         let now = world.now();
         if now < self.next_look {
-            return;
+            return None;
         }
         self.next_look = now + LOOK_EVERY;
         self.bring_back(world);
-        if now >= self.next_fault {
-            let (shortest, longest) = self.plan.calm_ms;
-            let calm = self.chance.within(shortest..longest);
-            self.next_fault = now + Duration::from_millis(calm);
-            let fault = self.plan.faults[self.chance.index(self.plan.faults.len())];
-            self.make(fault, world);
+        if now < self.next_fault {
+            return None;
         }
+        let (shortest, longest) = self.plan.calm_ms;
+        let calm = self.chance.within(shortest..longest);
+        self.next_fault = now + Duration::from_millis(calm);
+        let fault = self.plan.faults[self.chance.index(self.plan.faults.len())];
+        self.make(fault, world);
+        Some(fault)
     }
 
     /// Restarts nodes that were down long enough, and resumes those that were paused long enough.
@@ -103,7 +103,10 @@ impl Faults {
         match fault {
             Fault::Kill => world.kill(at),
             Fault::PowerCut => world.cut_power(at),
-            Fault::KillAll => self.kill_all(world),
+            Fault::KillAll => {
+                world.note("all are killed");
+                (0..world.machines().len()).for_each(|at| world.kill(at));
+            }
             Fault::Stop if world.is_up(at) => {
                 let longest = Duration::from_secs(6);
                 self.stopping_until.insert(at, world.now() + longest);
@@ -181,16 +184,6 @@ impl Faults {
         }
     }
 
-    fn kill_all(&self, world: &mut World) {
-        world.note("all are killed");
-        for at in 0..world.machines().len() {
-            world.kill(at);
-        }
-        let acknowledged = self.arena.acknowledged.lock();
-        let checked = acknowledged.check(&self.arena.layout, &self.arena.invariants);
-        self.arena.invariants.report(checked);
-    }
-
     /// Splits all machines into two sides and spoils the links between them.
     fn spoil_ways(&self, fault: Fault, world: &mut World) {
         let names: Vec<String> = world
@@ -245,7 +238,6 @@ impl Faults {
                 }
             }
         }
-        self.arena.is_healed.store(true, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct Machine {
     number: u16,
     name: String,
     seed: u64,
+    /// Further fields of the node's configuration, as YAML in one line.
+    settings: String,
     disk: SimDisk,
     placement: SimFile,
     clock: Arc<SimClock>,
@@ -35,7 +37,7 @@ pub(crate) struct Machine {
 impl Machine {
     pub(crate) fn new(
         number: u16,
-        seed: u64,
+        (seed, settings): (u64, String),
         disk: SimDisk,
         timeline: &Timeline,
         trace: Arc<Trace>,
@@ -44,6 +46,7 @@ impl Machine {
         Arc::new(Self {
             number,
             seed,
+            settings,
             disk,
             placement: SimFile::default(),
             clock: Arc::new(SimClock::new(timeline.clone())),
@@ -118,8 +121,8 @@ impl Machine {
             "{{name: {}, data_dir: /simulated, context_key_file: /simulated, open: true, drain_timeout: 5s, \
              listen: {{grpc: '0.0.0.0:9600', http: '0.0.0.0:9601', peer: '0.0.0.0:9602', admin: '0.0.0.0:9603', \
              redis: '0.0.0.0:9604', redis_cluster: '0.0.0.0:9605'}}, \
-             keyspaces: {{{UNSYNCED_KEYSPACE}: {{conflict: siblings, durability: async}}}}}}",
-            self.name
+             keyspaces: {{{UNSYNCED_KEYSPACE}: {{conflict: siblings, durability: async}}}}, {}}}",
+            self.name, self.settings
         );
         Config::parse(&text).expect("a valid configuration")
     }

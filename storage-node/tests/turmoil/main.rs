@@ -16,6 +16,7 @@
 //! | [`panics`] | detects panics, which would end a real process |
 //! | [`run`] | runs one simulation from its plan to the result |
 //! | [`seeds`], [`scenarios`], [`mistakes`] | the tests |
+//! | [`sites`] | the same for several clusters that share keyspaces |
 //!
 //! Requests, recording, checks and invariants are those of `tests/simulation`, from the same files.
 
@@ -49,6 +50,7 @@ mod scenarios;
 mod seeds;
 #[path = "../simulation/session.rs"]
 mod session;
+mod sites;
 mod still_clock;
 mod wire;
 mod world;

@@ -15,7 +15,7 @@ use crate::invariants::Invariants;
 use crate::machine::Machine;
 use crate::operator::Operator;
 use crate::panics::{count_panics, no_panics};
-use crate::plan::{Plan, REPLICAS};
+use crate::plan::{Fault, Plan, REPLICAS};
 use crate::still_clock::Still;
 use crate::world::World;
 use crate::{convergence, judgement};
@@ -40,6 +40,9 @@ const TRACE_LINES: usize = 2_000;
 
 /// Time after the last fault within which all clients must end; longer means that they hang.
 const LONGEST_HEALING: Duration = Duration::from_secs(240);
+
+/// Time that passes in one step.
+const TICK: Duration = Duration::from_millis(1);
 
 /// Runs a plan on this thread.
 pub(crate) fn run(plan: &Plan) -> Report {
@@ -93,27 +96,39 @@ fn go_through(plan: &Plan, arena: &Arc<Arena>) -> Result<(), Broken> {
     let machines = (1..=plan.nodes).zip(arena.layout.disks());
     let machines = machines.map(|(number, disk)| {
         let (disk, trace) = (disk.clone(), arena.trace.clone());
-        Machine::new(number, plan.seed, disk, &arena.timeline, trace)
+        Machine::new(
+            number,
+            (plan.seed, String::new()),
+            disk,
+            &arena.timeline,
+            trace,
+        )
     });
     let (timeline, trace) = (arena.timeline.clone(), arena.trace.clone());
-    let mut world = World::new(plan, machines.collect(), timeline, trace);
+    let mut world = World::new((plan.seed, TICK), machines.collect(), timeline, trace);
     let epoch = Arc::new(AtomicU64::new(1));
-    world.add_operator(Operator {
+    let operator = Arc::new(Operator {
         layout: arena.layout.clone(),
         invariants: arena.invariants.clone(),
         trace: arena.trace.clone(),
         epoch: epoch.clone(),
     });
+    world.add_operator(move || operator.clone().look_after());
     let converged = Arc::new(Mutex::new(Ok(())));
     world.add_clients(be_clients(plan.clone(), arena.clone(), converged.clone()));
 
-    let mut faults = Faults::new(plan, arena.clone(), epoch);
+    let mut faults = Faults::new(plan, epoch);
     while world.now() < plan.lasts && arena.invariants.check().is_ok() {
         world.step()?;
-        faults.look(&mut world);
+        if faults.look(&mut world) == Some(Fault::KillAll) {
+            let acknowledged = arena.acknowledged.lock();
+            let checked = acknowledged.check(&arena.layout, &arena.invariants);
+            arena.invariants.report(checked);
+        }
     }
     arena.invariants.check()?;
     faults.heal(&mut world)?;
+    arena.is_healed.store(true, Ordering::Relaxed);
     let latest = world.now() + LONGEST_HEALING;
     while !world.step()? {
         if world.now() > latest {

@@ -4,9 +4,9 @@
 //! accepted or opened connection with its node.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
@@ -19,6 +19,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+/// Port on which nodes listen for other sites.
+pub(crate) const SITES_PORT: u16 = 9606;
+
 /// Listener and connector of one machine. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct Wires(Arc<Inner>);
@@ -29,6 +32,8 @@ struct Inner {
     standing: Mutex<Vec<Weak<Switch>>>,
     /// Whether the process is ending: no data is received or sent any more.
     is_cut_off: AtomicBool,
+    /// Bytes that were written in calls to other sites.
+    to_sites: Arc<AtomicUsize>,
 }
 
 impl std::fmt::Debug for Wires {
@@ -51,7 +56,13 @@ impl Wires {
             trace,
             standing: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
+            to_sites: Arc::default(),
         }))
+    }
+
+    /// Returns how many bytes the machine has written in calls to other sites.
+    pub(crate) fn sent_to_sites(&self) -> usize {
+        self.0.to_sites.load(Ordering::Relaxed)
     }
 
     /// Resets each connection with a probability of `per_mille` in 1000. Returns how many connections were reset.
@@ -96,7 +107,13 @@ impl Wires {
         }
         let switch = Arc::new(Switch::default());
         self.0.standing.lock().push(Arc::downgrade(&switch));
-        Box::new(Wire { stream, switch })
+        let is_to_site = stream.peer_addr().is_ok_and(|to| to.port() == SITES_PORT);
+        let sent = is_to_site.then(|| self.0.to_sites.clone());
+        Box::new(Wire {
+            stream,
+            switch,
+            sent,
+        })
     }
 }
 
@@ -107,7 +124,8 @@ impl SimulatedNetwork for Wires {
     ) -> BoxFuture<'static, io::Result<Box<dyn SimulatedAcceptor>>> {
         let wires = self.clone();
         Box::pin(async move {
-            let listener = TcpListener::bind(address).await?;
+            // Without certificates, a node listens for other sites only on loopback.
+            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await?;
             let acceptor: Box<dyn SimulatedAcceptor> = Box::new(Acceptor { listener, wires });
             Ok(acceptor)
         })
@@ -154,6 +172,8 @@ impl SimulatedAcceptor for Acceptor {
 struct Wire {
     stream: TcpStream,
     switch: Arc<Switch>,
+    /// Where written bytes are counted, if they are.
+    sent: Option<Arc<AtomicUsize>>,
 }
 
 impl Wire {
@@ -196,7 +216,11 @@ impl AsyncWrite for Wire {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.check()?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        if let (Poll::Ready(Ok(written)), Some(sent)) = (&written, &self.sent) {
+            sent.fetch_add(*written, Ordering::Relaxed);
+        }
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,6 +1,6 @@
 //! All simulated machines, the links between them, and time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +9,6 @@ use turmoil::{Builder, Sim};
 
 use crate::broken::Broken;
 use crate::machine::Machine;
-use crate::operator;
-use crate::plan::Plan;
 
 /// Host names of the clients and of the operator.
 pub(crate) const CLIENTS: &str = "clients";
@@ -25,25 +23,38 @@ const ENDLESS: Duration = Duration::from_secs(24 * 3600);
 /// Largest number of segments in transit to one connection, and of connections in transit to one port.
 const TCP_CAPACITY: usize = 1024;
 
+/// A link between machines at two sites.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Far {
+    /// Each segment takes this long.
+    Takes(Duration),
+    /// All segments get lost.
+    Cut,
+}
+
 /// All simulated machines, with their network and time.
 pub(crate) struct World {
     sim: Sim<'static>,
     machines: Vec<Arc<Machine>>,
     /// Machines whose processes are cut off from everything, and end with this step.
     dying: BTreeSet<usize>,
+    /// Links between sites, by the names at their ends. Repairs leave them like this.
+    far: BTreeMap<BTreeSet<String>, Far>,
     timeline: Timeline,
     trace: Arc<Trace>,
 }
 
 impl World {
+    /// Creates the world. `tick`: the time that passes in one step.
     pub(crate) fn new(
-        plan: &Plan,
+        (seed, tick): (u64, Duration),
         machines: Vec<Arc<Machine>>,
         timeline: Timeline,
         trace: Arc<Trace>,
     ) -> Self {
         let mut sim = Builder::new()
-            .rng_seed(Chance::new(plan.seed, "turmoil").within(0..u64::MAX))
+            .rng_seed(Chance::new(seed, "turmoil").within(0..u64::MAX))
+            .tick_duration(tick)
             .simulation_duration(ENDLESS)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(USUAL_LATENCY)
@@ -57,16 +68,18 @@ impl World {
             sim,
             machines,
             dying: BTreeSet::new(),
+            far: BTreeMap::new(),
             timeline,
             trace,
         }
     }
 
     /// Starts the operator.
-    pub(crate) fn add_operator(&mut self, operator: operator::Operator) {
-        let operator = Arc::new(operator);
-        self.sim
-            .host(OPERATOR, move || operator.clone().look_after());
+    pub(crate) fn add_operator<F>(&mut self, operator: impl Fn() -> F + 'static)
+    where
+        F: Future<Output = turmoil::Result> + 'static,
+    {
+        self.sim.host(OPERATOR, operator);
     }
 
     /// Starts the clients; the simulation ends with them.
@@ -89,7 +102,7 @@ impl World {
         self.trace.note(format_args!("== {what}"));
     }
 
-    /// Advances the simulation by a millisecond. Returns whether the clients have ended.
+    /// Advances the simulation by one tick. Returns whether the clients have ended.
     pub(crate) fn step(&mut self) -> Result<bool, Broken> {
         let failed = |error: Box<dyn std::error::Error>| {
             Broken::new("a process ends by itself", error.to_string())
@@ -183,9 +196,21 @@ impl World {
 
     fn mend(&mut self, one: &str, other: &str) {
         self.sim.set_link_fail_rate(one, other, 0.0);
-        self.sim
-            .set_link_max_message_latency(one, other, USUAL_LATENCY);
         self.sim.release(one, other);
+        match self.far.get(&ends(one, other)) {
+            Some(Far::Takes(time)) => self.sim.set_link_latency(one, other, *time),
+            Some(Far::Cut) => self.sim.partition(one, other),
+            None => self
+                .sim
+                .set_link_max_message_latency(one, other, USUAL_LATENCY),
+        }
+    }
+
+    /// Sets the state of a link between sites.
+    pub(crate) fn set_far(&mut self, (one, other): (usize, usize), far: Far) {
+        let [one, other] = [one, other].map(|at| self.machines[at].name().to_owned());
+        self.far.insert(ends(&one, &other), far);
+        self.mend(&one, &other);
     }
 
     /// Repairs all links, except those of machines without power.
@@ -211,10 +236,12 @@ impl World {
         self.sim.partition_oneway(from, to);
     }
 
-    /// Sets the longest latency of segments to and from a node.
+    /// Sets the longest latency of segments to and from a node, within its site.
     pub(crate) fn slow_down(&mut self, at: usize, longest: Duration) {
         let name = self.machines[at].name().to_owned();
-        for other in self.names().filter(|other| *other != name) {
+        let is_near =
+            |other: &String| *other != name && !self.far.contains_key(&ends(&name, other));
+        for other in self.names().filter(is_near) {
             self.sim
                 .set_link_max_message_latency(&*name, &*other, longest);
         }
@@ -227,4 +254,9 @@ impl World {
             self.sim.set_link_fail_rate(&*name, &*other, rate);
         }
     }
+}
+
+/// Returns the name of a link, which is the same in both directions.
+fn ends(one: &str, other: &str) -> BTreeSet<String> {
+    [one.to_owned(), other.to_owned()].into()
 }

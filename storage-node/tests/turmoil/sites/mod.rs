@@ -1,0 +1,16 @@
+//! Simulations of several clusters that share keyspaces. The links between them are slow, and are cut for longer than
+//! tombstones are kept.
+//!
+//! | file | owns |
+//! |---|---|
+//! | [`site`] | one cluster: its nodes, their settings and their placement |
+//! | [`group`] | all sites in one world, and requests to them |
+//! | [`promises`] | what must hold between sites |
+//! | [`storms`] | runs from seeds, with the faults of a single cluster at all sites |
+//! | [`scenarios`] | fixed sequences, each with the mistakes that it must find |
+
+mod group;
+mod promises;
+mod scenarios;
+mod site;
+mod storms;
