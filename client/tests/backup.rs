@@ -5,6 +5,7 @@
 )]
 
 mod dev_process;
+mod guarded_backups;
 mod large_backup;
 
 use std::path::{Path, PathBuf};

@@ -56,6 +56,8 @@ spec:
     schedule: "30 1 * * *"          # in UTC
     keep: 14
     maxBytesPerSecond: 20Mi
+    encrypted: true                 # with ANNULUS_BACKUP_KEY of the Secret <cluster>-backup
+    verifyEvery: 7d
     suspended: false
   traces:
     endpoint: http://collector.monitoring:4317    # takes OTLP over gRPC

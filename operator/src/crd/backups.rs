@@ -25,6 +25,13 @@ pub struct Backups {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[1-9][0-9]*(k|M|G|Ki|Mi|Gi)?$"))]
     pub max_bytes_per_second: Option<String>,
+    /// None is made without a key, which is `ANNULUS_BACKUP_KEY` in the Secret `<cluster>-backup`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// How often a new one is read back before it counts, such as `7d`; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[1-9][0-9]{0,6}(s|m|h|d)$"))]
+    pub verify_every: Option<String>,
     /// No further one is made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,

@@ -55,6 +55,9 @@ spec:
                 description: Backups that are made again and again; none when absent.
                 nullable: true
                 properties:
+                  encrypted:
+                    description: None is made without a key, which is `ANNULUS_BACKUP_KEY` in the Secret `<cluster>-backup`.
+                    type: boolean
                   keep:
                     description: How many are kept; 7 when absent.
                     format: int32
@@ -78,6 +81,11 @@ spec:
                     description: Where they are kept, such as `s3://bucket/prefix`, or `claim://name/folder` in a volume claim of the namespace.
                     maxLength: 512
                     pattern: ^(s3|claim)://[^/]+(/.*)?$
+                    type: string
+                  verifyEvery:
+                    description: How often a new one is read back before it counts, such as `7d`; never when absent.
+                    nullable: true
+                    pattern: ^[1-9][0-9]{0,6}(s|m|h|d)$
                     type: string
                 required:
                 - to

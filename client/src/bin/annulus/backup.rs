@@ -9,7 +9,8 @@
 //! | [`collections`] | collections that are spread over several answers or objects (pure) |
 //! | [`objects`] | splitting keys into objects, and reading them back (pure) |
 //! | [`mod@format`] | the format of files (pure) |
-//! | [`store`], [`folder`], [`bucket`] | reading and writing files in a folder or bucket |
+//! | [`encryption`] | encrypting files (pure) |
+//! | [`place`], [`store`], [`folder`], [`bucket`] | reading and writing files in a folder or bucket |
 //! | [`keyspaces`] | which keyspace a key belongs to, and the rules of keyspaces |
 //! | [`catalogue`], [`keeping`] | the backups in a place; removing old ones |
 //! | [`reading`] | reading a backup, even if it is damaged |
@@ -28,6 +29,7 @@ mod bucket;
 mod catalogue;
 mod collections;
 mod create;
+mod encryption;
 mod folder;
 mod format;
 mod keeping;
@@ -38,6 +40,7 @@ mod merging;
 mod nodes;
 mod objects;
 mod partition;
+mod place;
 mod progress;
 mod rate;
 mod reading;
@@ -51,6 +54,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Subcommand;
 
+use self::reading::Damage;
 use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{Format, say};
@@ -98,12 +102,12 @@ pub(crate) async fn run(
 }
 
 /// Reports what is damaged. The command fails if anything is.
-fn report(damaged: &[String], what: &str) -> Exit {
+fn report(damaged: &[Damage], what: &str) -> Exit {
     if damaged.is_empty() {
         return Exit::Done;
     }
     for one in damaged {
-        say(format_args!("error: {one}"));
+        say(format_args!("error: {}", one.told));
     }
     let count = damaged.len();
     say(format_args!("error: {count} files of the backup {what}"));

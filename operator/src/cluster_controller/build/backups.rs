@@ -107,6 +107,10 @@ fn container(cluster: &ValidCluster, asked: &Backups, (image, place): (&str, &st
     if let Some(rate) = rate {
         args.extend(["--rate".to_owned(), rate.to_string()]);
     }
+    args.extend(asked.encrypted.then(|| "--encrypted".to_owned()));
+    if let Some(every) = &asked.verify_every {
+        args.extend(["--verify-every".to_owned(), every.clone()]);
+    }
     Container {
         name: "backup".to_owned(),
         image: Some(image.to_owned()),

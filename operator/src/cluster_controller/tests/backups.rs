@@ -94,3 +94,14 @@ async fn backups_may_go_into_a_volume_claim() {
     let claim = &pod["spec"]["volumes"][0]["persistentVolumeClaim"];
     assert_eq!(claim["claimName"], "archive");
 }
+
+#[tokio::test]
+async fn backups_may_need_a_key_and_be_read_back() {
+    let lab = Lab::ready(3).await;
+    let asked = json!({"to": "s3://backups", "encrypted": true, "verifyEvery": "7d"});
+    ask(&lab, &asked);
+    lab.run().await.unwrap();
+    let (container, _) = runs(&lab);
+    let last = &container["args"].as_array().unwrap()[7..];
+    assert_eq!(last, ["--encrypted", "--verify-every", "7d"]);
+}

@@ -3,6 +3,7 @@
 use anyhow::bail;
 use uuid::Uuid;
 
+use super::encryption::Closed;
 use super::format::{BACKUPS, Manifest};
 use super::store::Store;
 use crate::exit::UsageError;
@@ -20,6 +21,8 @@ pub(super) struct Catalogue {
     pub(super) unfinished: Vec<String>,
     /// Names of backups whose manifest can't be read, the newest first, with the reason.
     pub(super) unreadable: Vec<(String, String)>,
+    /// Why the newest of these can't be read that needs other keys; `None`: the keys open all backups.
+    pub(super) locked: Option<String>,
 }
 
 impl Catalogue {
@@ -32,8 +35,18 @@ impl Catalogue {
             let path = Manifest::path(&id);
             match store.get(&path).await? {
                 None => catalogue.unfinished.push(id),
-                Some(content) => match Manifest::read(&path, &content) {
-                    Ok(manifest) => catalogue.backups.push(manifest),
+                Some(Err(closed)) => {
+                    let why = format!("{path} {closed}");
+                    if closed != Closed::Damaged {
+                        catalogue.locked.get_or_insert_with(|| why.clone());
+                    }
+                    catalogue.unreadable.push((id, why));
+                }
+                Some(Ok(file)) => match Manifest::read(&path, &file.content) {
+                    Ok(manifest) => catalogue.backups.push(Manifest {
+                        key: file.fingerprint(),
+                        ..manifest
+                    }),
                     Err(error) => catalogue.unreadable.push((id, format!("{error:#}"))),
                 },
             }
@@ -41,12 +54,9 @@ impl Catalogue {
         Ok(catalogue)
     }
 
-    /// Returns the names of all backups, in no particular order.
+    /// Returns the names of the complete backups. Anybody who can write to the place may have made other folders.
     pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
-        let backups = self.backups.iter().map(|manifest| &manifest.id);
-        let unreadable = self.unreadable.iter().map(|(id, _)| id);
-        let all = backups.chain(&self.unfinished).chain(unreadable);
-        all.map(String::as_str)
+        self.backups.iter().map(|manifest| manifest.id.as_str())
     }
 
     /// Returns the names of earlier backups whose pages may be reused: the cluster's last backup and those that were
@@ -56,6 +66,13 @@ impl Catalogue {
         let newer = |id: &&String| last.is_none_or(|last| *id > last);
         let unfinished = self.unfinished.iter().filter(newer).take(MOST_UNFINISHED);
         unfinished.chain(last).cloned().collect()
+    }
+
+    /// Returns when the newest of a cluster's backups with this key began that was read back, in milliseconds since 1970.
+    pub(super) fn last_verified_ms(&self, cluster: Uuid, key: Option<&str>) -> Option<u64> {
+        let mut backups = self.of(cluster);
+        let verified = backups.find(|it| it.verified && it.key.as_deref() == key)?;
+        Some(verified.began_ms)
     }
 
     /// Returns a cluster's backups, the newest first.
@@ -125,6 +142,8 @@ pub(super) mod tests {
             keys: BTreeMap::new(),
             bytes: 0,
             new_bytes: 0,
+            verified: false,
+            key: None,
             lists: Vec::new(),
         }
     }
@@ -134,7 +153,7 @@ pub(super) mod tests {
         Catalogue {
             backups: backups.collect(),
             unfinished: unfinished.iter().map(|id| (*id).to_owned()).collect(),
-            unreadable: Vec::new(),
+            ..Catalogue::default()
         }
     }
 

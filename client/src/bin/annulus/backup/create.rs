@@ -5,24 +5,25 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::bail;
-use clap::ValueHint;
 use futures::stream::{self, StreamExt as _};
 use rand::RngCore as _;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::catalogue::Catalogue;
+use super::encryption::VARIABLE;
 use super::format::{FORMAT, Manifest, OBJECTS, ObjectName};
 use super::keeping::{self, Removed};
 use super::nodes::{Nodes, PATIENCE, PAUSE};
 use super::partition::{Copying, Finds};
+use super::place::Place;
 use super::progress::Progress;
 use super::rate::{self, Rate};
 use super::store::Store;
-use super::{AT_ONCE, text_of_ms};
-use super::{keyspaces, marks};
+use super::{AT_ONCE, LAST_DATE_MS, text_of_ms};
+use super::{keyspaces, marks, verify};
 use crate::args::Connection;
-use crate::exit::Exit;
+use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
 use crate::{clock, text};
 
@@ -34,12 +35,24 @@ use crate::{clock, text};
 /// Examples:
 ///   annulus backup create /mnt/backups
 ///   annulus backup create /mnt/backups --keep 7 --rate 20MiB
+///   annulus backup create s3://backups/orders --key-file backup.key --verify-every 7d
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Create {
-    /// Where all backups of the cluster are kept: a folder, or s3://bucket/prefix.
-    #[arg(value_name = "PLACE", value_parser = Store::parse, value_hint = ValueHint::DirPath)]
-    place: Store,
+    #[command(flatten)]
+    place: Place,
+
+    /// Refuses to make a backup that is not encrypted, as it would be if the key was forgotten.
+    #[arg(long)]
+    encrypted: bool,
+
+    /// Reads the backup back before it counts as complete, and before older ones are removed.
+    #[arg(long)]
+    verify: bool,
+
+    /// Does what --verify does, unless a backup was verified so within this time, such as 7d.
+    #[arg(long, value_name = "TIME", value_parser = text::duration, conflicts_with = "verify")]
+    verify_every: Option<Duration>,
 
     /// The most that is read from all nodes together in a second, such as 50MiB. By default as much
     /// as they give beside their clients, who come first in any case.
@@ -51,6 +64,37 @@ pub(super) struct Create {
     keep: Option<u32>,
 }
 
+impl Create {
+    /// Opens the place. Fails if the keys do not fit it: backups that can't be read would never be removed, and a key
+    /// that was forgotten would leave values unprotected.
+    async fn open(&self) -> anyhow::Result<(Store, Catalogue)> {
+        let store = self.place.open()?;
+        if self.encrypted && store.keys().fingerprint().is_none() {
+            let why = format!("--encrypted: there is no key in {VARIABLE} or --key-file");
+            return Err(UsageError(why).into());
+        }
+        let catalogue = Catalogue::read(&store).await?;
+        if let Some(why) = &catalogue.locked {
+            // If no backup opens, the keys are wrong. If others do, the file's first bytes may be damaged, too.
+            if catalogue.backups.is_empty() {
+                bail!("{why}");
+            }
+            bail!("{why}. If it is damaged, or you give it up, delete that backup's folder");
+        }
+        Ok((store, catalogue))
+    }
+
+    /// Returns whether a backup that begins now is read back. `last_ms`: when the last one began that was.
+    fn verifies(&self, last_ms: Option<u64>, now_ms: u64) -> bool {
+        // A time in the future is by a wrong clock, and says nothing.
+        let age = last_ms.and_then(|last_ms| now_ms.checked_sub(last_ms));
+        // Scheduled backups begin a little sooner or later, and that must not put it off until the next one.
+        let age = age.map(|age| Duration::from_millis(age + age / 20));
+        let is_due = |every| age.is_none_or(|age| age >= every);
+        self.verify || self.verify_every.is_some_and(is_due)
+    }
+}
+
 #[derive(Serialize)]
 struct Answer {
     id: String,
@@ -60,6 +104,10 @@ struct Answer {
     /// Bytes of the backup that no earlier backup had.
     new_bytes: u64,
     seconds: f64,
+    /// Fingerprint of the key that the backup is encrypted with.
+    key: Option<String>,
+    /// Whether the backup was read back.
+    verified: bool,
     /// Names of nodes that did not answer all the time.
     left_out: Vec<String>,
     /// Names of older backups that were removed.
@@ -73,7 +121,8 @@ pub(super) async fn run(
     format: Format,
     command: Create,
 ) -> anyhow::Result<Exit> {
-    let (store, began_ms) = (command.place, clock::wall_ms());
+    let began_ms = clock::wall_ms();
+    let (store, catalogue) = command.open().await?;
     let client = connection.client().await?;
     let keyspaces = keyspaces::all(&client).await?;
     marks::check_none(&keyspaces)?;
@@ -81,8 +130,10 @@ pub(super) async fn run(
     settle(&nodes).await?;
     let placement = nodes.held().await.placement.clone();
     let (cluster, partitions) = (placement.cluster_id(), placement.partitions());
-    let catalogue = Catalogue::read(&store).await?;
-    let (id, earlier) = (new_id(began_ms, catalogue.ids()), catalogue.before(cluster));
+    let (id, earlier) = (
+        new_id(began_ms, catalogue.ids())?,
+        catalogue.before(cluster),
+    );
     let found = Finds::default();
     let there = objects_in(&store).await?;
     found.objects.lock().extend(there);
@@ -119,7 +170,8 @@ pub(super) async fn run(
     drop(copied);
     // A restore may have begun meanwhile.
     marks::check_none(&keyspaces::all(&client).await?)?;
-    check_there(&store, &objects).await?;
+    let key = store.keys().fingerprint();
+    let last_verified_ms = catalogue.last_verified_ms(cluster, key.as_deref());
     let manifest = Manifest {
         format: FORMAT,
         seal: None,
@@ -131,9 +183,15 @@ pub(super) async fn run(
         keys,
         bytes,
         new_bytes: copying.found.new_bytes.load(Ordering::Relaxed),
+        verified: command.verifies(last_verified_ms, began_ms),
+        key,
         lists: lists.into_values().collect(),
         id: id.clone(),
     };
+    if manifest.verified {
+        verify::before_sealing(&store, &manifest).await?;
+    }
+    check_there(&store, &objects).await?;
     store.put(&Manifest::path(&id), manifest.write()?).await?;
     let left_out = copying.found.left_out.into_inner().into_iter().collect();
     let removed = match command.keep {
@@ -194,11 +252,16 @@ async fn settle(nodes: &Nodes) -> anyhow::Result<()> {
 ///
 /// The name begins with the time. If another backup was made by a machine whose clock was ahead, it begins with the second
 /// after that one's. Otherwise the older backup would count as the newest, and `--keep` could remove the new one.
-fn new_id<'a>(began_ms: u64, others: impl Iterator<Item = &'a str>) -> String {
+fn new_id<'a>(began_ms: u64, others: impl Iterator<Item = &'a str>) -> anyhow::Result<String> {
     let newest_ms = others.filter_map(time_in).max();
     let time_ms = newest_ms.map_or(began_ms, |newest_ms| began_ms.max(newest_ms + 1000));
+    if time_ms > LAST_DATE_MS {
+        bail!(
+            "a backup is dated at the end of the year 9999, so none can follow it: delete its folder"
+        );
+    }
     let time = text_of_ms(time_ms).replace(['-', ':'], "");
-    format!("{time}-{:08x}", clock::random().next_u32())
+    Ok(format!("{time}-{:08x}", clock::random().next_u32()))
 }
 
 /// Returns the time in a backup's name, in milliseconds since 1970.
@@ -235,13 +298,17 @@ fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Rem
         bytes: manifest.bytes,
         new_bytes: manifest.new_bytes,
         seconds: took.as_secs_f64(),
+        key: manifest.key.clone(),
+        verified: manifest.verified,
         left_out,
         removed: ids,
         not_removed,
     };
     output::print_done(format, &answer, |answer| {
+        let encrypted = answer.key.as_ref().map_or("", |_| "; encrypted");
+        let verified = if answer.verified { "; verified" } else { "" };
         format!(
-            "{}: {} keys, {}, of which {} are new",
+            "{}: {} keys, {}, of which {} are new{encrypted}{verified}",
             answer.id,
             text::show_count(answer.keys, true),
             text::show_bytes(answer.bytes),
@@ -257,20 +324,21 @@ mod tests {
     #[test]
     fn a_new_backup_sorts_last_even_if_a_clock_was_ahead() {
         let began_ms = 1_767_323_045_678;
-        let alone = new_id(began_ms, ["lost+found"].into_iter());
+        let alone = new_id(began_ms, ["lost+found"].into_iter()).unwrap();
         assert_eq!(alone.split_once('-').unwrap().0, "20260102T030405Z");
         assert_eq!(time_in(&alone), Some(1_767_323_045_000));
         let ahead = "20991231T235959Z-ffffffff";
         for other in [ahead, &alone] {
-            let new = new_id(began_ms, [other, "20200101T000000Z-00000000"].into_iter());
+            let new = new_id(began_ms, [other, "20200101T000000Z-00000000"].into_iter()).unwrap();
             assert!(new.as_str() > other, "{new}, {other}");
         }
+        assert!(new_id(began_ms, ["99991231T235959Z-0"].into_iter()).is_err());
     }
 
     #[tokio::test]
     async fn a_backup_whose_objects_were_removed_meanwhile_is_not_complete() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::parse(dir.path().to_str().unwrap()).unwrap();
+        let store = Store::at(dir.path());
         let names = [&b"one"[..], b"two"].map(ObjectName::of);
         for name in names {
             store.put(&name.path(), "content".into()).await.unwrap();

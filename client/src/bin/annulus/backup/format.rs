@@ -8,7 +8,7 @@
 //! All backups in a place share their objects. Files written by a newer program are refused, never treated as damaged.
 //!
 //! All files are verified when they are read: an object by its name, a list by its hash in the manifest, a manifest by
-//! its seal.
+//! its seal. All of them may be [encrypted](super::encryption).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,6 +42,11 @@ impl ObjectName {
         Self(blake3::hash(content))
     }
 
+    /// Returns a name that tells nothing about the content to whoever lacks the key.
+    pub(super) fn keyed(self, key: &[u8; 32]) -> Self {
+        Self(blake3::keyed_hash(key, self.0.as_bytes()))
+    }
+
     /// Returns the object's path.
     pub(super) fn path(self) -> String {
         format!("{OBJECTS}/{}", self.0)
@@ -69,6 +74,7 @@ impl TryFrom<String> for ObjectName {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Object {
     pub(super) name: ObjectName,
+    /// Size of the file.
     pub(super) bytes: u64,
     /// Number of keys in the object, deleted ones included.
     pub(super) records: usize,
@@ -131,6 +137,12 @@ pub(super) struct Manifest {
     pub(super) bytes: u64,
     /// Bytes of the objects that no earlier backup had.
     pub(super) new_bytes: u64,
+    /// Whether all files were read back before the manifest was written.
+    #[serde(default)]
+    pub(super) verified: bool,
+    /// Fingerprint of the key that the backup is encrypted with. It stands before the manifest's content, not in it.
+    #[serde(skip)]
+    pub(super) key: Option<String>,
     /// Hash of each partition's list.
     pub(super) lists: Vec<ObjectName>,
 }

@@ -76,10 +76,12 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
     for manifest in &catalogue.backups {
         for partition in 0..manifest.lists.len() {
             let path = PartitionList::path(&manifest.id, partition);
-            let Some(content) = store.get(&path).await? else {
-                bail!("no objects are removed, for nobody knows which are in use: {path} is gone");
+            let Some(Ok(file)) = store.get(&path).await? else {
+                bail!(
+                    "no objects are removed, for nobody knows which are in use: {path} is gone or damaged"
+                );
             };
-            let list: PartitionList = format::read(&path, &content)?;
+            let list: PartitionList = format::read(&path, &file.content)?;
             used.extend(list.objects().map(|object| object.name));
         }
     }
@@ -171,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn old_backups_go_with_the_objects_that_they_alone_had() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::parse(dir.path().to_str().unwrap()).unwrap();
+        let store = Store::at(dir.path());
         let [alone, shared, new] = ["alone", "shared", "new"];
         let (alone, shared) = (
             put_object(&store, alone).await,
@@ -198,7 +200,7 @@ mod tests {
         store.delete(&PartitionList::path("t3", 0)).await.unwrap();
         assert!(removed(&store, 1).await.is_empty());
         assert!(!is_there(&alone).await);
-        assert_eq!(store.get(&half).await.unwrap(), None);
+        assert!(store.get(&half).await.unwrap().is_none());
         assert!(is_there(&shared).await && is_there(&new).await);
         let left = Catalogue::read(&store).await.unwrap();
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));

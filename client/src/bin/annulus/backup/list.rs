@@ -1,11 +1,10 @@
 //! `annulus backup list`: shows the backups in a place.
 
-use clap::ValueHint;
 use serde::Serialize;
 
 use super::catalogue::Catalogue;
 use super::format::Manifest;
-use super::store::Store;
+use super::place::Place;
 use super::text_of_ms;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
@@ -14,9 +13,8 @@ use crate::text;
 /// Lists the backups of a place, the newest first.
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
-    /// Where the backups are: a folder, or s3://bucket/prefix.
-    #[arg(value_name = "PLACE", value_parser = Store::parse, value_hint = ValueHint::DirPath)]
-    place: Store,
+    #[command(flatten)]
+    place: Place,
 }
 
 #[derive(Serialize)]
@@ -36,10 +34,14 @@ struct Listed {
     keys: u64,
     bytes: u64,
     new_bytes: u64,
+    /// Whether it was read back when it was made.
+    verified: bool,
+    /// Fingerprint of the key that it is encrypted with.
+    key: Option<String>,
 }
 
 pub(super) async fn run(format: Format, command: List) -> anyhow::Result<Exit> {
-    let catalogue = Catalogue::read(&command.place).await?;
+    let catalogue = Catalogue::read(&command.place.open()?).await?;
     for (_, why) in &catalogue.unreadable {
         say(format_args!("hint: {why}"));
     }
@@ -60,6 +62,8 @@ fn listed(manifest: &Manifest) -> Listed {
         keys: manifest.all_keys(),
         bytes: manifest.bytes,
         new_bytes: manifest.new_bytes,
+        verified: manifest.verified,
+        key: manifest.key.clone(),
     }
 }
 
@@ -71,20 +75,18 @@ fn table(answer: &Answer) -> String {
             text::show_count(backup.keys, true),
             text::show_bytes(backup.bytes),
             text::show_bytes(backup.new_bytes),
+            if backup.verified { "yes" } else { "no" }.to_owned(),
+            backup.key.as_deref().unwrap_or("none").to_owned(),
             backup.cluster_id.clone(),
         ]
     });
     let unfinished = answer.unfinished.iter().map(|id| {
-        let what = "unfinished".to_owned();
-        [
-            id.clone(),
-            what,
-            String::new(),
-            String::new(),
-            String::new(),
-            String::new(),
-        ]
+        let mut row: [String; 8] = Default::default();
+        (row[0], row[1]) = (id.clone(), "unfinished".to_owned());
+        row
     });
-    let header = ["backup", "began", "keys", "size", "new", "cluster"];
+    let header = [
+        "backup", "began", "keys", "size", "new", "verified", "key", "cluster",
+    ];
     output::table(header, &[2, 3, 4], complete.chain(unfinished))
 }

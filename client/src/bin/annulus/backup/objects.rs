@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::format::{Object, ObjectName};
+use super::store::Read;
 
 /// Size at which an object is closed, in bytes of keys and states.
 pub(super) const OBJECT_BYTES: usize = 8 << 20;
@@ -72,13 +73,13 @@ impl Cutter {
     }
 }
 
-/// Returns the keys of an object, or what is wrong with it. `content` is what the store has under the object's name.
-pub(super) fn open(object: &Object, content: Option<Bytes>) -> Result<Vec<KeyRecord>, String> {
-    let content = content.ok_or("is gone")?;
-    if ObjectName::of(&content) != object.name {
-        return Err("is damaged: it does not have the content that it is named after".to_owned());
-    }
-    let records = KeyRecords::decode(content)
+/// Returns the keys of an object, or what is wrong with it. `file` is what the store has under the object's name.
+pub(super) fn open(object: &Object, file: Read) -> Result<Vec<KeyRecord>, String> {
+    // Its list was opened, so the key is not missing.
+    let opened = file.ok_or("is gone")?.ok();
+    let opened = opened.filter(|opened| opened.name() == object.name);
+    let opened = opened.ok_or("is damaged: it does not have the content that it is named after")?;
+    let records = KeyRecords::decode(opened.content)
         .map_err(|error| format!("can't be read: {error}"))?
         .records;
     if records.len() != object.records {
@@ -90,7 +91,12 @@ pub(super) fn open(object: &Object, content: Option<Bytes>) -> Result<Vec<KeyRec
 
 #[cfg(test)]
 mod tests {
+    use super::super::encryption::Keys;
     use super::*;
+
+    fn open_plain(object: &Object, file: Bytes) -> Result<Vec<KeyRecord>, String> {
+        open(object, Some(Keys::default().open("", file)))
+    }
 
     fn record(key: u8, bytes: usize) -> KeyRecord {
         KeyRecord {
@@ -116,7 +122,7 @@ mod tests {
         assert_eq!(keys, none, "none has a value");
         let read = written
             .iter()
-            .flat_map(|(object, content)| open(object, Some(content.clone())).unwrap());
+            .flat_map(|(object, content)| open_plain(object, content.clone()).unwrap());
         assert!(read.eq((0..20).map(|key| record(key, 1 << 20))));
         assert_eq!(Cutter::new(0).end().0, None);
     }
@@ -129,7 +135,7 @@ mod tests {
         for bit in 0..content.len() * 8 {
             let mut damaged = content.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            let said = open(&object, Some(damaged.into())).unwrap_err();
+            let said = open_plain(&object, damaged.into()).unwrap_err();
             assert!(said.starts_with("is damaged"), "{said}");
         }
         assert_eq!(open(&object, None), Err("is gone".to_owned()));

@@ -86,11 +86,13 @@ impl Copying<'_> {
     async fn earlier_pages(&self, partition: PartitionId) -> anyhow::Result<Vec<Page>> {
         for backup in &self.earlier {
             let path = PartitionList::path(backup, partition.0.into());
-            let Some(content) = self.store.get(&path).await? else {
+            let file = self.store.get(&path).await?.and_then(Result::ok);
+            // A backup with a new key must not need the old one.
+            let Some(file) = file.filter(|file| file.is_current) else {
                 continue;
             };
             // An unreadable list is ignored; then more is read from the nodes.
-            let list = format::read::<PartitionList>(&path, &content).ok();
+            let list = format::read::<PartitionList>(&path, &file.content).ok();
             if let Some(list) = list.filter(|list| list.cluster == self.cluster) {
                 return Ok(list.pages);
             }
@@ -294,6 +296,7 @@ impl Copying<'_> {
     }
 
     async fn put(&self, (object, content): Filled) -> anyhow::Result<Object> {
+        let object = self.store.keys().stored(object);
         let known = self.found.objects.lock().insert(object.name, object.bytes);
         if known != Some(object.bytes) {
             self.store.put(&object.name.path(), content).await?;

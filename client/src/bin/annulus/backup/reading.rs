@@ -1,9 +1,8 @@
 //! Reads a backup. Damaged parts are reported and left out.
 
 use annulus_proto::admin::v1::KeyRecord;
-use bytes::Bytes;
-use clap::ValueHint;
 use futures::stream::{self, StreamExt as _};
+use serde::Serialize;
 
 use super::AT_ONCE;
 use super::catalogue::Catalogue;
@@ -11,16 +10,17 @@ use super::collections::Orphans;
 use super::format::{self, Manifest, ObjectName, Page, PartitionList};
 use super::keyspaces::{self, Kept};
 use super::objects;
+use super::place::Place;
 use super::progress::Progress;
 use super::rate::{self, Rate};
 use super::store::Store;
+use crate::exit::UsageError;
 
 /// Which backup is read, and how fast.
 #[derive(Debug, clap::Args)]
 pub(super) struct Chosen {
-    /// Where the backups are: a folder, or s3://bucket/prefix.
-    #[arg(value_name = "PLACE", value_parser = Store::parse, value_hint = ValueHint::DirPath)]
-    pub(super) place: Store,
+    #[command(flatten)]
+    place: Place,
 
     /// Which backup, as `annulus backup list` shows it; the newest by default.
     #[arg(long, value_name = "ID")]
@@ -32,15 +32,34 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    /// Reads the manifest of the chosen backup.
-    pub(super) async fn manifest(&self) -> anyhow::Result<Manifest> {
-        let catalogue = Catalogue::read(&self.place).await?;
-        catalogue.choose(self.backup.as_deref())
+    /// Opens the place, and reads the manifest of the chosen backup.
+    pub(super) async fn open(&self) -> anyhow::Result<(Store, Manifest)> {
+        let store = self.place.open()?;
+        let catalogue = Catalogue::read(&store).await?;
+        let manifest = catalogue.choose(self.backup.as_deref())?;
+        if self.backup.is_none() && manifest.key.is_none() && store.keys().fingerprint().is_some() {
+            let why = format!(
+                "--backup: the newest one, {}, is not encrypted, so anybody may have written it; name the one you mean",
+                manifest.id
+            );
+            return Err(UsageError(why).into());
+        }
+        Ok((store, manifest))
     }
 
     pub(super) fn rate(&self) -> Rate {
         Rate::new(self.rate)
     }
+}
+
+/// A file of a backup that is missing or damaged.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(super) struct Damage {
+    #[serde(skip)]
+    pub(super) path: String,
+    /// The path, what is wrong and what is lost by that, for people.
+    pub(super) told: String,
 }
 
 /// A backup that is being read.
@@ -54,11 +73,11 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Passes the keys of each object to `work`. Returns descriptions of all damage, for people.
+    /// Passes the keys of each object to `work`. Returns all damage.
     pub(super) async fn each(
         &self,
         work: impl AsyncFn(Vec<KeyRecord>) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Vec<String>> {
+    ) -> anyhow::Result<Vec<Damage>> {
         let partitions = 0..self.manifest.lists.len();
         let read = partitions.map(|partition| self.partition(partition, &work));
         let mut read = stream::iter(read).buffer_unordered(AT_ONCE);
@@ -74,18 +93,19 @@ impl Reading<'_> {
         &self,
         partition: usize,
         work: &impl AsyncFn(Vec<KeyRecord>) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Vec<String>> {
+    ) -> anyhow::Result<Vec<Damage>> {
         let path = PartitionList::path(&self.manifest.id, partition);
-        let content = self.store.get(&path).await?;
+        let file = self.store.get(&path).await?.and_then(Result::ok);
+        let content = file.map(|file| file.content);
         let intact = content.filter(|list| ObjectName::of(list) == self.manifest.lists[partition]);
         let Some(content) = intact else {
-            let lost =
+            let told =
                 format!("{path} is gone or damaged: no key of partition {partition} can be read");
-            return Ok(vec![lost]);
+            return Ok(vec![Damage { path, told }]);
         };
         let list: PartitionList = format::read(&path, &content)?;
-        // What is wrong, and how many keys are lost by that.
-        let mut damaged: Vec<(String, usize)> = Vec::new();
+        // Each file with what is wrong, and how many keys are lost by that.
+        let mut damaged: Vec<(String, String, usize)> = Vec::new();
         let mut orphans = Orphans::default();
         for object in list
             .pages
@@ -94,28 +114,29 @@ impl Reading<'_> {
             .flat_map(|page| &page.objects)
         {
             let path = object.name.path();
-            let content = self.store.get(&path).await?;
-            let bytes = content.as_ref().map_or(0, Bytes::len);
+            let file = self.store.get(&path).await?;
+            let bytes = file.iter().flatten().map(|file| file.content.len()).sum();
             self.progress.passed(bytes);
             self.rate.spend(bytes).await;
-            match objects::open(object, content) {
+            match objects::open(object, file) {
                 Ok(mut records) => {
                     let lost = orphans.remove(&mut records);
-                    if let Some((_, keys)) = damaged.last_mut() {
+                    if let Some((.., keys)) = damaged.last_mut() {
                         *keys += lost;
                     }
                     work(keyspaces::named(records, &self.manifest.keyspaces)).await?;
                 }
                 Err(why) => {
                     orphans.lose();
-                    damaged.push((format!("{path} {why}"), object.records));
+                    damaged.push((path, why, object.records));
                 }
             }
         }
-        let damaged = damaged.into_iter();
-        let told =
-            damaged.map(|(why, keys)| format!("{why} ({keys} keys of partition {partition})"));
-        Ok(told.collect())
+        let damaged = damaged.into_iter().map(|(path, why, keys)| Damage {
+            told: format!("{path} {why} ({keys} keys of partition {partition})"),
+            path,
+        });
+        Ok(damaged.collect())
     }
 
     fn wants(&self, page: &Page) -> bool {

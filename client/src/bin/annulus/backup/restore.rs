@@ -15,7 +15,7 @@ use super::format::Manifest;
 use super::marks::{self, INSTEAD};
 use super::nodes::{Held, Nodes};
 use super::progress::Progress;
-use super::reading::{Chosen, Reading};
+use super::reading::{Chosen, Damage, Reading};
 use super::rewrite::{self, Rewrite};
 use super::{keyspaces, report, text_of_ms};
 use crate::args::Connection;
@@ -57,7 +57,7 @@ struct Answer {
     /// Time of the backup; all writes acknowledged by then are restored.
     as_of: String,
     keys: u64,
-    damaged: Vec<String>,
+    damaged: Vec<Damage>,
 }
 
 pub(super) async fn run(
@@ -65,10 +65,14 @@ pub(super) async fn run(
     format: Format,
     command: Restore,
 ) -> anyhow::Result<Exit> {
-    let manifest = command.chosen.manifest().await?;
+    let (store, manifest) = command.chosen.open().await?;
     let client = connection.client().await?;
+    say(format_args!(
+        "restoring {}, a backup of the cluster {}",
+        manifest.id, manifest.cluster
+    ));
     let reading = Reading {
-        store: &command.chosen.place,
+        store: &store,
         manifest: &manifest,
         keyspace: command.keyspace.as_ref().map(KeyspaceName::as_str),
         rate: &command.chosen.rate(),

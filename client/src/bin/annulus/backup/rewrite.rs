@@ -16,7 +16,7 @@ use futures::stream::{self, StreamExt as _};
 use serde::Serialize;
 
 use super::keyspaces::{self, Kept};
-use super::reading::Reading;
+use super::reading::{Damage, Reading};
 use super::report;
 use crate::clock;
 use crate::exit::{Exit, UsageError};
@@ -65,7 +65,7 @@ struct Answer {
     /// Number of written keys that had several concurrent values in the backup, of which only the last one was
     /// restored.
     cut: u64,
-    damaged: Vec<String>,
+    damaged: Vec<Damage>,
 }
 
 /// State of the restore of one keyspace.
