@@ -25,6 +25,9 @@ pub const HTTP_PORT: u16 = 9601;
 /// Time that a cluster of three nodes may take from `apply` to Ready, on a slow machine.
 pub const FOUNDING: Duration = Duration::from_secs(180);
 
+/// Timeout for a page of a node's admin port.
+const PAGE: Duration = Duration::from_secs(5);
+
 /// A cluster that was created by a scenario.
 #[derive(Clone)]
 pub struct KvCluster {
@@ -50,6 +53,25 @@ pub struct Endpoint {
     pub pod: String,
     /// Base URL: `http://<ip>:9601`.
     pub url: String,
+}
+
+impl Endpoint {
+    /// Returns the pod's address with another port.
+    pub fn address(&self, port: u16) -> String {
+        let address = self.url.trim_start_matches("http://");
+        let ip = address.rsplit_once(':').map_or(address, |(ip, _)| ip);
+        format!("{ip}:{port}")
+    }
+
+    /// Returns a page of the node's admin port, as anybody gets it.
+    pub async fn admin_page(&self, path: &str) -> Result<String> {
+        let anybody = reqwest::Client::builder()
+            .no_proxy()
+            .timeout(PAGE)
+            .build()?;
+        let url = format!("http://{}{path}", self.address(9603));
+        Ok(anybody.get(url).send().await?.text().await?)
+    }
 }
 
 /// Returns the manifest of a cluster of three nodes with small volumes, and defaults otherwise: connections are

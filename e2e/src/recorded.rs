@@ -111,6 +111,21 @@ impl Told {
         took.get(place).copied().unwrap_or_default()
     }
 
+    /// Checks this recording and that of another site as one.
+    ///
+    /// A key has six owners then, so that a quorum at one site need not see a write. Reads of all owners must: they have
+    /// to be made once the sites have caught up.
+    pub fn judge_with(mut self, other_site: Self) -> Result<()> {
+        self.operations.extend(other_site.operations);
+        for (id, operation) in (0..).zip(&mut self.operations) {
+            operation.id = OperationId(id);
+            let counts = &mut operation.consistency;
+            counts.r *= if counts.r == counts.n { 2 } else { 1 };
+            counts.n *= 2;
+        }
+        self.judge()
+    }
+
     /// Checks the recording by the rules of the checker.
     pub fn judge(self) -> Result<()> {
         let records = self.operations.into_iter().map(Record::Operation);
@@ -164,6 +179,20 @@ struct Arena {
 impl Load {
     /// Starts the load with `per_second` requests per second. The seed decides the requests.
     pub async fn start(cluster: &KvCluster, per_second: u64, seed: u64) -> Result<Self> {
+        Self::begin(cluster, (per_second, seed), (0, Instant::now())).await
+    }
+
+    /// Starts a load on the same keys at another site, with other clients. See [`Told::judge_with`].
+    pub async fn also_at(&self, site: &KvCluster, per_second: u64, seed: u64) -> Result<Self> {
+        Self::begin(site, (per_second, seed), (CLIENTS + 1, self.arena.began)).await
+    }
+
+    /// Starts the clients. `first_client`: the number of the first one. `began`: the start of the recording's time.
+    async fn begin(
+        cluster: &KvCluster,
+        (per_second, seed): (u64, u64),
+        (first_client, began): (u64, Instant),
+    ) -> Result<Self> {
         let http = Client::builder()
             .no_proxy()
             .timeout(PATIENCE)
@@ -175,7 +204,7 @@ impl Load {
             cluster: cluster.clone(),
             nodes: Mutex::new(cluster.endpoints().await?),
             told: Mutex::default(),
-            began: Instant::now(),
+            began,
             stopped: AtomicBool::new(false),
         });
         let mut tasks = JoinSet::new();
@@ -184,8 +213,8 @@ impl Load {
         for number in 0..CLIENTS {
             let client = ClientSession {
                 arena: arena.clone(),
-                number,
-                random: StdRng::seed_from_u64(seed.wrapping_add(number)),
+                number: first_client + number,
+                random: StdRng::seed_from_u64(seed.wrapping_add(first_client + number)),
                 next: None,
                 values: 0,
             };
@@ -225,12 +254,18 @@ impl Load {
         Ok(())
     }
 
-    /// Stops the load, reads every key from all of its owners through each node, and returns all results.
-    pub async fn stop(mut self) -> Result<Told> {
+    /// Waits until the clients have ended their last requests.
+    pub async fn end_clients(&mut self) -> Result<()> {
         self.arena.stopped.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
             ended.context("a client panicked")?;
         }
+        Ok(())
+    }
+
+    /// Stops the load, reads every key from all of its owners through each node, and returns all results.
+    pub async fn stop(mut self) -> Result<Told> {
+        self.end_clients().await?;
         self.all_answer().await?;
         Ok(std::mem::take(&mut *self.arena.told.lock().await))
     }

@@ -68,7 +68,12 @@ const ALONE: [&str; 7] = [
 ];
 
 /// Scenarios under load that need only their own namespace.
-const UNDER_LOAD: [&str; 3] = ["moves_survive_deaths", "replaces_a_lost_disk", "rolls_out"];
+const UNDER_LOAD: [&str; 4] = [
+    "moves_survive_deaths",
+    "replaces_a_lost_disk",
+    "rolls_out",
+    "two_sites",
+];
 
 /// Program with all scenarios. It is started without cargo, which would wait for checks that compile at the same time.
 pub(crate) struct Scenarios {

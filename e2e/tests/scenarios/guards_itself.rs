@@ -20,7 +20,6 @@ use kube::{
     ResourceExt,
     api::{DeleteParams, ListParams, Patch, PatchParams},
 };
-use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -66,16 +65,11 @@ async fn strangers_stay_out_and_users_in() -> Result<()> {
     .await
 }
 
-fn address(node: &Endpoint, port: u16) -> String {
-    let host = node.url.trim_start_matches("http://");
-    host.replace(":9601", &format!(":{port}"))
-}
-
 /// Returns the ports of a node that take a connection from outside of the cluster.
 async fn open_ports(node: &Endpoint) -> Vec<u16> {
     let mut open = Vec::new();
     for port in 9600..=9605 {
-        let connected = timeout(PATIENCE, TcpStream::connect(address(node, port))).await;
+        let connected = timeout(PATIENCE, TcpStream::connect(node.address(port))).await;
         open.extend(matches!(connected, Ok(Ok(_))).then_some(port));
     }
     open
@@ -110,7 +104,7 @@ async fn only_ports_for_clients_are_open(cluster: &KvCluster, lab: &Netns) -> Re
     for node in cluster.all_endpoints(3).await? {
         is_answered(&app, &node, 404).await?;
     }
-    let between_nodes = address(&nodes[1], 9602);
+    let between_nodes = nodes[1].address(9602);
     let to_nodes = ["--endpoint", &between_nodes, "get", "x"];
     let said = application::run(cluster, "orders-app", &to_nodes, |_| {}).await?;
     ensure!(
@@ -148,15 +142,9 @@ async fn with_token(app: &User, namespace: &str) -> Result<User> {
     Ok(app.who_says("token", token.trim()))
 }
 
-async fn of_admin_port(node: &Endpoint, path: &str) -> Result<String> {
-    let anybody = Client::builder().no_proxy().timeout(PATIENCE).build()?;
-    let url = format!("http://{}{path}", address(node, 9603));
-    Ok(anybody.get(url).send().await?.text().await?)
-}
-
 /// Returns how often a node has been started.
 async fn generation(node: &Endpoint) -> Result<u64> {
-    let status: Value = serde_json::from_str(&of_admin_port(node, "/v1/status").await?)?;
+    let status: Value = serde_json::from_str(&node.admin_page("/v1/status").await?)?;
     status["generation"]
         .as_u64()
         .context("the status has no generation")
@@ -255,7 +243,7 @@ async fn a_spoilt_certificate_is_named_and_replaced(cluster: &KvCluster) -> Resu
         told.reason == "CertificateRefused" && told.message.contains(&node.pod),
         "{told:?}"
     );
-    let metrics = of_admin_port(&node, "/metrics").await?;
+    let metrics = node.admin_page("/metrics").await?;
     ensure!(
         metrics.contains("annulus_node_certificates_refused 1"),
         "no metric tells"

@@ -1,6 +1,7 @@
 //! All scenarios, one module each. They are one program because linking takes longer than compiling them;
 //! `cargo xtask test` runs each in its own process.
 
+mod backs_up;
 mod bad_manifests;
 mod changes_over;
 mod copied_disks;
@@ -21,6 +22,7 @@ mod serves_reads_and_writes;
 mod survives_a_zone;
 mod survives_claim_deletion;
 mod survives_pod_deletion;
+mod two_sites;
 
 use std::{fs, io, path::Path};
 

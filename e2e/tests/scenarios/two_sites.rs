@@ -1,0 +1,255 @@
+//! Two clusters, 80 ms apart, become sites by the steps of the manual. Both take writes while the link is cut, say how
+//! far the other is behind, and hold the same afterwards.
+
+use std::{net::SocketAddr, time::Duration};
+
+use annulus_e2e::{
+    conditions::eventually,
+    kvcluster::{Endpoint, FOUNDING, KvCluster, three_secure_nodes},
+    long_way::LongWay,
+    namespace::{TestNamespace, with_namespace},
+    operator::seed,
+    recorded::Load,
+    workload::{Attempt, HttpClient, value_of},
+};
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use reqwest::Client;
+use serde_json::{Value, json};
+use tokio::time::{Instant, interval};
+
+const REQUESTS_PER_SECOND: u64 = 40;
+
+/// Time that a byte takes from one site to the other.
+const ONE_WAY: Duration = Duration::from_millis(40);
+
+/// Duration of the cut, unless `ANNULUS_E2E_CUT_MINUTES` says otherwise.
+const CUT: Duration = Duration::from_secs(25);
+
+/// Time in which sites catch up.
+const CATCHING_UP: Duration = Duration::from_secs(60);
+
+const ROLLING: Duration = Duration::from_secs(300);
+
+/// Number of writes whose time is measured, at a site and at a cluster that is alone.
+const MEASURED: usize = 1_500;
+
+/// A cluster, and the way to it from the other site.
+struct Site {
+    cluster: KvCluster,
+    way: LongWay,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
+async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
+    let seed = seed()?;
+    let minutes = std::env::var("ANNULUS_E2E_CUT_MINUTES").ok();
+    let minutes: Option<u64> = minutes.map(|it| it.parse()).transpose()?;
+    with_namespace("two-sites", |namespace| async move {
+        let (mut fra, mut ams) =
+            tokio::try_join!(site(&namespace, "fra"), site(&namespace, "ams"))?;
+        let (of_fra, of_ams) = (described(&fra).await?, described(&ams).await?);
+        tokio::try_join!(join(&mut fra, of_ams), join(&mut ams, of_fra))?;
+        catch_up([&fra, &ams]).await?;
+        if minutes.is_some() {
+            writes_wait_for_no_other_site(&fra.cluster).await?;
+        }
+
+        let mut here = Load::start(&fra.cluster, REQUESTS_PER_SECOND, seed).await?;
+        let mut there = here
+            .also_at(&ams.cluster, REQUESTS_PER_SECOND, seed)
+            .await?;
+        here.go_on(Duration::from_secs(5)).await;
+        let cut_at = Instant::now();
+        for site in [&fra, &ams] {
+            site.way.set_cut(true);
+        }
+        for site in [&fra, &ams] {
+            put(&site.cluster, "both", "quorum")
+                .await?
+                .error_for_status()?;
+        }
+        let cut = minutes.map_or(CUT, |minutes| Duration::from_secs(60 * minutes));
+        here.go_on(cut).await;
+        for site in [&fra, &ams] {
+            says_that_it_is_cut(&site.cluster, cut_at).await?;
+        }
+
+        for site in [&fra, &ams] {
+            site.way.set_cut(false);
+        }
+        here.go_on(Duration::from_secs(5)).await;
+        tokio::try_join!(here.end_clients(), there.end_clients())?;
+        catch_up([&fra, &ams]).await?;
+        eprintln!(
+            "equal {:.0?} after the cut",
+            cut_at.elapsed().saturating_sub(cut)
+        );
+        for site in [&fra, &ams] {
+            let found = get(&site.cluster, "both").await?;
+            ensure!(
+                found.len() == 2,
+                "siblings at {}: {found:?}",
+                site.cluster.name()
+            );
+        }
+        put(&fra.cluster, "each", "each_quorum")
+            .await?
+            .error_for_status()?;
+        ensure!(get(&ams.cluster, "each").await?.len() == 1);
+        let (here, there) = (here.stop().await?, there.stop().await?);
+        here.is_noticed_little()?;
+        there.is_noticed_little()?;
+        here.judge_with(there)
+    })
+    .await
+}
+
+/// Creates a cluster whose nodes have certificates.
+async fn cluster(namespace: &TestNamespace, name: &str) -> Result<KvCluster> {
+    let manifest = three_secure_nodes(name) + "  tls: {nodes: Required, clients: Disabled}\n";
+    let cluster = KvCluster::create(namespace, &manifest).await?;
+    cluster.await_ready(FOUNDING).await?;
+    Ok(cluster)
+}
+
+async fn site(namespace: &TestNamespace, name: &str) -> Result<Site> {
+    let cluster = cluster(namespace, name).await?;
+    let way = LongWay::beside(first_node(&cluster).await?.address(9606).parse()?).await?;
+    Ok(Site { cluster, way })
+}
+
+async fn first_node(cluster: &KvCluster) -> Result<Endpoint> {
+    Ok(cluster.all_endpoints(3).await?.remove(0))
+}
+
+/// Returns what the other site's manifest says of a site.
+async fn described(site: &Site) -> Result<Value> {
+    let (name, maps) = (
+        site.cluster.name(),
+        site.cluster.namespace().api::<ConfigMap>(),
+    );
+    let authority = maps.get(&format!("{name}-authority")).await?.data;
+    let authority = authority.and_then(|mut data| data.remove("ca.crt"));
+    Ok(json!({"name": name, "addresses": [site.way.address], "authority": authority}))
+}
+
+/// Names the other site in the manifest, and leads the way to this one through its Service.
+async fn join(site: &mut Site, other: Value) -> Result<()> {
+    let cluster = &site.cluster;
+    let sites = json!({
+        "name": cluster.name(),
+        "keyspaces": ["kv", "data"],
+        "others": [other],
+        "service": {"type": "NodePort"},
+    });
+    cluster.patch(json!({"spec": {"sites": sites}})).await?;
+    let door = eventually("the Service has a port", FOUNDING, || node_port(cluster)).await?;
+    site.way.lead_to(door, ONE_WAY);
+    eventually("all nodes know the other site", ROLLING, || lag(cluster)).await?;
+    cluster.await_ready(ROLLING).await
+}
+
+async fn node_port(cluster: &KvCluster) -> Result<SocketAddr> {
+    let services = cluster.namespace().api::<Service>();
+    let service = services.get(&format!("{}-sites", cluster.name())).await?;
+    let port = service.spec.and_then(|spec| spec.ports?.first()?.node_port);
+    let pods = cluster.pods().await?;
+    let machine = pods.into_iter().find_map(|pod| pod.status?.host_ip);
+    let (machine, port) = machine.zip(port).context("no machine or no port")?;
+    Ok(SocketAddr::new(machine.parse()?, port.try_into()?))
+}
+
+/// Returns by how many seconds the other site is behind: the most that a node says.
+async fn lag(cluster: &KvCluster) -> Result<f64> {
+    let mut most = 0.0;
+    for node in cluster.all_endpoints(3).await? {
+        let metrics = node.admin_page("/metrics").await?;
+        let mut lines = metrics.lines();
+        let line = lines.find(|line| line.starts_with("annulus_node_site_lag_seconds{"));
+        let seconds = line.and_then(|line| line.rsplit(' ').next());
+        most = f64::max(
+            most,
+            seconds.context("a node knows no other site")?.parse()?,
+        );
+    }
+    Ok(most)
+}
+
+async fn catch_up(sites: [&Site; 2]) -> Result<()> {
+    eventually("no site is behind", CATCHING_UP, || async {
+        for site in sites {
+            let lag = lag(&site.cluster).await?;
+            ensure!(lag == 0.0, "{lag} s at {}", site.cluster.name());
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Checks that the lag is the duration of the cut, and that writes for all sites are refused.
+async fn says_that_it_is_cut(cluster: &KvCluster, cut_at: Instant) -> Result<()> {
+    let before = cut_at.elapsed().as_secs_f64();
+    let lag = lag(cluster).await?;
+    let after = cut_at.elapsed().as_secs_f64();
+    eprintln!(
+        "{}: a lag of {lag:.2} s, {before:.2} to {after:.2} s into the cut",
+        cluster.name()
+    );
+    ensure!(
+        (before - 1.0..after + 1.0).contains(&lag),
+        "a lag of {lag} s"
+    );
+    let refused = put(cluster, "never", "each_quorum").await?;
+    let status = refused.status();
+    let body: Value = refused.json().await?;
+    ensure!(
+        status == 503 && body["error"]["outcome"] == "rejected",
+        "{body}"
+    );
+    Ok(())
+}
+
+/// Writes in turn to a site and to a cluster that is alone, and compares the medians of their times.
+async fn writes_wait_for_no_other_site(site: &KvCluster) -> Result<()> {
+    let alone = cluster(site.namespace(), "alone").await?;
+    let nodes = [first_node(site).await?, first_node(&alone).await?];
+    let (http, mut pace) = (HttpClient::new()?, interval(Duration::from_millis(17)));
+    let mut times = [Vec::new(), Vec::new()];
+    for number in 0..2 * MEASURED {
+        let key = format!("measured-{number}");
+        pace.tick().await;
+        let began = Instant::now();
+        let written = http.put(&nodes[number % 2], &key, &value_of(&key)).await;
+        times[number % 2].push(began.elapsed());
+        ensure!(written == Attempt::Acknowledged, "{written:?}");
+    }
+    let [at_site, alone] = times.map(|mut times| *times.select_nth_unstable(MEASURED / 2).1);
+    eprintln!("median of writes: {at_site:.2?} at a site, {alone:.2?} alone");
+    ensure!(at_site < alone.mul_f64(1.1), "writes at a site are slower");
+    Ok(())
+}
+
+/// Writes the cluster's name to a key with siblings, without a context.
+async fn put(cluster: &KvCluster, key: &str, level: &str) -> Result<reqwest::Response> {
+    let url = format!(
+        "{}/kv/{key}?w={level}&timeout=10s",
+        first_node(cluster).await?.url
+    );
+    let request = Client::builder().no_proxy().build()?.put(url);
+    let request = request.header("content-type", "application/octet-stream");
+    Ok(request.body(cluster.name().to_owned()).send().await?)
+}
+
+async fn get(cluster: &KvCluster, key: &str) -> Result<Vec<Value>> {
+    let url = format!("{}/kv/{key}?timeout=10s", first_node(cluster).await?.url);
+    let answer = Client::builder()
+        .no_proxy()
+        .build()?
+        .get(url)
+        .send()
+        .await?;
+    let body: Value = answer.json().await?;
+    Ok(body["values"].as_array().cloned().unwrap_or_default())
+}
