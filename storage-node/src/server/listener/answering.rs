@@ -214,7 +214,7 @@ impl HttpBody for Answer {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Piece>, axum::Error>>> {
         let this = self.get_mut();
-        if !this.rest.has_remaining() {
+        if this.rest.bytes.is_empty() {
             let frame = Pin::new(&mut this.body).poll_frame(context);
             this.note(matches!(frame, Poll::Ready(Some(_))));
             match ready!(frame) {
@@ -237,7 +237,7 @@ impl HttpBody for Answer {
     }
 
     fn is_end_stream(&self) -> bool {
-        !self.rest.has_remaining() && self.body.is_end_stream()
+        self.rest.bytes.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -50,7 +50,7 @@ pub(super) struct Create {
     #[arg(long)]
     verify: bool,
 
-    /// Does what --verify does, unless a backup was verified so within this time, such as 7d.
+    /// Does what --verify does, unless one of the backups that are kept was verified so within this time, such as 7d.
     #[arg(long, value_name = "TIME", value_parser = text::duration, conflicts_with = "verify")]
     verify_every: Option<Duration>,
 
@@ -70,7 +70,9 @@ impl Create {
     async fn open(&self) -> anyhow::Result<(Store, Catalogue)> {
         let store = self.place.open()?;
         if self.encrypted && store.keys().fingerprint().is_none() {
-            let why = format!("--encrypted: there is no key in {VARIABLE} or --key-file");
+            let why = format!(
+                "--encrypted: there is no key in {VARIABLE} or --key-file, or `none` stands before it"
+            );
             return Err(UsageError(why).into());
         }
         let catalogue = Catalogue::read(&store).await?;

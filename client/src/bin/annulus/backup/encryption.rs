@@ -22,6 +22,9 @@ use super::format::{Object, ObjectName};
 /// Environment variable with the keys.
 pub(super) const VARIABLE: &str = "ANNULUS_BACKUP_KEY";
 
+/// Where keys are given, for messages.
+const GIVEN_IN: &str = "--key-file, or without that to ANNULUS_BACKUP_KEY";
+
 /// First bytes of an encrypted file. No other file of a backup begins with them.
 const MAGIC: &[u8] = b"ANBK";
 
@@ -71,10 +74,10 @@ pub(super) struct Opened {
 pub(super) enum Closed {
     #[error("is damaged: it is not what was encrypted")]
     Damaged,
-    #[error("is encrypted with the key whose fingerprint is {}: add that key to {VARIABLE}", show(*.0))]
+    #[error("is encrypted with the key whose fingerprint is {}: add that key to {GIVEN_IN}", show(*.0))]
     OtherKey(Fingerprint),
     #[error(
-        "is not encrypted, so anybody may have written it: if it is a backup of yours, add `,{NONE}` to {VARIABLE}"
+        "is not encrypted, so anybody may have written it: if it is a backup of yours, add `,{NONE}` to {GIVEN_IN}"
     )]
     Unencrypted,
     #[error("was encrypted by a newer program (format {0}; this one reads up to {FORMAT})")]
@@ -146,7 +149,7 @@ impl Keys {
         let wanted = head.map(|(fingerprint, _)| fingerprint);
         let mut keys = self.0.iter();
         let place = keys.position(|key| key.map(|key| key.fingerprint) == wanted);
-        let place = place.ok_or(wanted.map_or(Closed::Unencrypted, Closed::OtherKey))?;
+        let place = place.ok_or_else(|| self.why_closed(path, &file, head))?;
         let key = self.0[place];
         let content = match key.zip(head) {
             Some((key, (_, salt))) => key.decrypt(path, &salt, file.slice(HEAD_BYTES..))?,
@@ -157,6 +160,24 @@ impl Keys {
             is_current: place == 0,
             key,
         })
+    }
+
+    /// Tells a file for which a key is missing from one whose beginning is damaged.
+    fn why_closed(&self, path: &str, file: &Bytes, head: Option<(Fingerprint, Salt)>) -> Closed {
+        let Some((fingerprint, salt)) = head else {
+            let is_json = file.starts_with(b"{");
+            return if is_json {
+                Closed::Unencrypted
+            } else {
+                Closed::Damaged
+            };
+        };
+        let opens = |key: &Key| key.decrypt(path, &salt, file.slice(HEAD_BYTES..)).is_ok();
+        if self.0.iter().flatten().any(opens) {
+            Closed::Damaged
+        } else {
+            Closed::OtherKey(fingerprint)
+        }
     }
 }
 
@@ -263,7 +284,7 @@ mod tests {
             let wanted = keys(&[1]).fingerprint().unwrap();
             assert!(said.to_string().contains(&wanted), "{said}");
         }
-        let planted = keys(&[1]).open("a/b", file(&Keys::default()));
+        let planted = keys(&[1]).open("a/b", "{}".into());
         assert_eq!(planted.unwrap_err(), Closed::Unencrypted);
         let newer = keys(&[1]).open("a/b", "ANBK\x02".into());
         assert_eq!(newer.unwrap_err(), Closed::Newer(2));
@@ -276,8 +297,13 @@ mod tests {
         for bit in 0..file.len() * 8 {
             let mut damaged = file.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(keys.open("a/b", damaged.into()).is_err(), "{bit}");
-            assert!(keys.open("a/b", file.slice(..bit / 8)).is_err(), "{bit}");
+            let said = keys.open("a/b", damaged.into()).unwrap_err();
+            assert!(
+                said == Closed::Damaged || bit / 8 == MAGIC.len(),
+                "{bit}: {said}"
+            );
+            let said = keys.open("a/b", file.slice(..bit / 8)).unwrap_err();
+            assert_eq!(said, Closed::Damaged, "{bit}");
         }
         assert_eq!(keys.open("a/c", file).unwrap_err(), Closed::Damaged);
     }

@@ -22,6 +22,8 @@ struct Answer {
     backups: Vec<Listed>,
     /// Names of backups without a manifest: these are in progress or were interrupted.
     unfinished: Vec<String>,
+    /// Names of backups whose manifest is damaged, or needs another key.
+    unreadable: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -48,6 +50,7 @@ pub(super) async fn run(format: Format, command: List) -> anyhow::Result<Exit> {
     let answer = Answer {
         backups: catalogue.backups.iter().map(listed).collect(),
         unfinished: catalogue.unfinished,
+        unreadable: catalogue.unreadable.into_iter().map(|(id, _)| id).collect(),
     };
     output::print(format, &answer, table)?;
     Ok(Exit::Done)
@@ -80,13 +83,15 @@ fn table(answer: &Answer) -> String {
             backup.cluster_id.clone(),
         ]
     });
-    let unfinished = answer.unfinished.iter().map(|id| {
+    let unfinished = answer.unfinished.iter().map(|id| (id, "unfinished"));
+    let unreadable = answer.unreadable.iter().map(|id| (id, "unreadable"));
+    let others = unfinished.chain(unreadable).map(|(id, what)| {
         let mut row: [String; 8] = Default::default();
-        (row[0], row[1]) = (id.clone(), "unfinished".to_owned());
+        (row[0], row[1]) = (id.clone(), what.to_owned());
         row
     });
     let header = [
         "backup", "began", "keys", "size", "new", "verified", "key", "cluster",
     ];
-    output::table(header, &[2, 3, 4], complete.chain(unfinished))
+    output::table(header, &[2, 3, 4], complete.chain(others))
 }

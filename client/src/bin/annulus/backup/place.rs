@@ -28,8 +28,8 @@ impl Place {
     pub(super) fn open(&self) -> anyhow::Result<Store> {
         let given = match &self.key_file {
             Some(file) => {
-                let text = std::fs::read(file);
-                let text = text.with_context(|| format!("--key-file: read {}", file.display()))?;
+                // The file is not named: somebody may have given the key itself.
+                let text = std::fs::read(file).context("--key-file: read the file with the key")?;
                 Some(("--key-file", text))
             }
             None => std::env::var_os(VARIABLE).map(|text| (VARIABLE, text.into_encoded_bytes())),
