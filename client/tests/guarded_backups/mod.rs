@@ -83,7 +83,7 @@ async fn an_encrypted_backup_shows_nothing_and_outlives_its_first_key() {
     }
     assert_eq!(files(backups.path()).len(), before);
     let locked = with(&ring, NEW_KEY, &["list"]).ok().json();
-    assert_eq!(locked["unreadable"][0], first["id"]);
+    assert_eq!(locked["unreadable"][1], first["id"]);
     let slip = ring.annulus(1, &["backup", "list", place, "--key-file", OLD_KEY]);
     assert!(slip.code == 1 && !slip.stderr.contains(OLD_KEY), "{slip:?}");
 
