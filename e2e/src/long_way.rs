@@ -1,7 +1,7 @@
 //! A slow link to another site, which can be cut: a proxy on this machine that delays every byte.
 //!
-//! It works on any kernel and needs no rights. While it is cut, bytes wait and connections hang, as they do when packets
-//! get lost.
+//! The proxy works on any kernel and needs no rights. While the link is cut, bytes wait and connections hang, as they do
+//! when packets get lost.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 

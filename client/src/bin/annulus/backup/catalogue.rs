@@ -91,16 +91,13 @@ impl Catalogue {
         if let Some((_, why)) = self.unreadable.iter().find(asked_for) {
             bail!("{why}; `annulus backup list` shows others, for --backup ID");
         }
-        let ids = |backups: &[Manifest]| {
-            let ids = backups.iter().map(|manifest| manifest.id.as_str());
-            ids.collect::<Vec<_>>().join(", ")
-        };
+        let ids = || self.ids().collect::<Vec<_>>().join(", ");
         let at = match (id, self.backups.first()) {
             (_, None) => bail!("there is no complete backup"),
             (Some(id), _) => self.backups.iter().position(|manifest| manifest.id == id),
             (None, Some(newest)) => {
                 if self.of(newest.cluster).count() < self.backups.len() {
-                    let all = ids(&self.backups);
+                    let all = ids();
                     let why = format!("there are backups of several clusters: {all}; name one");
                     return Err(UsageError(format!("--backup: {why}")).into());
                 }
@@ -114,7 +111,7 @@ impl Catalogue {
             }
         };
         let Some(at) = at else {
-            let all = ids(&self.backups);
+            let all = ids();
             return Err(UsageError(format!("--backup: there is no such one, but {all}")).into());
         };
         Ok(self.backups.swap_remove(at))

@@ -46,7 +46,7 @@ const TAG_BYTES: usize = 16;
 #[derive(Debug, Clone)]
 pub(super) struct Keys(Arc<[Option<Key>]>);
 
-/// What is derived from one key of the user.
+/// A key holds the fingerprint and the two secrets that are derived from one key of the user.
 #[derive(Clone, Copy)]
 struct Key {
     fingerprint: Fingerprint,

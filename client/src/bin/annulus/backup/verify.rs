@@ -46,7 +46,8 @@ pub(super) async fn run(format: Format, command: Verify) -> anyhow::Result<Exit>
 
 /// Reads a backup back before its manifest is written, and fails if anything is damaged.
 ///
-/// Files that are damaged at a second reading, too, are removed then. Otherwise each later backup would take them over, and fail like this one.
+/// Files that are damaged at a second reading, too, are removed then. Otherwise each later backup would take them over,
+/// and fail like this one.
 pub(super) async fn before_sealing(store: &Store, manifest: &Manifest) -> anyhow::Result<()> {
     let rate = Rate::new(None);
     let first = read_back(store, manifest, &rate).await?.damaged;
