@@ -6,7 +6,6 @@
 
 mod dev_process;
 mod guarded_backups;
-mod large_backup;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

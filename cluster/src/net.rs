@@ -245,7 +245,7 @@ impl Connection {
     pub fn peer(&self) -> Option<SocketAddr> {
         match self {
             Self::System(stream) => stream.peer_addr().ok(),
-            Self::Encrypted(stream) => stream.get_ref().0.peer_addr().ok(),
+            Self::Encrypted(stream) => stream.get_ref().get_ref().0.peer_addr().ok(),
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => None,
         }

@@ -39,6 +39,9 @@ spec:
   sites:
     name: fra                       # what the others call this cluster
     keyspaces: [kv, orders]
+    join: false                     # true for a new site that waits for the data of the others
+    homes:
+    - {keyspace: locks, site: ams, address: "orders.ams.example:9600"}
     others:
     - name: ams
       addresses: ["orders.ams.example:9606"]

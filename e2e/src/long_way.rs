@@ -3,7 +3,15 @@
 //! The proxy works on any kernel and needs no rights. While the link is cut, bytes wait and connections hang, as they do
 //! when packets get lost.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
 use tokio::{
@@ -27,6 +35,7 @@ pub struct LongWay {
     pub address: SocketAddr,
     listener: Arc<TcpListener>,
     is_cut: watch::Sender<bool>,
+    carried: Arc<AtomicUsize>,
     tasks: JoinSet<()>,
 }
 
@@ -40,17 +49,23 @@ impl LongWay {
             address: listener.local_addr()?,
             listener: Arc::new(listener),
             is_cut: watch::Sender::new(false),
+            carried: Arc::default(),
             tasks: JoinSet::new(),
         })
     }
 
     /// Begins to forward connections. Each byte takes `delay`, in both directions.
     pub fn lead_to(&mut self, site: SocketAddr, delay: Duration) {
-        let (listener, is_cut) = (self.listener.clone(), self.is_cut.subscribe());
+        let listener = self.listener.clone();
+        let way = Way {
+            delay,
+            is_cut: self.is_cut.subscribe(),
+            carried: self.carried.clone(),
+        };
         self.tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((caller, _)) = listener.accept().await {
-                connections.spawn(forward(caller, site, delay, is_cut.clone()));
+                connections.spawn(forward(caller, site, way.clone()));
                 while connections.try_join_next().is_some() {}
             }
         });
@@ -60,30 +75,34 @@ impl LongWay {
     pub fn set_cut(&self, is_cut: bool) {
         self.is_cut.send_replace(is_cut);
     }
+
+    /// Returns how many bytes the way has carried, in both directions.
+    pub fn carried(&self) -> usize {
+        self.carried.load(Ordering::Relaxed)
+    }
 }
 
-async fn forward(
-    caller: TcpStream,
-    site: SocketAddr,
+/// What the connections over a way share.
+#[derive(Clone)]
+struct Way {
     delay: Duration,
-    mut is_cut: watch::Receiver<bool>,
-) -> io::Result<()> {
-    until_whole(&mut is_cut).await?;
+    is_cut: watch::Receiver<bool>,
+    carried: Arc<AtomicUsize>,
+}
+
+async fn forward(caller: TcpStream, site: SocketAddr, mut way: Way) -> io::Result<()> {
+    until_whole(&mut way.is_cut).await?;
     let site = TcpStream::connect(site).await?;
     caller.set_nodelay(true)?;
     site.set_nodelay(true)?;
     let ((from_caller, to_caller), (from_site, to_site)) = (caller.into_split(), site.into_split());
-    let there = carry(from_caller, to_site, delay, is_cut.clone());
-    tokio::try_join!(there, carry(from_site, to_caller, delay, is_cut)).map(drop)
+    let there = carry(from_caller, to_site, way.clone());
+    tokio::try_join!(there, carry(from_site, to_caller, way)).map(drop)
 }
 
 /// Carries the bytes of one direction, until their end.
-async fn carry(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    delay: Duration,
-    mut is_cut: watch::Receiver<bool>,
-) -> io::Result<()> {
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut way: Way) -> io::Result<()> {
+    let delay = way.delay;
     let (sent, mut on_their_way) = mpsc::channel(MOST_PIECES);
     let reading = async move {
         let mut piece = vec![0; PIECE_BYTES];
@@ -96,8 +115,9 @@ async fn carry(
     let writing = async move {
         while let Some((due, piece)) = on_their_way.recv().await {
             sleep_until(due).await;
-            until_whole(&mut is_cut).await?;
+            until_whole(&mut way.is_cut).await?;
             to.write_all(&piece).await?;
+            way.carried.fetch_add(piece.len(), Ordering::Relaxed);
         }
         to.shutdown().await
     };

@@ -133,6 +133,12 @@ pub enum Mistake {
     RefusedKeyHoldsUp,
     /// A tombstone of a shared keyspace is removed without the word of other sites.
     ReapWithoutSites,
+    /// A site that joins serves before it has the data of the others.
+    JoiningSiteServes,
+    /// A partition counts as sent to a joining site as soon as one of its owners has sent its copy.
+    FilledByOneOwner,
+    /// The vnodes of a new cluster, into which a backup is restored, have the ids of those of the old one.
+    RestoredUnderOldIds,
     /// The model of the operator treats everything that it has recorded as acknowledged by all nodes.
     NoBarrier,
 }

@@ -257,7 +257,7 @@ impl Node {
             clock.clone(),
         );
         let disks = DiskStanding::registered(&mut registry);
-        let site_notes = config.sites.notes();
+        let site_notes = config.sites.notes(&data.replica);
         let upkeep = Upkeep {
             config,
             data: &data,

@@ -18,13 +18,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::dialer::Dialer;
+use crate::gathering::Gathering;
 use crate::identity::{Identity, Role};
 
 /// Protocols offered on accepted connections: HTTP/2, or HTTP/1 where that is served.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// A connection that was accepted over TLS.
-pub type Accepted = tokio_rustls::server::TlsStream<TcpStream>;
+pub type Accepted = Gathering<tokio_rustls::server::TlsStream<TcpStream>>;
 
 /// Reason why certificates can't be used. Those that were used before stay in use.
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +149,8 @@ impl Acceptor {
                 "its certificate has expired",
             ));
         }
-        Ok((stream, caller))
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
+        Ok((Gathering::new(stream, is_http2), caller))
     }
 }
 

@@ -21,6 +21,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use crate::credentials::{CertificateError, authorities, unusable};
+use crate::gathering::Gathering;
 use crate::identity::Identity;
 
 /// Makes connections over TLS. It has the trusted authorities, and the certificate to present, if any. Cheap to clone.
@@ -34,7 +35,7 @@ impl fmt::Debug for Dialer {
 }
 
 /// A connection that is being made.
-type Connecting = BoxFuture<'static, io::Result<TokioIo<TlsStream<TcpStream>>>>;
+type Connecting = BoxFuture<'static, io::Result<TokioIo<Gathering<TlsStream<TcpStream>>>>>;
 
 /// Destination of a connection, and the identity expected there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +97,10 @@ impl Dialer {
         let time = endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
         move |_| {
             let (dialer, target) = (dialer.clone(), target.clone());
-            Box::pin(async move { dialer.dial_within(time, &target).await.map(TokioIo::new) })
+            Box::pin(async move {
+                let stream = dialer.dial_within(time, &target).await?;
+                Ok(TokioIo::new(Gathering::new(stream, true)))
+            })
         }
     }
 

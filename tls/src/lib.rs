@@ -8,6 +8,7 @@
 //! | [`followed`](Followed) | values that are read from files, and again when the files change |
 //! | [`certificates`](Certificates) | the certificates of a node: for other nodes, for clients and for other sites |
 //! | [`dialer`](Dialer) | making connections, and checking the certificate of the other side |
+//! | [`gathering`](Gathering) | fewer, larger records for HTTP/2 |
 //! | [`authority`](Authority) | issuing certificates |
 //!
 //! Invariant: certificates that can't be used never replace usable ones.
@@ -21,6 +22,7 @@ mod certificates;
 mod credentials;
 mod dialer;
 mod followed;
+mod gathering;
 mod identity;
 mod terms;
 #[cfg(test)]
@@ -33,5 +35,6 @@ pub use certificates::{
 pub use credentials::{Accepted, Acceptor, Caller, CertificateError, Credentials, Pem};
 pub use dialer::{Dialer, Target};
 pub use followed::{Files, Followed, InFiles};
+pub use gathering::Gathering;
 pub use identity::{Identity, Role};
 pub use terms::{Clients, Stage, Terms};

@@ -21,7 +21,7 @@ const HTTP_OF_NODE_1: &str = "127.0.0.1:9701";
 const MIXES: [&str; 3] = ["put", "get", "mixed"];
 
 /// What can be measured by itself.
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(crate) enum Part {
     /// The libraries' own benchmarks
     Libraries,
@@ -39,6 +39,10 @@ pub(crate) enum Part {
     Redis,
     /// A set with a million members, and ten minutes of a queue
     Collections,
+    /// Two and three sites under load, cuts and losses
+    Sites,
+    /// Large backups under load, and backups that fail; needs `minio`
+    Backups,
     /// What clients notice of moves, comparisons and hints
     Background,
 }
@@ -52,10 +56,12 @@ pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
     let (mut build, folder) = if test_build {
         (TestPrograms::programs(), "debug")
     } else {
-        (
-            cargo(&["build", "--release", "--workspace", "--locked", "--bins"]),
-            "release",
-        )
+        let mut build = cargo(&["build", "--release", "--workspace", "--locked"]);
+        build.args(["--bin", "annulus", "--bin", "annulus-node"]);
+        if parts.contains(&Part::Background) {
+            build.args(["--bin", "annulus-faults"]);
+        }
+        (build, "release")
     };
     steps.command("build", &mut build)?;
     let annulus = target().join(folder).join("annulus");
@@ -87,6 +93,8 @@ pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
             Part::Collections => steps.run("large collections and queues", || {
                 collections::run(&annulus)
             }),
+            Part::Sites => steps.command("sites", &mut at_scale(&annulus, "sites::")),
+            Part::Backups => steps.command("backups", &mut at_scale(&annulus, "backups::")),
             Part::Background => {
                 beside_clients(&mut steps, &annulus.with_file_name("annulus-faults"))
             }
@@ -94,6 +102,21 @@ pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
     }
     steps.finish();
     Ok(())
+}
+
+/// Returns the command that runs these tests of `client/tests/at_scale` one after the other, on the measured programs.
+fn at_scale(annulus: &Path, which: &str) -> Command {
+    let mut tests = cargo(&[
+        "test",
+        "--workspace",
+        "--locked",
+        "--test",
+        "at_scale",
+        "--",
+    ]);
+    tests.args([which, "--ignored", "--test-threads=1", "--nocapture"]);
+    tests.env("ANNULUS_BIN", annulus);
+    tests
 }
 
 fn requests(annulus: &Path) -> Result<()> {

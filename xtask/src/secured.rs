@@ -17,8 +17,9 @@ const LEAST: f64 = 0.85;
 const BASE_PORT: &str = "14600";
 const PORT_OF_NODE_1: &str = "127.0.0.1:14700";
 
-/// How often each ring is measured. They alternate, so that other load on the machine affects both.
-const ROUNDS: usize = 4;
+/// How often each ring is measured, and for how long. They alternate, so that other load on the machine affects both.
+const ROUNDS: usize = 8;
+const DURATION: &str = "5s";
 
 #[derive(Clone, Copy)]
 enum Ring {
@@ -54,13 +55,12 @@ fn measure(annulus: &Path, plain: &str, state: &Path) -> Result<()> {
         let mut bench = command(annulus, state);
         bench
             .args(["--endpoint", endpoint, "-o", "json", "bench"])
-            .args(["--mix", mix, "--concurrency", "64"]);
+            .args(["--mix", mix, "--concurrency", "64"])
+            .args(["--duration", DURATION]);
         let report = output(&mut bench)?;
         ensure!(report.contains(NO_ERRORS), "requests failed: {report}");
         anyhow::Ok([rate(&report)?, figure(&report, "p99_ms")?])
     };
-    let heads = format!("{:>9}{:>9}", "plain", "secure").repeat(ROUNDS);
-    println!("{:12}{heads}{:>9}", "64 at once", "ratio");
     let mut least = f64::INFINITY;
     for mix in ["put", "get"] {
         let mut rounds = Vec::new();
@@ -68,14 +68,19 @@ fn measure(annulus: &Path, plain: &str, state: &Path) -> Result<()> {
             rounds.push([bench(Ring::Plain, mix)?, bench(Ring::Secure, mix)?]);
         }
         let row = |name: &str, at: usize| {
-            let sum = |ring: usize| rounds.iter().map(|runs| runs[ring][at]).sum::<f64>();
-            let ratio = sum(1) / sum(0);
-            let cells = rounds
-                .iter()
-                .flatten()
-                .map(|run| format!("{:9.1}", run[at]));
-            let what = format!("{mix}, {name}");
-            println!("{what:12}{}{ratio:9.2}", cells.collect::<String>());
+            let [plain, secure] = [0, 1].map(|ring| {
+                let mut runs: Vec<f64> = rounds.iter().map(|runs| runs[ring][at]).collect();
+                let cells = runs.iter().map(|run| format!("{run:9.1}"));
+                let cells = cells.collect::<Vec<_>>().concat();
+                println!("{mix}, {name:7}{:7}{cells}", ["plain", "secure"][ring]);
+                runs.sort_by(f64::total_cmp);
+                let median = f64::midpoint(runs[(ROUNDS - 1) / 2], runs[ROUNDS / 2]);
+                (median, runs[0] / median, runs[ROUNDS - 1] / median)
+            });
+            let (ratio, (_, lowest, highest)) = (secure.0 / plain.0, plain);
+            println!(
+                "  ratio of the medians: {ratio:.2}; the plain runs are {lowest:.2} to {highest:.2} of theirs"
+            );
             ratio
         };
         least = least.min(row("op/s", 0));

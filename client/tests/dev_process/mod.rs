@@ -29,6 +29,12 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
+/// Returns the path of the command: `ANNULUS_BIN`, such as a release build, or the one that was built with the tests.
+pub(crate) fn program() -> PathBuf {
+    let given = std::env::var_os("ANNULUS_BIN");
+    given.map_or_else(|| env!("CARGO_BIN_EXE_annulus").into(), PathBuf::from)
+}
+
 /// Returns the path of the node's program.
 pub(crate) fn node_program() -> PathBuf {
     if let Some(path) = std::env::var_os("ANNULUS_NODE_BIN") {
@@ -40,7 +46,7 @@ pub(crate) fn node_program() -> PathBuf {
         );
         return path;
     }
-    let beside = Path::new(env!("CARGO_BIN_EXE_annulus")).with_file_name("annulus-node");
+    let beside = program().with_file_name("annulus-node");
     assert!(
         beside.is_file(),
         "{} does not exist; build the node first (cargo build -p annulus-node, or test with \
@@ -209,7 +215,7 @@ pub(crate) fn is_alive(pid: Pid) -> bool {
 
 /// Returns the command `annulus dev` with these arguments, without starting it.
 pub(crate) fn dev_command(dir: &Path, base_port: u16, nodes: u16, more: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
+    let mut command = Command::new(program());
     command
         .args([
             "dev",
@@ -252,7 +258,7 @@ pub(crate) fn annulus(endpoint: &str, args: &[&str]) -> Answer {
         status,
         stdout,
         stderr,
-    } = Command::new(env!("CARGO_BIN_EXE_annulus"))
+    } = Command::new(program())
         .args(["--endpoint", endpoint])
         .args(args)
         .stdin(Stdio::null())
@@ -288,7 +294,7 @@ pub(crate) fn free_base_port(nodes: u16) -> u16 {
         let turn = TURN.fetch_add(1, Ordering::Relaxed);
         let base = 10_000 + (process * 40 + turn * 1_004) % 20_000;
         let mut ports =
-            (1..=nodes).flat_map(|node| (0..6).map(move |port| base + 100 * node + port));
+            (1..=nodes).flat_map(|node| (0..7).map(move |port| base + 100 * node + port));
         if ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return base;
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{Consistency, Key, RequestError};
-use annulus_proto::peer::v1::KnownSites;
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, ReplicaError};
@@ -12,11 +11,12 @@ use tokio::time::Instant;
 
 use super::get::Read;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
+use crate::site_notes::SiteNotes;
 
 impl Coordinator {
-    /// Returns the other sites as this node knows them.
-    pub fn known_sites(&self) -> KnownSites {
-        self.0.site_notes.known()
+    /// Returns what this node knows of the other sites.
+    pub fn site_notes(&self) -> &SiteNotes {
+        &self.0.site_notes
     }
 
     /// Merges another site's state into all owners' copies.

@@ -68,6 +68,16 @@ impl Peers {
         Ok((read_reply(&reply), reply.sites))
     }
 
+    /// Asks what the peer knows of other sites; `None`: its version does not say.
+    pub async fn known_sites(
+        &self,
+        to: NodeId,
+        epoch: RingEpoch,
+        deadline: Instant,
+    ) -> Result<Option<KnownSites>, PeerFailure> {
+        Ok(self.confirm_tombstones(to, epoch, &[], deadline).await?.1)
+    }
+
     /// Asks the peer to remove the tombstones that have not changed since that vnode confirmed them (phase 2).
     pub async fn remove_tombstones(
         &self,

@@ -118,9 +118,8 @@ impl Owners<'_> {
         let others = members.filter(|node| *node != self.parts.placement.node());
         let asked = others.map(|node| async move {
             let peers = &self.parts.peers;
-            let asked = peers.confirm_tombstones(node, placement.epoch(), &[], deadline);
-            let same = match asked.await {
-                Ok((_, theirs)) => same_sites(own, theirs.as_ref()).map_err(Reason::Site),
+            let same = match peers.known_sites(node, placement.epoch(), deadline).await {
+                Ok(theirs) => same_sites(own, theirs.as_ref()).map_err(Reason::Site),
                 Err(failure) => Err(reason_of_member(&failure)),
             };
             let node = Some(node);

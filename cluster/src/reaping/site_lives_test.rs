@@ -54,6 +54,8 @@ enum Without {
     OtherSites,
     /// Another site answers by one owner.
     AllOwnersThere,
+    /// An owner at another site confirms although it has not been sent the key yet.
+    Filling,
     /// A site that is cut off is not waited for.
     WaitingForSites,
     /// States between sites are merged however late.
@@ -363,7 +365,9 @@ impl Life {
         let mut same = self.check_lists(round.by, door);
         for owner in (0..if by_one { 1 } else { OWNERS }).map(|owner| (site, owner)) {
             round.owners.push(owner);
-            if self.tombstone(owner) != Some(round.digest) {
+            let is_empty = !is_own && self.node(owner).state.is_none();
+            let is_excused = is_empty && self.without == Without::Filling;
+            if self.tombstone(owner) != Some(round.digest) && !is_excused {
                 same = Err(Obstacle::Differs);
                 self.send(round.by, owner);
             }
@@ -392,7 +396,7 @@ impl Life {
         }
         let known = |at| KnownSites {
             fingerprint: names(at).map(|name| 1_u64 << *name).sum(),
-            cluster_ids: Vec::new(),
+            ..KnownSites::default()
         };
         let mut members = (0..NODES).filter(|_| self.without != Without::AllMembers);
         members.try_for_each(|node| same_sites(&known(door), Some(&known((door.0, node)))))
@@ -458,6 +462,7 @@ fn without_any_one_rule_a_value_comes_back() {
         (Without::Pause, Shape::Mesh),
         (Without::LongestPause, Shape::Mesh),
         (Without::SameLists, Shape::Chain),
+        (Without::Filling, Shape::Joining),
         (Without::AllMembers, Shape::Joining),
         (Without::AllMembers, Shape::Leaving),
         (Without::SameClusters, Shape::Replaced),

@@ -60,6 +60,7 @@ mod tests {
         let known = |fingerprint, clusters: &[&str]| KnownSites {
             fingerprint,
             cluster_ids: clusters.iter().map(|it| (*it).to_owned()).collect(),
+            ..KnownSites::default()
         };
         let own = known(1, &["a"]);
         for (theirs, expected) in [

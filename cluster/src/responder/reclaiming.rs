@@ -78,9 +78,15 @@ impl Responder {
                 fence: epoch,
             });
         }
+        let is_about_sites = steps.is_empty();
         let found = self.0.replica.reclaim_all(steps).await?;
+        let notes = self.0.coordinator.site_notes();
+        let mut sites = notes.known();
+        if is_about_sites {
+            sites.filled = notes.filled();
+        }
         Ok(reply::Body::Tombstones(TombstonesReply {
-            sites: Some(self.0.coordinator.known_sites()),
+            sites: Some(sites),
             ..write_reply(&found)
         }))
     }

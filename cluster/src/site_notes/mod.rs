@@ -6,6 +6,8 @@
 //! | [`marks`] | partitions with writes that a site lacks and that are not noted (pure) |
 //! | [`awaited`] | states that clients wait for a site to hold |
 //! | [`refused`] | keyspaces that a site does not accept (pure) |
+//! | [`filled`] | partitions that a site has been sent as a whole (pure) |
+//! | [`gate`] | keyspaces that this site does not serve |
 //! | [`standing`] | whether tombstones may be removed together with a site (pure) |
 //!
 //! An owner notes only writes that it creates itself, and none that it merges, so that no write circulates between
@@ -17,6 +19,8 @@
 //! Leaves to others: sending the states, and comparing partitions (`sites`).
 
 mod awaited;
+mod filled;
+mod gate;
 #[cfg(test)]
 mod lives_test;
 mod marks;
@@ -28,8 +32,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_proto::model::KeyspaceName;
-use annulus_proto::peer::v1::KnownSites;
+use annulus_proto::model::{KeyspaceName, RequestError};
+use annulus_proto::peer::v1::{FilledSite, KnownSites};
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
 use annulus_replica::replica::KeyAddress;
@@ -41,6 +45,9 @@ use uuid::Uuid;
 
 pub use self::awaited::Awaited;
 use self::awaited::AwaitedQueue;
+use self::filled::Filled;
+pub use self::filled::filling;
+pub use self::gate::{Gate, Home};
 pub use self::marks::MarkId;
 use self::marks::Marks;
 use self::notes::Notes;
@@ -56,7 +63,7 @@ const AWAY_AFTER: Duration = Duration::from_secs(2);
 
 /// What each other site lacks. By default there are no other sites. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub struct SiteNotes(Arc<Inner>);
+pub struct SiteNotes(Arc<Inner>, Arc<Gate>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -74,6 +81,7 @@ pub struct SiteLacks {
     notes: Mutex<Notes>,
     marks: Mutex<Marks>,
     refused: Mutex<Refused>,
+    filled: Mutex<Filled>,
     standing: Mutex<Standing>,
     unreached_since: Mutex<Option<Instant>>,
     noted: Notify,
@@ -110,6 +118,7 @@ impl SiteNotes {
                 notes: Mutex::new(Notes::new(most_bytes)),
                 marks: Mutex::default(),
                 refused: Mutex::default(),
+                filled: Mutex::default(),
                 standing: Mutex::default(),
                 unreached_since: Mutex::default(),
                 noted: Notify::new(),
@@ -118,11 +127,33 @@ impl SiteNotes {
             })
         };
         let names: BTreeSet<String> = sites.into_iter().collect();
-        Self(Arc::new(Inner {
+        let inner = Inner {
             fingerprint: fingerprint(&names, &keyspaces),
             keyspaces,
             sites: names.into_iter().map(lacks).collect(),
-        }))
+        };
+        Self(Arc::new(inner), Arc::default())
+    }
+
+    /// Sets what this site does not serve.
+    pub fn behind(self, gate: Gate) -> Self {
+        Self(self.0, Arc::new(gate))
+    }
+
+    /// Returns what this site does not serve.
+    pub fn gate(&self) -> &Gate {
+        &self.1
+    }
+
+    /// Refuses a client's request in a keyspace that this site does not serve.
+    pub fn admit(&self, keyspace: &KeyspaceName) -> Result<(), RequestError> {
+        let is_shared = || self.0.keyspaces.contains(keyspace.given());
+        self.1.admit(keyspace, is_shared)
+    }
+
+    /// Returns the names of the keyspaces that are configured to be shared, as users gave them.
+    pub fn keyspaces(&self) -> &BTreeSet<String> {
+        &self.0.keyspaces
     }
 
     /// Returns the other sites.
@@ -130,15 +161,11 @@ impl SiteNotes {
         &self.0.sites
     }
 
-    /// Returns whether a keyspace is shared with other sites. Keyspaces whose owners agree by consensus can't be, since
-    /// other sites take no part in that. Nor can those with typed values: each ring identifies their members by its own
-    /// hash, so sites would not find each other's. Nor can caches: comparisons skip them, so whatever was not noted
-    /// would stay different for as long as it lives.
+    /// Returns whether a keyspace is shared with other sites.
     pub fn ships(&self, keyspace: &Keyspace) -> bool {
-        let conflict = keyspace.conflict;
-        let is_whole = matches!(conflict, ConflictPolicy::Siblings | ConflictPolicy::Lww)
-            && !keyspace.is_cache();
-        is_whole && !self.0.sites.is_empty() && self.0.keyspaces.contains(keyspace.name.given())
+        can_be_shared(keyspace)
+            && !self.0.sites.is_empty()
+            && self.0.keyspaces.contains(keyspace.name.given())
     }
 
     /// Returns why tombstones of a keyspace are kept for other sites, as far as that is known without asking them.
@@ -176,7 +203,22 @@ impl SiteNotes {
         KnownSites {
             fingerprint: self.0.fingerprint,
             cluster_ids: clusters.collect(),
+            filled: Vec::new(),
+            has_joined: self.1.has_joined(),
         }
+    }
+
+    /// Returns which partitions this node has sent to each other site as a whole.
+    pub fn filled(&self) -> Vec<FilledSite> {
+        let tell = |site: &Arc<SiteLacks>| {
+            let refused = site.refused.lock();
+            FilledSite {
+                refused: refused.names(),
+                shared: self.0.keyspaces.iter().cloned().collect(),
+                ..site.filled.lock().tell()
+            }
+        };
+        self.0.sites.iter().map(tell).collect()
     }
 
     /// Returns the existing keyspaces that are configured to be shared, including those that can't be.
@@ -203,6 +245,17 @@ impl SiteNotes {
             }
         }
     }
+}
+
+/// Returns whether a keyspace's rules allow sharing it. Keyspaces whose owners agree by consensus can't be shared, since
+/// other sites take no part in that. Nor can those with typed values: each ring identifies their members by its own hash,
+/// so sites would not find each other's. Nor can caches: comparisons skip them, so whatever was not noted would stay
+/// different for as long as it lives.
+pub fn can_be_shared(keyspace: &Keyspace) -> bool {
+    matches!(
+        keyspace.conflict,
+        ConflictPolicy::Siblings | ConflictPolicy::Lww
+    ) && !keyspace.is_cache()
 }
 
 /// Returns a hash of the names of the other sites and of the shared keyspaces; 0 if there are no other sites.
@@ -330,12 +383,24 @@ impl SiteLacks {
     }
 
     /// Sets the keyspaces that the site does not accept. Partitions with data of those that it has begun to accept are
-    /// marked, so that a comparison finds what it lacks.
-    pub fn set_refused(&self, refused: BTreeSet<KeyspaceName>, now: Instant) {
-        let lacking = self.refused.lock().replace(refused);
-        for partition in lacking {
-            self.mark(partition, now);
+    /// marked, so that a comparison finds what it lacks, and returned.
+    pub fn set_refused(
+        &self,
+        refused: BTreeSet<KeyspaceName>,
+        now: Instant,
+    ) -> BTreeSet<PartitionId> {
+        let mut known = self.refused.lock();
+        let lacking = known.replace(refused);
+        for partition in &lacking {
+            self.filled.lock().remove(*partition);
+            self.mark(*partition, now);
         }
+        lacking
+    }
+
+    /// Returns whether the site has been sent all that this node's copy of a partition held at some time.
+    pub fn is_filled(&self, partition: PartitionId) -> bool {
+        self.filled.lock().has(partition)
     }
 
     /// Marks a partition with writes that the site lacks and that are not noted.
@@ -348,9 +413,11 @@ impl SiteLacks {
         self.marks.lock().get(partition)
     }
 
-    /// Removes the partition's mark after a comparison, unless it has changed since it was read (`seen`).
-    pub fn clear(&self, partition: PartitionId, seen: Option<MarkId>) {
+    /// Notes that a partition was compared with this cluster. Removes its mark, unless that has changed since it was read
+    /// (`seen`).
+    pub fn clear(&self, cluster: &str, partition: PartitionId, seen: Option<MarkId>) {
         self.marks.lock().clear(partition, seen);
+        self.filled.lock().add(cluster, partition);
     }
 
     /// Removes the marks of partitions that this node no longer holds, since their owners compare them.
@@ -449,7 +516,7 @@ mod tests {
         site.mark(PartitionId(1), now);
         let lag = site.lag(now + 3 * second);
         assert_eq!((lag.behind, lag.notes, lag.marks), (3 * second, 1, 1));
-        site.clear(PartitionId(1), site.mark_of(PartitionId(1)));
+        site.clear("there", PartitionId(1), site.mark_of(PartitionId(1)));
         assert_eq!(site.lag(now + 3 * second).behind, 2 * second);
     }
 }

@@ -46,6 +46,12 @@ impl Refused {
         lacking
     }
 
+    /// Returns the names that users gave the keyspaces.
+    pub(super) fn names(&self) -> Vec<String> {
+        let names = self.keyspaces.keys();
+        names.map(|name| name.given().to_owned()).collect()
+    }
+
     pub(super) fn count(&self) -> usize {
         self.keyspaces.len()
     }

@@ -17,7 +17,7 @@ use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
 use super::SitesParts;
-use super::due::{Begun, Copies, Due};
+use super::due::{Begun, Copies, Due, turn};
 use super::link::{LONGEST_READING, MOST_BYTES};
 use super::record::{record, shared_keyspace};
 use super::way::{Way, WayError};
@@ -117,6 +117,9 @@ impl Comparer {
         self.site.keep_marks(|held| copies.contains_key(&held));
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();
         let (mut next, rest): (Vec<_>, Vec<_>) = copies.into_keys().partition(is_marked);
+        if let Some(placement) = self.parts.placement.current() {
+            next.sort_by_cached_key(|partition| turn(&placement, own, *partition));
+        }
         let interval = self.parts.settings.compare_interval;
         let old = rest.into_iter();
         next.extend(old.filter(|partition| self.due.is_old(*partition, interval, now)));
@@ -164,7 +167,9 @@ impl Comparer {
                  `conflict`, siblings or lww, and without `evict`"
             );
         }
-        self.site.set_refused(refused.clone(), now);
+        for partition in self.site.set_refused(refused.clone(), now) {
+            self.due.resume(partition); // what was compared before an interruption lacks a keyspace
+        }
         for keyspace in refused.intersection(&self.taken) {
             // The site accepted the keyspace before, and no longer has any of its data.
             for partition in self.copies().into_keys() {
@@ -221,7 +226,7 @@ impl Comparer {
         } else if !begun.has_refusals {
             let now = self.parts.clock.now();
             self.due.compared(partition, begun.sum, now);
-            self.site.clear(partition, begun.seen);
+            self.site.clear(&self.cluster, partition, begun.seen);
         }
         compared
     }
@@ -324,10 +329,12 @@ impl Comparer {
     }
 
     /// Returns whether the state is a tombstone that the site may just have removed. If it was sent back, it would have
-    /// to be removed again. If the site never had it, the reaper sends it.
+    /// to be removed again. If the site never had it, the reaper sends it; a site that may be joining can't wait for
+    /// that, since another owner may send it the deleted value.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
         let rule = self.parts.replica.tombstone_rule();
         rule.is_due(state, self.parts.clock.wall_ms())
+            && self.site.is_filled(address.partition())
             && self.parts.notes.obstacle(address.keyspace()).is_none()
     }
 

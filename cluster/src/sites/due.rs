@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_replica::storage::Sum;
-use annulus_ring::{NodeId, PartitionId};
+use annulus_ring::{NodeId, PartitionId, Placement};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -61,6 +61,19 @@ pub(super) struct Due {
     /// Partitions of which the site refused something: when their pause ends, and how long it is.
     postponed: BTreeMap<PartitionId, (Instant, Duration)>,
     interrupted: BTreeMap<PartitionId, Begun>,
+}
+
+/// Returns the key by which a node sorts the partitions that it has to compare.
+///
+/// Owners that compared a partition at the same time would all send what the site lacks. So each one begins with the
+/// partitions that it owns first, and takes those of one rank in an order of its own.
+pub(super) fn turn(placement: &Placement, own: NodeId, partition: PartitionId) -> impl Ord + use<> {
+    let mut owners = placement.owners(partition).iter();
+    let rank = owners.position(|owner| placement.node(*owner).id == own);
+    let mut order = blake3::Hasher::new();
+    order.update(own.0.as_bytes());
+    order.update(&partition.0.to_le_bytes());
+    (rank, *order.finalize().as_bytes())
 }
 
 impl Due {

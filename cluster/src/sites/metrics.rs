@@ -11,7 +11,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 use crate::site_notes::SiteNotes;
@@ -100,6 +100,9 @@ impl Collector for LagCollector {
             marks.get_or_create(&labels).set(as_gauge(lag.marks));
             refused.get_or_create(&labels).set(as_gauge(lag.refused));
         }
+        let help = "1 while this site joins the others, and refuses requests in shared keyspaces";
+        let joining = encoder.encode_descriptor("site_joining", help, None, MetricType::Gauge)?;
+        ConstGauge::new(i64::from(self.notes.gate().is_joining())).encode(joining)?;
         let help = "Age of the oldest write of this node that another site may lack; 0: it has all";
         let lag = encoder.encode_descriptor("site_lag_seconds", help, None, MetricType::Gauge)?;
         behind.encode(lag)?;

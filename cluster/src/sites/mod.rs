@@ -8,6 +8,7 @@
 //! | [`link`] | sends keys that were written here |
 //! | [`courier`] | sends states that clients wait for |
 //! | [`comparing`], [`due`] | compares whole partitions; which one is next (pure) |
+//! | [`joining`] | a new site waits for the data of the others |
 //! | [`time`] | deadlines that hold between sites (pure) |
 //! | [`tombstones`] | asks other sites to confirm and to remove tombstones |
 //! | [`metrics`] | how far other sites are behind |
@@ -21,6 +22,7 @@
 mod comparing;
 mod courier;
 mod due;
+mod joining;
 mod link;
 mod metrics;
 mod record;
@@ -40,6 +42,7 @@ use futures::future::BoxFuture;
 
 use self::comparing::Comparer;
 use self::courier::Courier;
+pub use self::joining::tell_filling;
 use self::link::Link;
 pub use self::metrics::SiteMetrics;
 pub use self::record::{read_keyspace, read_record};
@@ -49,6 +52,7 @@ use self::way::Way;
 use crate::membership::MembershipView;
 use crate::net::Network;
 use crate::overload::Overload;
+use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
 
@@ -88,6 +92,7 @@ pub struct SitesParts {
     pub placement: PlacementStore,
     pub keyspaces: Arc<Keyspaces>,
     pub replica: Replica,
+    pub peers: Peers,
     pub membership: MembershipView,
     pub overload: Overload,
     pub network: Network,
@@ -99,6 +104,7 @@ pub struct SitesParts {
 /// Returns the tasks that have to run for as long as the node runs.
 pub fn work(parts: &SitesParts) -> Vec<BoxFuture<'static, ()>> {
     let mut work: Vec<BoxFuture<'static, ()>> = Vec::new();
+    work.push(Box::pin(joining::join(parts.clone(), Way::to_each(parts))));
     for site in parts.notes.sites() {
         let addresses = parts.settings.others.get(site.name());
         let addresses = addresses.cloned().unwrap_or_default();

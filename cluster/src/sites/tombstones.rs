@@ -55,14 +55,9 @@ pub struct OtherSites {
 impl OtherSites {
     /// Creates a connection to each other site, which is made at the first call.
     pub fn new(parts: &SitesParts) -> Self {
-        let ways = parts.notes.sites().iter().map(|site| {
-            let addresses = parts.settings.others.get(site.name());
-            let addresses = addresses.cloned().unwrap_or_default();
-            Way::new(parts, site.clone(), (addresses, 0))
-        });
         Self {
             own_name: parts.settings.name.clone(),
-            ways: ways.collect(),
+            ways: Way::to_each(parts),
         }
     }
 

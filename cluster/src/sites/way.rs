@@ -12,18 +12,18 @@ use std::time::Duration;
 use annulus_proto::model::ErrorCode;
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{
-    CompareRequest, ConfirmTombstonesRequest, ConfirmTombstonesResponse, MergeRequest,
-    MergeResponse, RecordDigest, RecordState, RemoveTombstonesRequest, RemoveTombstonesResponse,
-    ShareRequest, ShareResponse, SharedKeyspace,
+    CompareRequest, ConfirmTombstonesRequest, ConfirmTombstonesResponse, GetFillingRequest,
+    GetFillingResponse, MergeRequest, MergeResponse, RecordDigest, RecordState,
+    RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse, SharedKeyspace,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::replica::ReplicaError;
 use annulus_tls::{BetweenSites, SiteCertificates};
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
-use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
 use super::time::HeardTime;
 use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
@@ -65,7 +65,7 @@ pub(super) enum WayError {
     #[error("connect to {address}: {cause}")]
     Connect { address: String, cause: String },
     /// No answer came, or the site refused the whole call.
-    #[error("{0}")]
+    #[error("{} ({:?})", .0.message(), .0.code())]
     Call(#[from] Status),
     /// The answer does not match the request.
     #[error("its answer does not fit what was asked")]
@@ -139,6 +139,16 @@ impl Way {
             connected: None,
             heard: None,
         }
+    }
+
+    /// Creates a connection to each other site.
+    pub(super) fn to_each(parts: &SitesParts) -> Vec<Self> {
+        let ways = parts.notes.sites().iter().map(|site| {
+            let addresses = parts.settings.others.get(site.name());
+            let addresses = addresses.cloned().unwrap_or_default();
+            Self::new(parts, site.clone(), (addresses, 0))
+        });
+        ways.collect()
     }
 
     /// Returns the name of the site.
@@ -289,6 +299,20 @@ impl Way {
         self.judged(answer)
     }
 
+    /// Asks how much of its data the site has sent to this one. The names of the two sites are filled in.
+    pub(super) async fn get_filling(
+        &mut self,
+        mut request: GetFillingRequest,
+    ) -> Result<GetFillingResponse, WayError> {
+        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        let mut client = self.client().await?;
+        let answer = in_time(client.get_filling(request)).await;
+        self.judged(answer).map_err(|error| match error {
+            WayError::Call(status) if status.code() == Code::Unimplemented => WayError::TooOld,
+            other => other,
+        })
+    }
+
     /// Returns how long to wait after a failure. Only the first of several failures in a row is logged.
     pub(super) fn pause(&mut self, error: &WayError) -> Duration {
         self.site.called(false, self.clock.now());
@@ -318,7 +342,7 @@ impl Way {
     }
 
     /// Lets the connection end soon. The next one leads to the next address, or wherever a load balancer leads it.
-    fn leave_soon(&mut self) {
+    pub(super) fn leave_soon(&mut self) {
         let soon = self.clock.now() + LASTS_IN_VAIN;
         if let Some(connected) = &mut self.connected
             && connected.until > soon

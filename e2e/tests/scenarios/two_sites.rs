@@ -1,5 +1,5 @@
-//! Two clusters, 80 ms apart, become sites by the steps of the manual. Both take writes while the link is cut, say how
-//! far the other is behind, and hold the same afterwards.
+//! A new cluster joins one that has data, 80 ms away, by the steps of the manual. Both take writes while the link is cut,
+//! say how far the other is behind, and hold the same afterwards.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -47,10 +47,7 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
     let minutes = std::env::var("ANNULUS_E2E_CUT_MINUTES").ok();
     let minutes: Option<u64> = minutes.map(|it| it.parse()).transpose()?;
     with_namespace("two-sites", |namespace| async move {
-        let (mut fra, mut ams) =
-            tokio::try_join!(site(&namespace, "fra"), site(&namespace, "ams"))?;
-        let (of_fra, of_ams) = (described(&fra).await?, described(&ams).await?);
-        tokio::try_join!(join(&mut fra, of_ams), join(&mut ams, of_fra))?;
+        let [fra, ams] = found_and_join(&namespace).await?;
         catch_up([&fra, &ams]).await?;
         if minutes.is_some() {
             writes_wait_for_no_other_site(&fra.cluster).await?;
@@ -106,16 +103,45 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
     .await
 }
 
-/// Creates a cluster whose nodes have certificates.
-async fn cluster(namespace: &TestNamespace, name: &str) -> Result<KvCluster> {
-    let manifest = three_secure_nodes(name) + "  tls: {nodes: Required, clients: Disabled}\n";
+/// Creates a cluster with a key, and a second one that joins it. That one serves only once it has the key.
+async fn found_and_join(namespace: &TestNamespace) -> Result<[Site; 2]> {
+    let mut fra = site(namespace, "fra", &Value::Null).await?;
+    let earlier = put(&fra.cluster, "earlier", "quorum").await?;
+    earlier.error_for_status()?;
+    let mut joins = sites("ams", &described(&fra).await?);
+    joins["join"] = json!(true);
+    let mut ams = site(namespace, "ams", &joins).await?;
+    let refused = put(&ams.cluster, "early", "quorum").await?;
+    let (status, said) = (refused.status(), refused.text().await?);
+    ensure!(status == 503 && said.contains("joining"), "{said}");
+    let knows = json!({"spec": {"sites": sites("fra", &described(&ams).await?)}});
+    fra.cluster.patch(knows).await?;
+    tokio::try_join!(lead_to(&mut fra), lead_to(&mut ams))?;
+    for node in ams.cluster.all_endpoints(3).await? {
+        let has_joined = || async {
+            let metrics = node.admin_page("/metrics").await?;
+            ensure!(metrics.contains("annulus_node_site_joining 0"));
+            Ok(())
+        };
+        eventually("the new site has joined", CATCHING_UP, has_joined).await?;
+    }
+    ensure!(get(&ams.cluster, "earlier").await?.len() == 1);
+    Ok([fra, ams])
+}
+
+/// Creates a cluster whose nodes have certificates. `sites`: that field of its manifest.
+async fn cluster(namespace: &TestNamespace, name: &str, sites: &Value) -> Result<KvCluster> {
+    let mut manifest = three_secure_nodes(name) + "  tls: {nodes: Required, clients: Disabled}\n";
+    if !sites.is_null() {
+        manifest = format!("{manifest}  sites: {sites}\n");
+    }
     let cluster = KvCluster::create(namespace, &manifest).await?;
     cluster.await_ready(FOUNDING).await?;
     Ok(cluster)
 }
 
-async fn site(namespace: &TestNamespace, name: &str) -> Result<Site> {
-    let cluster = cluster(namespace, name).await?;
+async fn site(namespace: &TestNamespace, name: &str, sites: &Value) -> Result<Site> {
+    let cluster = cluster(namespace, name, sites).await?;
     let way = LongWay::beside(first_node(&cluster).await?.address(9606).parse()?).await?;
     Ok(Site { cluster, way })
 }
@@ -135,16 +161,19 @@ async fn described(site: &Site) -> Result<Value> {
     Ok(json!({"name": name, "addresses": [site.way.address], "authority": authority}))
 }
 
-/// Names the other site in the manifest, and leads the way to this one through its Service.
-async fn join(site: &mut Site, other: Value) -> Result<()> {
-    let cluster = &site.cluster;
-    let sites = json!({
-        "name": cluster.name(),
+/// Returns the field `sites` of a cluster's manifest.
+fn sites(name: &str, other: &Value) -> Value {
+    json!({
+        "name": name,
         "keyspaces": ["kv", "data"],
         "others": [other],
         "service": {"type": "NodePort"},
-    });
-    cluster.patch(json!({"spec": {"sites": sites}})).await?;
+    })
+}
+
+/// Leads the way to a site through its Service, and waits until all its nodes know the other site.
+async fn lead_to(site: &mut Site) -> Result<()> {
+    let cluster = &site.cluster;
     let door = eventually("the Service has a port", FOUNDING, || node_port(cluster)).await?;
     site.way.lead_to(door, ONE_WAY);
     eventually("all nodes know the other site", ROLLING, || lag(cluster)).await?;
@@ -213,7 +242,7 @@ async fn says_that_it_is_cut(cluster: &KvCluster, cut_at: Instant) -> Result<()>
 
 /// Writes in turn to a site and to a cluster that is alone, and compares the medians of their times.
 async fn writes_wait_for_no_other_site(site: &KvCluster) -> Result<()> {
-    let alone = cluster(site.namespace(), "alone").await?;
+    let alone = cluster(site.namespace(), "alone", &Value::Null).await?;
     let nodes = [first_node(site).await?, first_node(&alone).await?];
     let (http, mut pace) = (HttpClient::new()?, interval(Duration::from_millis(17)));
     let mut times = [Vec::new(), Vec::new()];

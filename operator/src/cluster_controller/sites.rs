@@ -1,6 +1,7 @@
 //! Sites: other clusters that hold the same keyspaces. Decides when a cluster can take part, and builds the Service by
 //! which the others reach it.
 
+use annulus_proto::model::KeyspaceName;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::Api;
 use kube::runtime::reflector::ObjectRef;
@@ -33,7 +34,39 @@ pub(super) fn valid_sites(
             expected: "Optional or Required beside spec.sites: other sites know nodes by certificates",
         });
     }
+    sites.map(check_homes).transpose()?;
     Ok(sites.cloned())
+}
+
+/// Checks that each keyspace with a home has one, at a site that is named, and is not shared.
+fn check_homes(sites: &Sites) -> Result<(), InvalidSpec> {
+    for (at, home) in sites.homes.iter().enumerate() {
+        let is_known =
+            home.site == sites.name || sites.others.iter().any(|it| it.name == home.site);
+        let has_another = sites.homes[..at]
+            .iter()
+            .any(|it| it.keyspace == home.keyspace);
+        let is_name = KeyspaceName::new(&home.keyspace).is_ok();
+        let (value, expected) = if !is_known {
+            (
+                &home.site,
+                "the name of this site or of one in sites.others",
+            )
+        } else if !is_name || has_another || sites.keyspaces.contains(&home.keyspace) {
+            (
+                &home.keyspace,
+                "a keyspace that has no other home and is not in sites.keyspaces",
+            )
+        } else {
+            continue;
+        };
+        return Err(InvalidSpec::Text {
+            field: "sites.homes",
+            value: value.clone(),
+            expected,
+        });
+    }
+    Ok(())
 }
 
 /// Creates, updates or deletes the Service for other sites. Returns the errors.
@@ -93,5 +126,16 @@ mod tests {
         assert_eq!(service.metadata.name.as_deref(), Some("orders-sites"));
         let ports = service.spec.unwrap().ports.unwrap();
         assert_eq!(ports[0].port, names::SITES_PORT);
+
+        assert!(!config(&cluster).contains("join") && !config(&cluster).contains("homes"));
+        let sites = cluster.sites.as_mut().unwrap();
+        let homes = json!([{"keyspace": "locks", "site": "ams", "address": "ams.example:9600"}]);
+        (sites.join, sites.homes) = (true, serde_json::from_value(homes).unwrap());
+        let mut sites = sites.clone();
+        let told = config(&cluster);
+        assert!(told.contains("join: true") && told.contains("ams.example:9600"));
+        assert!(check_homes(&sites).is_ok());
+        sites.homes[0].site = "zrh".to_owned();
+        assert!(check_homes(&sites).is_err());
     }
 }

@@ -45,7 +45,7 @@ pub use kvring::{KVRing, KVRingSpec, RingDocumentError, RingMove, RingNode, Ring
 pub use kvuser::{KVUser, KVUserSpec, KVUserStatus, UserAccess, UserAccount, UserRight};
 pub use pod_template::{Marks, PodTemplate};
 pub use redis::{Redis, RedisDatabase};
-pub use sites::{OtherSite, Sites};
+pub use sites::{KeyspaceHome, OtherSite, Sites};
 pub use tls::{ClientEncryption, Encryption, Tls};
 pub use traces::Traces;
 

@@ -22,6 +22,14 @@ pub struct Sites {
     /// The others.
     #[schemars(length(min = 1, max = 16))]
     pub others: Vec<OtherSite>,
+    /// This cluster is new: it refuses requests in shared keyspaces until another site has sent it all data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub join: bool,
+    /// Keyspaces that one site serves for all, such as those for locks. The others refuse their requests, and say where
+    /// to go.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub homes: Vec<KeyspaceHome>,
     /// The Service `<cluster>-sites`, by which the others reach the nodes. It has the same fields as that for clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ClientService>,
@@ -43,6 +51,21 @@ pub struct OtherSite {
     /// Who signs its certificates, as PEM: `ca.crt` of the ConfigMap `<cluster>-authority` there.
     #[schemars(length(min = 1, max = 65536))]
     pub authority: String,
+}
+
+/// The one site that serves a keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyspaceHome {
+    /// The keyspace, which must not be a shared one.
+    #[schemars(length(min = 1, max = 63))]
+    pub keyspace: String,
+    /// The name of this site, or of one of the others.
+    #[schemars(length(min = 1, max = 63))]
+    pub site: String,
+    /// Where clients reach that site, such as `orders.fra.example:9600`.
+    #[schemars(length(max = 259), regex(pattern = r"^.+:[0-9]+$"))]
+    pub address: String,
 }
 
 fn default_keyspaces() -> Vec<String> {

@@ -81,6 +81,8 @@ error_codes! {
     Conflict = "conflict", 409, Aborted, false;
     /// A size limit was exceeded.
     TooLarge = "too_large", 413, OutOfRange, false;
+    /// Another site serves the keyspace; the message says where.
+    Elsewhere = "elsewhere", 421, FailedPrecondition, false;
     /// There are too many requests at the same time: wait, then try again.
     Overloaded = "overloaded", 429, ResourceExhausted, true;
     /// Too few replicas were available.

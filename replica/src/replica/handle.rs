@@ -4,6 +4,7 @@
 
 mod beside;
 mod condition;
+mod joined;
 mod listing;
 mod mistaken;
 mod rebuild;

@@ -20,7 +20,7 @@ use super::error::ReplicaError;
 use super::operation::{Held, VnodeStatus};
 use super::rebuilding::Rebuilding;
 use super::stage::{self, Founding, Newcomer};
-use super::vnode_record::{KEY_PREFIX, decode_record, lease_all, leave_out_rule, put_record};
+use super::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, leave_out_rule, put_record};
 use crate::entropy::Randomness;
 use crate::mistake::{self, Mistake};
 use crate::storage::{
@@ -470,8 +470,7 @@ impl Vnodes {
                 .collect()
         };
         stage::found(engine, self.founding, &missing)?;
-        let create =
-            |new: &Newcomer| (new.partition, VnodeClock::create(VnodeId(randomness.u64())));
+        let create = |new: &Newcomer| vnode_record::first_clock(new.partition, randomness);
         let mut clocks: Vec<_> = missing.iter().map(create).collect();
         lease_all(engine, &mut clocks)?;
         if missing.iter().any(|new| new.rebuilding.is_some()) {

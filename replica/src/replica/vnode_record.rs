@@ -1,13 +1,25 @@
 //! The stored record of a vnode: its id and its lease of key epochs, by partition.
 
-use annulus_causality::{CodecError, VnodeClock, VnodeRecord};
+use annulus_causality::{CodecError, VnodeClock, VnodeId, VnodeRecord};
 use annulus_ring::PartitionId;
 use bytes::Bytes;
 
+use crate::entropy::Randomness;
+use crate::mistake::{self, Mistake};
 use crate::storage::{Batch, Engine, EngineError, Persistence, Space};
 
 /// Prefix of the key under which the record is stored. The partition follows it, big-endian.
 pub(super) const KEY_PREFIX: &[u8] = b"vnode/";
+
+/// Returns a partition with the clock of its new vnode, under an id that no vnode of any cluster has had.
+pub(super) fn first_clock(
+    partition: PartitionId,
+    randomness: &dyn Randomness,
+) -> (PartitionId, VnodeClock) {
+    let old = mistake::is_made(Mistake::RestoredUnderOldIds).then(|| u64::from(partition.0) + 1);
+    let id = VnodeId(old.unwrap_or_else(|| randomness.u64()));
+    (partition, VnodeClock::create(id))
+}
 
 /// Grants each clock the lease that it needs, with one fsync for all.
 pub(super) fn lease_all(

@@ -5,9 +5,10 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use annulus_cluster::site_notes::SiteNotes;
+use annulus_cluster::site_notes::{Gate, Home, SiteNotes};
 use annulus_cluster::sites::Settings;
 use annulus_proto::model::KeyspaceName;
+use annulus_replica::replica::Replica;
 use serde::Deserialize;
 
 use super::{ConfigError, fields};
@@ -28,6 +29,12 @@ pub struct Sites {
     pub keyspaces: BTreeSet<String>,
     /// The other sites by name, each with the addresses (`host:port`) of some of its nodes. Default: none.
     pub others: BTreeMap<String, Vec<String>>,
+    /// Whether this site is new, and refuses requests in shared keyspaces until another one has sent it all data.
+    /// Default false.
+    pub join: bool,
+    /// Keyspaces that one site serves for all, by the names that users gave them. The other sites refuse their requests,
+    /// and say where to go. Default: none.
+    pub homes: BTreeMap<String, Home>,
     /// Bytes of memory, per other site, for the names of keys that it still lacks. Keys that do not fit are found by
     /// comparing partitions. Default 64 MiB.
     pub notes_bytes: usize,
@@ -45,6 +52,8 @@ impl Default for Sites {
             listen: SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9606)),
             keyspaces: BTreeSet::from([KeyspaceName::kv().as_str().to_owned()]),
             others: BTreeMap::new(),
+            join: false,
+            homes: BTreeMap::new(),
             notes_bytes: 64 << 20,
             compare_interval: Duration::from_secs(3600),
             compare_bytes_per_second: 10_000_000,
@@ -59,7 +68,13 @@ impl Sites {
             Err(ConfigError::field(path, reason))
         };
         if self.others.is_empty() {
+            if self.join || !self.homes.is_empty() {
+                return field("others", "must name a site, beside `join` or `homes`");
+            }
             return Ok(());
+        }
+        if let Some(reason) = self.homes.iter().find_map(|home| self.fault_of(home)) {
+            return field("homes", &reason);
         }
         for name in self.others.keys().chain([&self.name]) {
             if !is_site_name(name) {
@@ -104,10 +119,32 @@ impl Sites {
         Ok(())
     }
 
-    /// Returns an empty record of the keys that the other sites still lack.
-    pub(crate) fn notes(&self) -> SiteNotes {
+    /// Returns what is wrong with the home of a keyspace, if anything is.
+    fn fault_of(&self, (keyspace, home): (&String, &Home)) -> Option<String> {
+        let fault = if KeyspaceName::new(keyspace).is_err() {
+            "is no name of a keyspace"
+        } else if self.keyspaces.contains(keyspace) {
+            "is shared, so it can't have a home"
+        } else if home.site != self.name && !self.others.contains_key(&home.site) {
+            "must have its home at this site or one of the others"
+        } else if !home.address.contains(':') {
+            "must have an address such as orders.example:9600"
+        } else {
+            return None;
+        };
+        Some(format!("{keyspace:?} {fault}"))
+    }
+
+    /// Returns an empty record of the keys that the other sites still lack, with what this site does not serve.
+    pub(crate) fn notes(&self, own: &Replica) -> SiteNotes {
+        let mut elsewhere = self.homes.clone();
+        elsewhere.retain(|_, home| home.site != self.name);
+        let gate = Gate::new(self.join, elsewhere);
+        if self.join && own.site_has_joined() {
+            gate.open();
+        }
         let others = self.others.keys().cloned();
-        SiteNotes::new(others, self.keyspaces.clone(), self.notes_bytes)
+        SiteNotes::new(others, self.keyspaces.clone(), self.notes_bytes).behind(gate)
     }
 
     pub(crate) fn settings(&self) -> Settings {
@@ -151,6 +188,14 @@ mod tests {
         assert!(refused.contains("sites.name"), "{refused}");
         let refused = refusal(|sites| sites.keyspaces = BTreeSet::from(["Kv".to_owned()]));
         assert!(refused.contains("sites.keyspaces"), "{refused}");
+        let refused = refusal(|sites| (sites.join, sites.others) = (true, BTreeMap::new()));
+        assert!(refused.contains("sites.others"), "{refused}");
+        for (keyspace, site) in [("kv", "ams"), ("locks", "zrh")] {
+            let (site, address) = (site.to_owned(), "far.example:9600".to_owned());
+            let homes = BTreeMap::from([(keyspace.to_owned(), Home { site, address })]);
+            let refused = refusal(|sites| sites.homes = homes);
+            assert!(refused.contains("sites.homes"), "{refused}");
+        }
     }
 
     #[test]

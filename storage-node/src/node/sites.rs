@@ -72,6 +72,7 @@ impl SitesPort {
             placement: around.data.placement.clone(),
             keyspaces: around.keyspaces.clone(),
             replica: around.data.replica.clone(),
+            peers: around.peers.clone(),
             membership: around.membership.clone(),
             overload: around.data.overload.clone(),
             network: open.network,
@@ -87,15 +88,11 @@ impl SitesPort {
         }
         tracing::info!(address = %open.address, "listening for other sites");
         let door = SitesDoor {
-            name: around.config.sites.name.clone(),
             coordinator: reaper.coordinator.clone(),
             reaping: ForSites::new(around.config.sites.name.clone(), reaper.clone()),
             time: OwnTime::new(around.randomness.u64(), around.clock.now()),
             recent: around.config.hints.ttl,
-            keyspaces: around.keyspaces.clone(),
-            notes: around.site_notes.clone(),
-            replica: around.data.replica.clone(),
-            clock: around.clock.clone(),
+            sites: parts.clone(),
         };
         let listener = open.listener;
         (

@@ -242,6 +242,7 @@ impl ClientEdge {
         right: Right,
     ) -> Result<Arc<Keyspace>, RequestError> {
         self.may(name, right)?;
+        self.0.coordinator.site_notes().admit(name)?;
         let deadline = self.0.clock.now() + self.0.limits.default_request_timeout;
         self.0.agreement.find(name, deadline).await
     }

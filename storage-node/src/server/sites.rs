@@ -14,20 +14,17 @@ use annulus_causality::{HlcStamp, KeyState};
 use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::peer::{MAX_MESSAGE_BYTES, MAX_TOMBSTONES};
 use annulus_cluster::reaping::ForSites;
-use annulus_cluster::site_notes::SiteNotes;
 use annulus_cluster::sites::{
-    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, read_keyspace, read_record,
+    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, SitesParts, read_keyspace,
+    read_record, tell_filling,
 };
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
     CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
-    MergeRequest, MergeResponse, Record, RecordState, RemoveTombstonesRequest,
-    RemoveTombstonesResponse, ShareRequest, ShareResponse,
+    GetFillingRequest, GetFillingResponse, MergeRequest, MergeResponse, Record, RecordState,
+    RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse,
 };
-use annulus_replica::clock::Clock;
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
 use axum::Router;
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::Semaphore;
@@ -48,17 +45,12 @@ const AT_ONCE: usize = 64;
 
 /// The parts that the service for other sites is built from.
 pub(crate) struct SitesDoor {
-    /// Name of this site, as the other sites know it.
-    pub(crate) name: String,
+    pub(crate) sites: SitesParts,
     pub(crate) coordinator: Coordinator,
     pub(crate) reaping: ForSites,
     pub(crate) time: OwnTime,
     /// Age up to which a state is taken that comes without a deadline.
     pub(crate) recent: Duration,
-    pub(crate) keyspaces: Arc<Keyspaces>,
-    pub(crate) notes: SiteNotes,
-    pub(crate) replica: Replica,
-    pub(crate) clock: Arc<dyn Clock>,
 }
 
 /// gRPC service for nodes of other sites.
@@ -110,7 +102,7 @@ fn busy() -> Status {
 impl SitesService {
     /// Notes which cluster calls under a site's name. Returns the id of this node's cluster.
     fn meet(&self, from: &str, cluster_id: &str) -> Result<String, Status> {
-        let mut others = self.parts.notes.sites().iter();
+        let mut others = self.parts.sites.notes.sites().iter();
         if let Some(site) = others.find(|site| site.name() == from) {
             site.met(cluster_id);
         }
@@ -122,20 +114,24 @@ impl SitesService {
 
     /// Admits a call if it is addressed to this site and comes from a known one.
     fn admit(&self, (from, to): (&str, &str), records: usize) -> Result<(), Status> {
-        if to != self.parts.name {
-            let message = format!("this is site {:?}, not {to:?}", self.parts.name);
+        if to != self.parts.sites.settings.name {
+            let message = format!(
+                "this is site {:?}, not {to:?}",
+                self.parts.sites.settings.name
+            );
             return Err(Status::failed_precondition(message));
         }
-        let others = self.parts.notes.sites();
+        let others = self.parts.sites.notes.sites();
         if !others.iter().any(|site| site.name() == from) {
-            let message = format!("site {from:?} is not among sites.others here");
+            let message =
+                format!("site {from:?} is not among `sites.others` of site {to:?}: add it there");
             return Err(Status::permission_denied(message));
         }
         if records > MOST_RECORDS {
             let message = format!("a call has {MOST_RECORDS} records at most");
             return Err(Status::invalid_argument(message));
         }
-        if self.parts.replica.is_busy() {
+        if self.parts.sites.replica.is_busy() {
             return Err(busy());
         }
         Ok(())
@@ -143,12 +139,15 @@ impl SitesService {
 
     fn deadline(&self, within_ms: u32) -> Instant {
         let within = Duration::from_millis(within_ms.into());
-        self.parts.clock.now() + within.min(CALL_TIMEOUT)
+        self.parts.sites.clock.now() + within.min(CALL_TIMEOUT)
     }
 
     /// Returns until when the states of a call may be merged; `None`: it is too late, or nobody can tell.
     fn merge_deadline(&self, request: &MergeRequest) -> Option<Instant> {
-        let (now, deadline) = (self.parts.clock.now(), self.deadline(request.within_ms));
+        let (now, deadline) = (
+            self.parts.sites.clock.now(),
+            self.deadline(request.within_ms),
+        );
         let Some(not_after) = request.not_after else {
             return Some(deadline);
         };
@@ -162,7 +161,7 @@ impl SitesService {
         (sent, is_dated): (RecordState, bool),
         terms: (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
-        let known = (&*self.parts.keyspaces, &self.parts.notes);
+        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
         let record = read_record(sent.record, known)?;
         let state = KeyState::decode(&sent.state);
         let state = state.map_err(|error| {
@@ -178,7 +177,7 @@ impl SitesService {
     /// Refuses a state without a deadline unless it is as young as a hint may be. Then no tombstone of it is gone yet.
     fn check_recent(&self, state: &KeyState) -> Result<(), RequestError> {
         let written_ms = state.max_stamp().map_or(0, HlcStamp::ms);
-        let age_ms = self.parts.clock.wall_ms().saturating_sub(written_ms);
+        let age_ms = self.parts.sites.clock.wall_ms().saturating_sub(written_ms);
         if Duration::from_millis(age_ms) < self.parts.recent {
             return Ok(());
         }
@@ -192,7 +191,7 @@ impl SitesService {
         record: Option<Record>,
         deadline: Instant,
     ) -> Result<Option<u64>, RequestError> {
-        let known = (&*self.parts.keyspaces, &self.parts.notes);
+        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
         let record = read_record(record, known)?;
         self.parts.coordinator.digest(record, deadline).await
     }
@@ -216,7 +215,7 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.keyspaces.len())?;
-        let known = (&*self.parts.keyspaces, &self.parts.notes);
+        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let mut refused = Vec::new();
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
@@ -234,7 +233,12 @@ impl Sites for SitesService {
         Ok(Response::new(ShareResponse {
             refused,
             cluster_id,
-            sites: Vec::from_iter(self.parts.notes.names(&self.parts.name)),
+            sites: Vec::from_iter(
+                self.parts
+                    .sites
+                    .notes
+                    .names(&self.parts.sites.settings.name),
+            ),
         }))
     }
 
@@ -246,7 +250,7 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.states.len())?;
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
-        let time = || Some(self.parts.time.tell(self.parts.clock.now()));
+        let time = || Some(self.parts.time.tell(self.parts.sites.clock.now()));
         let Some(deadline) = self.merge_deadline(&request) else {
             return Ok(Response::new(MergeResponse {
                 time: time(),
@@ -257,7 +261,9 @@ impl Sites for SitesService {
             }));
         };
         let (by_majority, is_dated) = (request.by_majority, request.not_after.is_some());
-        let level = by_majority.then_some(Consistency::Quorum);
+        // What a site was sent while it joined must be seen by quorum reads, and must not wait for all owners.
+        let is_joining = self.parts.sites.notes.gate().is_joining();
+        let level = (by_majority || is_joining).then_some(Consistency::Quorum);
         let merges = (0_u32..)
             .zip(request.states)
             .map(|(place, sent)| async move {
@@ -309,6 +315,16 @@ impl Sites for SitesService {
             }
         }
         Ok(Response::new(answer))
+    }
+
+    async fn get_filling(
+        &self,
+        request: Request<GetFillingRequest>,
+    ) -> Result<Response<GetFillingResponse>, Status> {
+        let request = request.into_inner();
+        self.admit((&request.from, &request.to), request.keyspaces.len())?;
+        let filling = tell_filling(&self.parts.sites, &request).await;
+        filling.map(Response::new)
     }
 
     async fn confirm_tombstones(

@@ -29,12 +29,13 @@ const LONGEST_MICROS: u32 = (1 << 27) - 1;
 
 /// Outcomes that do not count as failures, or are the client's fault. The alert on failed requests ignores the same
 /// ones.
-const NO_FAILURES: [&str; 7] = [
+const NO_FAILURES: [&str; 8] = [
     "ok",
     "not_found",
     "conflict",
     "invalid_argument",
     "too_large",
+    "elsewhere",
     "unauthenticated",
     "permission_denied",
 ];

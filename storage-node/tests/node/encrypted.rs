@@ -66,7 +66,7 @@ pub(crate) fn dialer(authority: &Authority, certificate: &str, identity: &str) -
 
 /// Returns whether the peer port accepts a connection. An accepted peer that does not introduce itself gets an error
 /// about that.
-async fn is_let_in(dialer: &Dialer, address: SocketAddr) -> bool {
+pub(crate) async fn is_let_in(dialer: &Dialer, address: SocketAddr) -> bool {
     let Ok(channel) = dial(dialer, address).await else {
         return false;
     };

@@ -36,6 +36,7 @@ mod reaping;
 mod redis;
 mod refusals;
 mod siblings;
+mod site_doors;
 mod sites;
 mod status;
 mod strangers;

@@ -9,8 +9,8 @@ use annulus_node::config::{Config, EngineKind};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
     CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
-    MergeRequest, MergeResponse, Record, RemoveTombstonesRequest, RemoveTombstonesResponse,
-    ShareRequest, ShareResponse,
+    GetFillingRequest, GetFillingResponse, MergeRequest, MergeResponse, Record,
+    RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -86,6 +86,13 @@ fn key_of(record: Option<Record>) -> Vec<u8> {
 
 #[tonic::async_trait]
 impl Sites for PlayedSite {
+    async fn get_filling(
+        &self,
+        _: Request<GetFillingRequest>,
+    ) -> Result<Response<GetFillingResponse>, Status> {
+        Err(Status::unimplemented("this site is too old"))
+    }
+
     async fn share(
         &self,
         request: Request<ShareRequest>,

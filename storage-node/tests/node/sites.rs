@@ -10,7 +10,6 @@ use annulus_proto::kv::v1::PutRequest;
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{MergeRequest, NodeTime, Record, RecordState};
 use annulus_ring::HashSeed;
-use annulus_tls::{Authority, Identity, SITE_HOST, Subject};
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
@@ -21,7 +20,6 @@ use tonic::codec::CompressionEncoding;
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, SOON, until, until_within};
-use crate::encrypted::{ALWAYS, write};
 use crate::process::free_address;
 use crate::reaping::{hurry, keys, status};
 
@@ -32,8 +30,8 @@ const ORDER: &str = "/v1/keyspaces/orders/data/x";
 const EVERYWHERE: &str = "w=each_quorum&timeout=20s";
 
 /// A proxy that forwards connections and can cut them.
-struct Wire {
-    address: SocketAddr,
+pub(crate) struct Wire {
+    pub(crate) address: SocketAddr,
     is_cut: watch::Sender<bool>,
 }
 
@@ -68,13 +66,13 @@ impl Wire {
 }
 
 /// Two clusters whose first nodes reach each other over these proxies.
-struct Two {
-    clusters: [Cluster; 2],
-    wires: [Wire; 2],
+pub(crate) struct Two {
+    pub(crate) clusters: [Cluster; 2],
+    pub(crate) wires: [Wire; 2],
 }
 
 impl Two {
-    async fn start(nodes: usize, change: impl Fn(usize, &mut Config)) -> Self {
+    pub(crate) async fn start(nodes: usize, change: impl Fn(usize, &mut Config)) -> Self {
         let listens = [free_address(), free_address()];
         let wires = [Wire::to(listens[0]).await, Wire::to(listens[1]).await];
         let start = async |own: usize| {
@@ -97,18 +95,18 @@ impl Two {
         Self { clusters, wires }
     }
 
-    fn cut(&self, is_cut: bool) {
+    pub(crate) fn cut(&self, is_cut: bool) {
         self.wires.iter().for_each(|wire| wire.cut(is_cut));
     }
 
     /// Waits until a key of `data` has this value at a cluster.
-    async fn until_has(&self, cluster: usize, key: &str, value: &Value) {
+    pub(crate) async fn until_has(&self, cluster: usize, key: &str, value: &Value) {
         let path = format!("/v1/data/{key}");
         let cluster = &self.clusters[cluster];
         until(async || cluster.get(0, &path).await.body["value"] == *value).await;
     }
 
-    async fn put(&self, cluster: usize, node: usize, key: &str, value: &Value) {
+    pub(crate) async fn put(&self, cluster: usize, node: usize, key: &str, value: &Value) {
         let (path, body) = (format!("/v1/data/{key}"), json!({"value": value}));
         let cluster = &self.clusters[cluster];
         let answer = cluster.send(node, "PUT", &path, body.to_string()).await;
@@ -292,36 +290,6 @@ async fn a_keyspace_that_the_other_site_lacks_holds_up_no_other_and_follows_once
     two.until_even().await;
     make(1).await;
     until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 1).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn sites_know_each_other_by_certificates() {
-    let dir = tempfile::tempdir().unwrap();
-    let signers = ["fra", "ams"].map(|name| Authority::make(name, ALWAYS).unwrap());
-    for (own, (authority, kept)) in signers.iter().enumerate() {
-        let certificates = dir.path().join(own.to_string());
-        std::fs::create_dir(&certificates).unwrap();
-        let identity = format!("annulus://c-{own}/node/node-0");
-        let subject = Subject {
-            identity: Identity::parse(&identity).unwrap(),
-            hosts: vec!["127.0.0.1".to_owned(), SITE_HOST.to_owned()],
-        };
-        let issued = authority.issue(&subject, ALWAYS).unwrap();
-        write(&certificates, &issued, &kept.certificate);
-        let others = &signers[1 - own].1.certificate;
-        std::fs::write(certificates.join("sites.crt"), others).unwrap();
-        let terms = r#"{"nodes": "accept", "clients": "accept"}"#;
-        std::fs::write(certificates.join("terms.json"), terms).unwrap();
-    }
-    let two = Two::start(1, |own, config| {
-        config.tls_dir = dir.path().join(own.to_string());
-    });
-    let two = two.await;
-    two.put(0, 0, "k", &json!(1)).await;
-    two.until_has(1, "k", &json!(1)).await;
-    let stranger = two.wires[1].address;
-    let plain = reqwest::get(format!("http://{stranger}/")).await;
-    assert!(plain.is_err(), "nobody is answered without a certificate");
 }
 
 #[tokio::test(flavor = "multi_thread")]

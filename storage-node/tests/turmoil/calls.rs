@@ -10,7 +10,7 @@ use annulus_proto::model::{Consistency, ErrorCode};
 use annulus_proto::read_status;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
 use tower::service_fn;
 use turmoil::net::TcpStream;
@@ -24,19 +24,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to a port of a node.
 pub(crate) async fn connect(node: &str, port: u16) -> Result<Channel, Status> {
-    let failed = |error: tonic::transport::Error| Status::unavailable(error.to_string());
     let address = format!("{node}:{port}");
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(failed)?
-        .connect_timeout(CONNECT_TIMEOUT);
-    let connector = service_fn(move |_| {
-        let address = address.clone();
-        async move { TcpStream::connect(address).await.map(TokioIo::new) }
-    });
-    endpoint
-        .connect_with_connector(connector)
-        .await
-        .map_err(failed)
+    let connected = endpoint(&address)
+        .connect_with_connector(service_fn(dial))
+        .await;
+    connected.map_err(|error| Status::unavailable(error.to_string()))
+}
+
+/// Returns a connection to an address that is made at the first call, and again whenever it is broken.
+pub(crate) fn connect_lazily(address: &str) -> Channel {
+    endpoint(address).connect_with_connector_lazy(service_fn(dial))
+}
+
+fn endpoint(address: &str) -> Endpoint {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("host and port");
+    endpoint.connect_timeout(CONNECT_TIMEOUT)
+}
+
+async fn dial(to: Uri) -> std::io::Result<TokioIo<TcpStream>> {
+    let address = to.authority().expect("host and port").to_string();
+    TcpStream::connect(address).await.map(TokioIo::new)
 }
 
 /// Sends a request over an existing connection.

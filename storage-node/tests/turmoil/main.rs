@@ -17,6 +17,7 @@
 //! | [`run`] | runs one simulation from its plan to the result |
 //! | [`seeds`], [`scenarios`], [`mistakes`] | the tests |
 //! | [`sites`] | the same for several clusters that share keyspaces |
+//! | [`backups`] | the same for backups, and their restore into another cluster |
 //!
 //! Requests, recording, checks and invariants are those of `tests/simulation`, from the same files.
 
@@ -24,6 +25,7 @@
 
 #[path = "../simulation/asking.rs"]
 mod asking;
+mod backups;
 #[path = "../simulation/broken.rs"]
 mod broken;
 mod calls;

@@ -89,6 +89,18 @@ const ALL: [Fault; 25] = [
 ];
 
 impl Plan {
+    /// Returns a seed's plan for several clusters: a longer one, without the faults that a cluster of one node or a
+    /// placement that stays can't have.
+    pub(crate) fn of_clusters(seed: u64) -> Self {
+        let mut plan = Self::of(seed);
+        plan.faults
+            .retain(|fault| !matches!(fault, Fault::Jump | Fault::NewEpoch));
+        plan.faults.extend([Fault::Kill, Fault::Mend]);
+        plan.calm_ms = (500, plan.calm_ms.1 * 3);
+        plan.lasts *= 4;
+        plan
+    }
+
     /// Returns the plan of a seed. Every run has only some kinds of faults.
     pub(crate) fn of(seed: u64) -> Self {
         let chance = Chance::new(seed, "plan");

@@ -578,6 +578,38 @@ spec:
                 description: Other clusters that hold the same keyspaces; none when absent.
                 nullable: true
                 properties:
+                  homes:
+                    description: |-
+                      Keyspaces that one site serves for all, such as those for locks. The others refuse their requests, and say where
+                      to go.
+                    items:
+                      description: The one site that serves a keyspace.
+                      properties:
+                        address:
+                          description: Where clients reach that site, such as `orders.fra.example:9600`.
+                          maxLength: 259
+                          pattern: ^.+:[0-9]+$
+                          type: string
+                        keyspace:
+                          description: The keyspace, which must not be a shared one.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        site:
+                          description: The name of this site, or of one of the others.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                      required:
+                      - address
+                      - keyspace
+                      - site
+                      type: object
+                    maxItems: 256
+                    type: array
+                  join:
+                    description: 'This cluster is new: it refuses requests in shared keyspaces until another site has sent it all data.'
+                    type: boolean
                   keyspaces:
                     description: The keyspaces that all of them hold; `kv` when absent.
                     items:

@@ -15,7 +15,7 @@ groups:
       - alert: AnnulusRequestsFail
         # Requests that are refused because there are too many are not in the histogram: nobody has worked on them.
         expr: |
-          sum by (namespace, kvcluster) (rate({__name__=~"annulus_node_request_duration_seconds_count|annulus_node_requests_overloaded_total",outcome!~"ok|not_found|conflict|invalid_argument|too_large|unauthenticated|permission_denied"}[5m]))
+          sum by (namespace, kvcluster) (rate({__name__=~"annulus_node_request_duration_seconds_count|annulus_node_requests_overloaded_total",outcome!~"ok|not_found|conflict|invalid_argument|too_large|elsewhere|unauthenticated|permission_denied"}[5m]))
             / sum by (namespace, kvcluster) (rate({__name__=~"annulus_node_request_duration_seconds_count|annulus_node_requests_overloaded_total"}[5m])) > 0.01
         for: 5m
         labels: {severity: critical}

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use annulus_client::{Login, Tls};
 use annulus_proto::admin::v1::admin_client::AdminClient;
-use annulus_proto::admin::v1::copies_client::CopiesClient;
 use annulus_proto::admin::v1::{
     GetStatusRequest, GetStatusResponse, HotKey, ListHotKeysRequest, ListVnodesRequest, NodePhase,
 };
@@ -15,7 +14,6 @@ use futures::StreamExt;
 use futures::stream;
 use tokio::time::timeout;
 use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
@@ -27,9 +25,6 @@ pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Largest answer that is accepted, in bytes; the placement of the largest ring fits.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
-
-/// Largest message with states of keys, in bytes: a key at its size limit, with some room.
-const MAX_STATES_BYTES: usize = 64 << 20;
 
 /// TLS and credentials for reading nodes' copies of keys. Nodes that authenticate clients give these to users only;
 /// their status is public.
@@ -49,9 +44,6 @@ impl Interceptor for Caller {
         Ok(request)
     }
 }
-
-/// Client of a node's service that reads and writes its copies of partitions.
-pub(crate) type Copies = CopiesClient<InterceptedService<Channel, Caller>>;
 
 /// Returns a client of the admin service at `address` (`host:port`); it connects at the first call.
 pub(crate) fn client(address: &str) -> anyhow::Result<AdminClient<Channel>> {
@@ -74,16 +66,8 @@ fn over(channel: Channel) -> AdminClient<Channel> {
         .max_encoding_message_size(MAX_ANSWER_BYTES)
 }
 
-/// Returns a client of the service that reads and writes the node's copies, on the admin port; it connects at the first
-/// call.
-pub(crate) fn copies(address: &str, caller: &Caller) -> anyhow::Result<Copies> {
-    let channel = channel(address, caller)?;
-    Ok(CopiesClient::with_interceptor(channel, caller.clone())
-        .max_decoding_message_size(MAX_STATES_BYTES)
-        .max_encoding_message_size(MAX_STATES_BYTES))
-}
-
-fn channel(address: &str, caller: &Caller) -> anyhow::Result<Channel> {
+/// Returns a connection to an admin port that is encrypted as the caller's are; it is made at the first call.
+pub(crate) fn channel(address: &str, caller: &Caller) -> anyhow::Result<Channel> {
     let endpoint = endpoint(address)?;
     Ok(match &caller.tls {
         Some(tls) => tls.channel(&endpoint, address),

@@ -3,67 +3,36 @@
 //! | module | owns |
 //! |---|---|
 //! | [`create`], [`list`], [`verify`], [`restore`] | the commands |
-//! | [`partition`] | copying one partition |
-//! | [`slices`] | which parts must be read, and from how many copies (pure) |
-//! | [`merging`] | merging the states of several copies (pure) |
-//! | [`collections`] | collections that are spread over several answers or objects (pure) |
-//! | [`objects`] | splitting keys into objects, and reading them back (pure) |
-//! | [`mod@format`] | the format of files (pure) |
-//! | [`encryption`] | encrypting files (pure) |
-//! | [`place`], [`store`], [`folder`], [`bucket`] | reading and writing files in a folder or bucket |
-//! | [`keyspaces`] | which keyspace a key belongs to, and the rules of keyspaces |
-//! | [`catalogue`], [`keeping`] | the backups in a place; removing old ones |
-//! | [`reading`] | reading a backup, even if it is damaged |
+//! | [`place`], [`folder`], [`bucket`] | reading and writing files in a folder or bucket |
+//! | [`chosen`] | which backup is read |
+//! | [`cluster`], [`keyspaces`] | the way to the cluster; its keyspaces |
 //! | [`marks`] | which cluster a whole backup may be restored into |
 //! | [`rewrite`] | restoring one keyspace into a running cluster |
-//! | [`nodes`] | the cluster's nodes, with retries |
-//! | [`rate`], [`progress`] | rate limit; progress reports |
+//! | [`progress`] | progress reports |
 //!
-//! Invariants: a backup contains every write that was acknowledged before it began. A backup exists once its manifest
-//! does, which is written last. No key of a damaged object is restored. Memory use is bounded, however large a
-//! partition is.
-//!
-//! Leaves to others: the content of copies (the nodes).
+//! Leaves to others: how backups are made and read, and their format (`annulus-backup`).
 
 mod bucket;
-mod catalogue;
-mod collections;
+mod chosen;
+mod cluster;
 mod create;
-mod encryption;
 mod folder;
-mod format;
-mod keeping;
 mod keyspaces;
 mod list;
 mod marks;
-mod merging;
-mod nodes;
-mod objects;
-mod partition;
 mod place;
 mod progress;
-mod rate;
-mod reading;
 mod restore;
 mod rewrite;
-mod slices;
-mod store;
 mod verify;
 
-use std::time::{Duration, UNIX_EPOCH};
-
+use annulus_backup::Damage;
 use clap::Subcommand;
 
-use self::reading::Damage;
 use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{Format, say};
-
-/// Number of partitions that are copied or restored concurrently.
-const AT_ONCE: usize = 4;
-
-/// Last time that has a year of four digits, in milliseconds since 1970.
-const LAST_DATE_MS: u64 = 253_402_300_799_000;
+use crate::text;
 
 /// Backs a cluster up, checks backups, and brings them back.
 ///
@@ -114,8 +83,21 @@ fn report(damaged: &[Damage], what: &str) -> Exit {
     Exit::Failed
 }
 
-/// Formats a wall clock time, in milliseconds since 1970, as UTC.
-fn text_of_ms(since_1970: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(since_1970.min(LAST_DATE_MS));
-    humantime::format_rfc3339_seconds(time).to_string()
+/// Parses a rate such as `50MiB`.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match text::bytes(text)? {
+        0 => Err("must be more than nothing".to_owned()),
+        bytes => Ok(bytes as u64),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_more_than_nothing() {
+        assert_eq!(parse_rate("2MiB"), Ok(2 << 20));
+        assert!(parse_rate("0").is_err() && parse_rate("fast").is_err());
+    }
 }

@@ -87,6 +87,11 @@ pub(crate) struct Dev {
     #[arg(long)]
     secure: bool,
 
+    /// A YAML file with further fields for the configuration of each node, such as `reaping` or `sites`. It applies to
+    /// this start only. With `sites`, node 1 listens for other sites on 9706, node 2 on 9806.
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    settings: Option<PathBuf>,
+
     #[command(subcommand)]
     command: Option<DevCommand>,
 }
@@ -200,7 +205,9 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     let had = ring.as_ref().and_then(layout::base_port_of);
     let base_port = command.base_port.or(had);
     let base_port = base_port.unwrap_or(layout::DEFAULT_BASE_PORT);
-    let layout = Layout::new(&dir, base_port, most).map_err(UsageError)?;
+    let settings = files::read_settings(command.settings.as_deref())?;
+    let layout = Layout::new(&dir, base_port, most).and_then(|layout| layout.with(settings));
+    let layout = layout.map_err(UsageError)?;
     let now = match &ring {
         Some(ring) => Some(readdressed(ring.clone(), &layout)?),
         None => None,

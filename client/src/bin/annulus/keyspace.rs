@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use annulus_backup::RulesText;
 use annulus_client::{
     ClientError, Consistency, ErrorCode, Keyspace as Found, KeyspaceName, KeyspaceRules,
 };
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
@@ -134,27 +135,6 @@ struct Shown {
     #[serde(flatten, with = "RulesText")]
     rules: KeyspaceRules,
     managed_by: Option<String>,
-}
-
-/// Serialized form of a keyspace's rules, in answers for programs and in backups, which are kept for years. Rules that
-/// the answering node does not know are absent.
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "KeyspaceRules")]
-pub(crate) struct RulesText {
-    conflict: Option<String>,
-    read: Option<String>,
-    write: Option<String>,
-    /// Default time to live, in seconds; 0: values do not expire.
-    default_ttl: Option<i64>,
-    durability: Option<String>,
-    max_value_bytes: Option<u64>,
-    allow_sloppy: Option<bool>,
-    /// Eviction policy: which keys a full cache drops first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    evict: Option<String>,
-    /// Size limit of a cache, in bytes per node; 0: as much as the disk has to spare.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_bytes: Option<u64>,
 }
 
 #[derive(Serialize)]

@@ -17,8 +17,8 @@ use crate::cluster_controller::build::context_key::CONTEXT_KEY_FILE;
 use crate::cluster_controller::build::pod::{CONTEXT_KEY_DIRECTORY, DATA_PATH, pod_template};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::{
-    Consistency, ImagePullPolicy, Machines, OtherSite, PodTemplate, Pool, Rebalance, Redis,
-    Resources,
+    Consistency, ImagePullPolicy, KeyspaceHome, Machines, OtherSite, PodTemplate, Pool, Rebalance,
+    Redis, Resources,
 };
 use crate::names;
 
@@ -86,6 +86,10 @@ struct Asked<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     sites: Option<(&'a str, &'a [String], &'a [OtherSite])>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    joins: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    homes: Option<&'a [KeyspaceHome]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     traces: Option<&'a str>,
     /// Keyspaces by the numbers of their databases.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,6 +98,7 @@ struct Asked<'a> {
 
 /// Returns the identifier of the revision that the spec asks for.
 pub(crate) fn revision_id(cluster: &ValidCluster, pool: &Pool) -> String {
+    let sites = cluster.linked_sites();
     let asked = Asked {
         pool: &pool.name,
         image: cluster.image.as_deref(),
@@ -107,9 +112,9 @@ pub(crate) fn revision_id(cluster: &ValidCluster, pool: &Pool) -> String {
         template: pool.pod_template.as_ref(),
         certificates: cluster.is_certified.then_some(true),
         client_secret: cluster.client_secret(),
-        sites: cluster
-            .linked_sites()
-            .map(|it| (it.name.as_str(), &it.keyspaces[..], &it.others[..])),
+        sites: sites.map(|it| (it.name.as_str(), &it.keyspaces[..], &it.others[..])),
+        joins: sites.and_then(|it| it.join.then_some(true)),
+        homes: sites.map(|it| &it.homes[..]).filter(|it| !it.is_empty()),
         traces: cluster.traces.as_ref().map(|it| it.endpoint.as_str()),
         databases: cluster.redis.as_ref().map(Redis::by_number),
     };
@@ -164,6 +169,14 @@ fn config(cluster: &ValidCluster) -> String {
             "keyspaces": sites.keyspaces,
             "others": others,
         });
+        // Only what is asked for, since earlier images refuse these fields.
+        if sites.join {
+            config["sites"]["join"] = json!(true);
+        }
+        for home in &sites.homes {
+            config["sites"]["homes"][&home.keyspace] =
+                json!({"site": home.site, "address": home.address});
+        }
     }
     let mut config = serde_yaml::to_value(&config).expect("a JSON value can be written as YAML");
     if let Some(redis) = &cluster.redis {

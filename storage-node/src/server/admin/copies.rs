@@ -58,8 +58,13 @@ impl CopiesService {
         }
     }
 
-    /// Checks that the partition still has the same owners as under the caller's placement.
+    /// Checks that the partition still has the same owners as under the caller's placement, and that the site is whole.
     fn check(&self, epoch: RingEpoch, partition: PartitionId) -> Result<(), RequestError> {
+        if self.status.joining().is_some() {
+            let message = "this site is joining others, which send it all data: back it up once it has joined, and \
+                           restore nothing into it";
+            return Err(RequestError::rejected(ErrorCode::Conflict, message));
+        }
         let held = self.status.placement().in_use();
         let Some(held) = held.filter(|held| held.placement.epoch() >= epoch) else {
             let message = format!("this node does not hold placement epoch {epoch} yet");

@@ -181,6 +181,11 @@ impl StatusSource {
         *self.0.phase.borrow()
     }
 
+    /// Returns what this site waits for while it joins others; `None`: it is not joining.
+    pub(crate) fn joining(&self) -> Option<String> {
+        self.0.coordinator.site_notes().gate().progress()
+    }
+
     /// Returns a problem of this node's clock that is a reason for clients to use another node, although this one
     /// serves; `None` if there is none.
     pub(crate) fn clock_problem(&self) -> Option<ClockDoubt> {

@@ -125,6 +125,9 @@ pub(super) struct Own {
     /// Doubt about the node's clock, because of which it puts no timestamps on writes; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_problem: Option<String>,
+    /// What the node waits for while its site joins others. It is only shown as a problem.
+    #[serde(skip)]
+    pub(super) joining: Option<String>,
     /// Hints that the node keeps for unreachable nodes, by name.
     pub(super) hints: BTreeMap<String, Kept>,
 }
@@ -160,6 +163,7 @@ impl Document {
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
                 clock_problem: seen.own.clock_problem.as_deref(),
+                joining: seen.own.joining.as_deref(),
             })
         });
         Self {

@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 25] = [
+static KINDS: [Kind; 26] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -67,6 +67,12 @@ static KINDS: [Kind; 25] = [
         severity: Severity::Warning,
         means: "Others got no answer either. Who does not contradict within seconds counts as down.",
         to_do: "Nothing has to be done yet.",
+    },
+    Kind {
+        id: "AnnulusSiteJoining",
+        severity: Severity::Warning,
+        means: "Requests in shared keyspaces are refused until another site has sent all data.",
+        to_do: "Keep clients at the other sites meanwhile.",
     },
     Kind {
         id: "AnnulusDiskNearlyFull",

@@ -91,6 +91,8 @@ pub(super) struct Situation<'a> {
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
     pub(super) clock_problem: Option<&'a str>,
+    /// What this node waits for while its site joins others.
+    pub(super) joining: Option<&'a str>,
 }
 
 /// Returns the state of the cluster in one word. `refusing` is the number of partitions that can't be written, and
@@ -119,6 +121,7 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
         situation.disks(DiskState::Hung, "AnnulusDiskSlow", "disk does not answer"),
         situation.disks(DiskState::Low, "AnnulusDiskFilling", "disk is filling up"),
         situation.clock(),
+        situation.joining(),
     ];
     let mut all: Vec<_> = all.into_iter().flatten().collect();
     all.sort_by_key(|problem| problem.severity);
@@ -220,6 +223,15 @@ impl Situation<'_> {
         let title = format!("{}'s wall clock is in doubt", self.asked);
         let facts = format!("It says: {problem}. ");
         Some(self.problem("AnnulusClockWrong", title, &facts, &[]))
+    }
+
+    /// Returns the problem that this site is joining others, if it is.
+    fn joining(&self) -> Option<Problem> {
+        let (title, facts) = (
+            "this site is joining",
+            format!("So far: {}. ", self.joining?),
+        );
+        Some(self.problem("AnnulusSiteJoining", title.to_owned(), &facts, &[]))
     }
 
     /// Returns a problem of a kind from the table. `facts` is what else is known. If `nodes` are given, the problem

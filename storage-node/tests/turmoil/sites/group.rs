@@ -1,5 +1,6 @@
 //! All sites in one world. A test acts on it from outside, and lets time pass.
 
+use std::fmt::Debug;
 use std::future::pending;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use crate::asking::What;
 use crate::broken::Broken;
 use crate::clients::Lines;
 use crate::machine::Machine;
-use crate::panics::count_panics;
+use crate::panics::{count_panics, no_panics};
 use crate::recording::{Answer, Asked};
 use crate::still_clock::Still;
 use crate::world::{Far, World};
@@ -36,24 +37,36 @@ const CLIENTS_END: Duration = Duration::from_secs(120);
 /// Time in which new sites meet, and compare their empty copies.
 const MEETING: Duration = Duration::from_secs(3);
 
+/// What the clusters of a group have to do with each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ties {
+    /// They share keyspaces from the start.
+    Shared,
+    /// The last one is only founded by [`Group::found_last`], and joins the others.
+    LastJoins,
+    /// They don't know each other.
+    Apart,
+}
+
 /// What a group is made of.
 #[derive(Debug, Clone)]
-pub(super) struct Setup {
-    pub(super) seed: u64,
-    pub(super) shapes: Vec<Shape>,
+pub(crate) struct Setup {
+    pub(crate) seed: u64,
+    pub(crate) shapes: Vec<Shape>,
+    pub(crate) ties: Ties,
     /// Time that a segment takes from one site to another.
-    pub(super) distance: Duration,
+    pub(crate) distance: Duration,
     /// Interval of comparisons, within sites and between them.
-    pub(super) mends_every: Duration,
-    pub(super) mistake: Option<Mistake>,
+    pub(crate) mends_every: Duration,
+    pub(crate) mistake: Option<Mistake>,
 }
 
 /// All sites in one world.
-pub(super) struct Group {
-    pub(super) world: World,
-    pub(super) sites: Rc<[Site]>,
-    pub(super) timeline: Timeline,
-    pub(super) trace: Arc<Trace>,
+pub(crate) struct Group {
+    pub(crate) world: World,
+    pub(crate) sites: Rc<[Site]>,
+    pub(crate) timeline: Timeline,
+    pub(crate) trace: Arc<Trace>,
     distance: Duration,
     clients: mpsc::UnboundedSender<Pin<Box<dyn Future<Output = ()>>>>,
     _guards: (Seeded, Still),
@@ -61,7 +74,7 @@ pub(super) struct Group {
 
 impl Group {
     /// Starts the sites, and waits until they have met.
-    pub(super) fn start(setup: &Setup) -> Result<Self, Broken> {
+    pub(crate) fn start(setup: &Setup) -> Result<Self, Broken> {
         let guards = (make(setup.mistake), Still::begin());
         count_panics();
         let timeline = Timeline::driven();
@@ -96,13 +109,20 @@ impl Group {
             _guards: guards,
         };
         group.connect();
-        group.run(async move { join_all(sites.iter().map(Site::found)).await })?;
+        let first = sites.len() - usize::from(setup.ties == Ties::LastJoins);
+        group.run(async move { join_all(sites[..first].iter().map(Site::found)).await })?;
         group.wait(MEETING)?;
         Ok(group)
     }
 
+    /// Founds the site that joins.
+    pub(crate) fn found_last(&mut self) -> Result<(), Broken> {
+        let sites = self.sites.clone();
+        self.run(async move { sites[sites.len() - 1].found().await })
+    }
+
     /// Repairs all links between sites.
-    pub(super) fn connect(&mut self) {
+    pub(crate) fn connect(&mut self) {
         self.world.note("all sites are connected");
         for site in 0..self.sites.len() {
             self.set_links(site, Far::Takes(self.distance));
@@ -110,12 +130,12 @@ impl Group {
     }
 
     /// Cuts a site off from all others.
-    pub(super) fn cut_off(&mut self, site: usize) {
+    pub(crate) fn cut_off(&mut self, site: usize) {
         self.world.note(&format!("site {site} is cut off"));
         self.set_links(site, Far::Cut);
     }
 
-    pub(super) fn set_links(&mut self, site: usize, far: Far) {
+    pub(crate) fn set_links(&mut self, site: usize, far: Far) {
         let (own, all) = (&self.sites[site].machines, self.world.machines().len());
         for other in (0..all).filter(|other| !own.contains(other)) {
             own.clone()
@@ -124,7 +144,7 @@ impl Group {
     }
 
     /// Starts a client, which runs while time passes.
-    pub(super) fn spawn<T: 'static>(
+    pub(crate) fn spawn<T: 'static>(
         &self,
         client: impl Future<Output = T> + 'static,
     ) -> oneshot::Receiver<T> {
@@ -136,7 +156,7 @@ impl Group {
     }
 
     /// Lets time pass until a client has ended, and returns its result.
-    pub(super) fn join<T>(&mut self, mut result: oneshot::Receiver<T>) -> Result<T, Broken> {
+    pub(crate) fn join<T>(&mut self, mut result: oneshot::Receiver<T>) -> Result<T, Broken> {
         let latest = self.world.now() + CLIENTS_END;
         while self.world.now() < latest {
             self.world.step()?;
@@ -148,7 +168,7 @@ impl Group {
     }
 
     /// Runs a client to its end.
-    pub(super) fn run<T: 'static>(
+    pub(crate) fn run<T: 'static>(
         &mut self,
         client: impl Future<Output = T> + 'static,
     ) -> Result<T, Broken> {
@@ -157,7 +177,7 @@ impl Group {
     }
 
     /// Sends requests to a node, each this long after the one before began. All must succeed.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         at: usize,
         all: Vec<Asked>,
@@ -181,7 +201,7 @@ impl Group {
     }
 
     /// Lets this much time pass.
-    pub(super) fn wait(&mut self, time: Duration) -> Result<(), Broken> {
+    pub(crate) fn wait(&mut self, time: Duration) -> Result<(), Broken> {
         let ends = self.world.now() + time;
         while self.world.now() < ends {
             self.world.step()?;
@@ -190,7 +210,7 @@ impl Group {
     }
 
     /// Lets time pass until a promise is kept. Fails if that takes longer than `within`.
-    pub(super) fn eventually(
+    pub(crate) fn eventually(
         &mut self,
         within: Duration,
         promise: impl Fn(&Self) -> Result<(), Broken>,
@@ -202,8 +222,17 @@ impl Group {
         promise(self)
     }
 
+    /// Returns the end of a run, and prints what led to it unless it was `expected`.
+    pub(crate) fn judge(&self, ended: Result<(), Broken>, expected: bool) -> Result<(), Broken> {
+        let ended = ended.and_then(|()| no_panics());
+        if let (Err(broken), false) = (&ended, expected) {
+            self.print_trace(broken);
+        }
+        ended
+    }
+
     /// Prints the faults, and what happened to the key that a promise is broken for.
-    pub(super) fn print_trace(&self, broken: &Broken) {
+    pub(crate) fn print_trace(&self, broken: &Broken) {
         let is_wanted = |line: &str| {
             let is_rare = ["==", "starts", "exits", "killed"].map(|word| line.contains(word));
             let mut words = line.split([' ', ':', ',']);
@@ -215,7 +244,7 @@ impl Group {
     }
 
     /// Returns how many bytes all nodes have written in calls to other sites.
-    pub(super) fn sent(&self) -> usize {
+    pub(crate) fn sent(&self) -> usize {
         let machines = self.world.machines().iter();
         machines.map(|it| it.wires().sent_to_sites()).sum()
     }
@@ -233,7 +262,7 @@ fn machines(
         let chance = Chance::new(setup.seed, &format!("disk {number}"));
         let disk = SimDisk::new(id_of(number), chance, Arc::new(Unobserved));
         disk.write_into(trace.clone(), &format!("n{number}"));
-        let settings = site.settings(sites, setup.mends_every);
+        let settings = site.settings(sites, setup);
         Machine::new(
             number,
             (setup.seed, settings),
@@ -245,12 +274,12 @@ fn machines(
     machines.collect()
 }
 
-pub(super) fn key(name: impl Into<String>) -> Key {
+pub(crate) fn key(name: impl Into<String>) -> Key {
     Key::new(name.into()).expect("a short key")
 }
 
 /// Returns a request in the keyspace with siblings, at quorum and without a context.
-pub(super) fn request(key: Key, what: What) -> Asked {
+pub(crate) fn request(key: Key, what: What) -> Asked {
     Asked {
         client: u64::MAX,
         keyspace: KeyspaceName::kv(),
@@ -261,5 +290,18 @@ pub(super) fn request(key: Key, what: What) -> Asked {
             ..Terms::default()
         },
         replicas: 3,
+    }
+}
+
+/// Runs a scenario without mistakes, and with each of these. It must keep its promises in the first run only.
+pub(crate) fn check<M: Copy + Debug>(
+    mistakes: &[M],
+    run: impl Fn(Option<M>) -> Result<(), Broken>,
+) {
+    run(None).unwrap_or_else(|broken| panic!("{broken}"));
+    for mistake in mistakes {
+        let found = run(Some(*mistake)).err();
+        let found = found.unwrap_or_else(|| panic!("{mistake:?} is not found"));
+        println!("| `{mistake:?}` | {} |", found.rule);
     }
 }

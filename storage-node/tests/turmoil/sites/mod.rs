@@ -8,9 +8,11 @@
 //! | [`promises`] | what must hold between sites |
 //! | [`storms`] | runs from seeds, with the faults of a single cluster at all sites |
 //! | [`scenarios`] | fixed sequences, each with the mistakes that it must find |
+//! | [`joining`] | the same for a site that joins |
 
-mod group;
+pub(crate) mod group;
+mod joining;
 mod promises;
 mod scenarios;
-mod site;
+pub(crate) mod site;
 mod storms;

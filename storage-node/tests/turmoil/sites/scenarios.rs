@@ -8,46 +8,37 @@ use annulus_causality::VersionVector;
 use annulus_node::simulation::{Mistake, REAP_AGE, SyncTakes};
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 
-use super::group::{Group, Setup, key, request};
+use super::group::{self, Group, Setup, Ties, key, request};
 use super::promises::Name;
 use super::site::{Shape, THREE};
 use crate::asking::What;
 use crate::broken::Broken;
-use crate::panics::no_panics;
 use crate::recording::{Answer, Asked};
 use crate::world::Far;
 
 /// Time that a segment takes from one site to the other.
-const DISTANCE: Duration = Duration::from_millis(40);
+pub(super) const DISTANCE: Duration = Duration::from_millis(40);
 
 /// Time within which a write reaches the other site, if nothing is in its way.
 const SOON: Duration = Duration::from_secs(3);
 
 /// Time within which it does after a fault that has to be noticed first.
-const LATER: Duration = Duration::from_secs(45);
+pub(super) const LATER: Duration = Duration::from_secs(45);
 
 /// Runs a scenario without mistakes, and with each of these. The second site has this shape.
 fn check(scenario: fn(&mut Group) -> Result<(), Broken>, other: Shape, mistakes: &[Mistake]) {
-    let run = |mistake| {
+    group::check(mistakes, |mistake| {
         let mut group = Group::start(&Setup {
             seed: 1,
             shapes: vec![THREE, other],
+            ties: Ties::Shared,
             distance: DISTANCE,
             mends_every: Duration::from_secs(24 * 3600),
             mistake,
         })?;
-        let ended = scenario(&mut group).and_then(|()| no_panics());
-        if let (Err(broken), None) = (&ended, mistake) {
-            group.print_trace(broken);
-        }
-        ended
-    };
-    run(None).unwrap_or_else(|broken| panic!("{broken}"));
-    for mistake in mistakes {
-        let found = run(Some(*mistake)).err();
-        let found = found.unwrap_or_else(|| panic!("{mistake:?} is not found"));
-        println!("| `{mistake:?}` | {} |", found.rule);
-    }
+        let ended = scenario(&mut group);
+        group.judge(ended, mistake.is_some())
+    });
 }
 
 fn put(key: &Key, value: &str) -> Asked {
@@ -59,7 +50,7 @@ fn name(key: &Key) -> Name {
 }
 
 /// Writes keys through a node, this long apart. Returns what each write knew.
-fn write(
+pub(super) fn write(
     group: &mut Group,
     at: usize,
     (keys, value): (&[Key], &str),
@@ -76,7 +67,7 @@ fn clock(answer: Answer) -> VersionVector {
     }
 }
 
-fn keys(count: usize, bytes: usize) -> Vec<Key> {
+pub(super) fn keys(count: usize, bytes: usize) -> Vec<Key> {
     let padded = |number| key(format!("{number:0bytes$}"));
     (0..count).map(padded).collect()
 }

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use uuid::Uuid;
 
+use super::group::{Setup, Ties};
 use crate::calls::connect;
 use crate::wire::SITES_PORT;
 
@@ -25,14 +26,14 @@ const VISITS_EVERY: Duration = Duration::from_millis(500);
 
 /// Size of a site.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shape {
-    pub(super) nodes: u16,
-    pub(super) replicas: u8,
-    pub(super) partitions: u32,
+pub(crate) struct Shape {
+    pub(crate) nodes: u16,
+    pub(crate) replicas: u8,
+    pub(crate) partitions: u32,
 }
 
 /// Three nodes, each with a copy of everything.
-pub(super) const THREE: Shape = Shape {
+pub(crate) const THREE: Shape = Shape {
     nodes: 3,
     replicas: 3,
     partitions: 8,
@@ -40,17 +41,17 @@ pub(super) const THREE: Shape = Shape {
 
 /// One cluster of a group.
 #[derive(Debug)]
-pub(super) struct Site {
-    pub(super) name: String,
+pub(crate) struct Site {
+    pub(crate) name: String,
     /// Positions of its machines among those of all sites.
-    pub(super) machines: Range<usize>,
-    pub(super) replicas: usize,
-    placement: Placement,
+    pub(crate) machines: Range<usize>,
+    pub(crate) replicas: usize,
+    pub(crate) placement: Placement,
 }
 
 impl Site {
     /// Creates a site whose machines follow `before` others. Its id and its hash seed are its own.
-    pub(super) fn new(before: u16, shape: Shape) -> Self {
+    pub(crate) fn new(before: u16, shape: Shape) -> Self {
         let partitions = PartitionCount::new(shape.partitions).expect("a power of two");
         let row = |first: u16| (0..shape.replicas).map(move |place| first + u16::from(place));
         let places = partitions.ids().flat_map(|partition| row(partition.0));
@@ -75,7 +76,7 @@ impl Site {
     }
 
     /// Returns the positions of a key's owners, and the key's stored form.
-    pub(super) fn locate(&self, keyspace: &KeyspaceName, key: &Key) -> (Vec<usize>, Vec<u8>) {
+    pub(crate) fn locate(&self, keyspace: &KeyspaceName, key: &Key) -> (Vec<usize>, Vec<u8>) {
         // The conflict policy has no part in where a key is.
         let rules = Keyspace::new(keyspace.clone(), ConflictPolicy::Siblings);
         let address = KeyAddress::of(&self.placement, Arc::new(rules), key.clone());
@@ -84,18 +85,21 @@ impl Site {
         (owners.collect(), address.stored_bytes().to_vec())
     }
 
-    /// Returns the settings of the site's nodes. `mends_every`: interval of comparisons, within sites and between them.
-    pub(super) fn settings(&self, all: &[Self], mends_every: Duration) -> String {
-        let others = all.iter().filter(|other| other.name != self.name);
+    /// Returns the settings of the site's nodes.
+    pub(crate) fn settings(&self, all: &[Self], setup: &Setup) -> String {
+        let is_last = all.last().is_some_and(|last| last.name == self.name);
+        let joins = is_last && setup.ties == Ties::LastJoins;
+        let others = all.iter().filter(|_| setup.ties != Ties::Apart);
+        let others = others.filter(|other| other.name != self.name);
         let others = others.map(|other| {
             let address = |at: usize| format!("n{}:{SITES_PORT}", at + 1);
             let addresses: Vec<_> = other.machines.clone().map(address).collect();
             format!("{}: {addresses:?}", other.name)
         });
         let others = others.collect::<Vec<_>>().join(", ");
-        let (name, every, age) = (&self.name, mends_every.as_secs(), REAP_AGE.as_secs());
+        let (name, every, age) = (&self.name, setup.mends_every.as_secs(), REAP_AGE.as_secs());
         format!(
-            "sites: {{name: {name}, listen: '127.0.0.1:{SITES_PORT}', others: {{{others}}}, \
+            "sites: {{name: {name}, join: {joins}, listen: '127.0.0.1:{SITES_PORT}', others: {{{others}}}, \
              keyspaces: [kv, data, {UNSYNCED_KEYSPACE}], notes_bytes: 65536, compare_interval: {every}s}}, \
              anti_entropy: {{interval: {every}s, bound: 1day}}, \
              reaping: {{age: {age}s, max_clock_skew: 2s, interval: 2s}}, \
@@ -104,7 +108,7 @@ impl Site {
     }
 
     /// Hands each node the placement, as an operator does. A node keeps it on its disk.
-    pub(super) async fn found(&self) {
+    pub(crate) async fn found(&self) {
         for at in self.machines.clone() {
             while !matches!(timeout(VISITS_EVERY, self.visit(at)).await, Ok(Ok(true))) {
                 sleep(VISITS_EVERY / 10).await;

@@ -12,7 +12,7 @@ use annulus_proto::model::{Consistency, KeyspaceName};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::group::{Group, Setup, key, request};
+use super::group::{Group, Setup, Ties, key, request};
 use super::promises::Name;
 use super::site::{Shape, Site, THREE};
 use crate::asking::{Asker, Subject, What, all_keys};
@@ -21,7 +21,7 @@ use crate::clients::Lines;
 use crate::faults::Faults;
 use crate::outside::number;
 use crate::panics::no_panics;
-use crate::plan::{Fault, Plan};
+use crate::plan::Plan;
 use crate::recording::{Answer, Asked, Recording};
 use crate::session::Session;
 use crate::{copies, judgement};
@@ -132,21 +132,11 @@ fn setup_of(seed: u64) -> Setup {
     Setup {
         seed,
         shapes: [THREE].into_iter().chain(others).collect(),
+        ties: Ties::Shared,
         distance: Duration::from_millis(chance.within(10..100)),
         mends_every: Duration::from_secs(5),
         mistake: None,
     }
-}
-
-/// Returns the faults of a seed, without those that a site of one node or a placement that stays can't have.
-fn plan_of(seed: u64) -> Plan {
-    let mut plan = Plan::of(seed);
-    plan.faults
-        .retain(|fault| !matches!(fault, Fault::Jump | Fault::NewEpoch));
-    plan.faults.extend([Fault::Kill, Fault::Mend]);
-    plan.calm_ms = (500, plan.calm_ms.1 * 3);
-    plan.lasts *= 4;
-    plan
 }
 
 /// Lets clients work under faults and cuts. Returns what they have recorded.
@@ -178,7 +168,7 @@ fn storm(group: &mut Group, seed: u64) -> Result<Rc<Arena>, Broken> {
     let count = 2 * arena.sites.len();
     let mut clients: Vec<_> = (0..count).map(|it| group.spawn(client(it).run())).collect();
     clients.push(group.spawn(client(count).write_everywhere()));
-    let (plan, chance) = (plan_of(seed), Chance::new(seed, "cuts"));
+    let (plan, chance) = (Plan::of_clusters(seed), Chance::new(seed, "cuts"));
     let mut faults = Faults::new(&plan, Arc::default());
     let mut next_cut = group.world.now() + Duration::from_secs(chance.within(1..10));
     while group.world.now() < plan.lasts {

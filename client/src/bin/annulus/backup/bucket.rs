@@ -5,15 +5,16 @@ use std::iter::successors;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use annulus_backup::{Files, Found};
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use futures::future::LocalBoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _};
 
-use super::store::Found;
 use crate::clock;
 
 /// Timeout of one request; failed requests are retried.
@@ -22,6 +23,74 @@ const TIMEOUT: &str = "5m";
 /// A place for backups in an S3 bucket.
 #[derive(Debug, Clone)]
 pub(super) struct Bucket(pub(super) Arc<dyn ObjectStore>);
+
+impl Files for Bucket {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let written = self.0.put(&Path::from(name), content.into()).await;
+            written
+                .map_err(|error| told(&error))
+                .with_context(|| format!("write {name}"))?;
+            Ok(())
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Option<Bytes>>> {
+        Box::pin(async move {
+            let read = || format!("read {name}");
+            match self.0.get(&Path::from(name)).await {
+                Ok(found) => {
+                    let content = found.bytes().await.map_err(|error| told(&error));
+                    Ok(Some(content.with_context(read)?))
+                }
+                Err(Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(told(&error)).with_context(read),
+            }
+        })
+    }
+
+    fn files<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<Found>>> {
+        Box::pin(async move {
+            let now = clock::wall();
+            let found = |file: ObjectMeta| {
+                let written = SystemTime::from(file.last_modified);
+                Found {
+                    name: file.location.filename().unwrap_or_default().to_owned(),
+                    bytes: file.size,
+                    age: now.duration_since(written).unwrap_or_default(),
+                }
+            };
+            let files = self.0.list(Some(&Path::from(folder)));
+            let files = files.map_ok(found).try_collect::<Vec<_>>().await;
+            files
+                .map_err(|error| told(&error))
+                .with_context(|| format!("list {folder}"))
+        })
+    }
+
+    fn folders<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<String>>> {
+        Box::pin(async move {
+            let path = Path::from(folder);
+            let listed = self.0.list_with_delimiter(Some(&path)).await;
+            let listed = listed
+                .map_err(|error| told(&error))
+                .with_context(|| format!("list {folder}"))?;
+            let names = listed.common_prefixes.iter().filter_map(Path::filename);
+            Ok(names.map(str::to_owned).collect())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            match self.0.delete(&Path::from(name)).await {
+                Err(error) if !matches!(error, Error::NotFound { .. }) => {
+                    Err(told(&error)).with_context(|| format!("remove {name}"))
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+}
 
 impl Bucket {
     /// Opens `bucket` or `bucket/prefix`. Endpoint and credentials come from the usual environment variables of S3
@@ -39,67 +108,6 @@ impl Bucket {
             .build();
         let bucket = bucket.map_err(|error| error.to_string())?;
         Ok(Self(Arc::new(PrefixStore::new(bucket, prefix))))
-    }
-
-    /// Writes a file.
-    pub(super) async fn put(&self, name: &str, content: Bytes) -> anyhow::Result<()> {
-        let written = self.0.put(&Path::from(name), content.into()).await;
-        written
-            .map_err(|error| told(&error))
-            .with_context(|| format!("write {name}"))?;
-        Ok(())
-    }
-
-    /// Reads a file; `None` where there is none.
-    pub(super) async fn get(&self, name: &str) -> anyhow::Result<Option<Bytes>> {
-        let read = || format!("read {name}");
-        match self.0.get(&Path::from(name)).await {
-            Ok(found) => {
-                let content = found.bytes().await.map_err(|error| told(&error));
-                Ok(Some(content.with_context(read)?))
-            }
-            Err(Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(told(&error)).with_context(read),
-        }
-    }
-
-    /// Returns the files in a folder.
-    pub(super) async fn files(&self, folder: &str) -> anyhow::Result<Vec<Found>> {
-        let now = clock::wall();
-        let found = |file: ObjectMeta| {
-            let written = SystemTime::from(file.last_modified);
-            Found {
-                name: file.location.filename().unwrap_or_default().to_owned(),
-                bytes: file.size,
-                age: now.duration_since(written).unwrap_or_default(),
-            }
-        };
-        let files = self.0.list(Some(&Path::from(folder)));
-        let files = files.map_ok(found).try_collect::<Vec<_>>().await;
-        files
-            .map_err(|error| told(&error))
-            .with_context(|| format!("list {folder}"))
-    }
-
-    /// Returns the names of the folders in a folder.
-    pub(super) async fn folders(&self, folder: &str) -> anyhow::Result<Vec<String>> {
-        let path = Path::from(folder);
-        let listed = self.0.list_with_delimiter(Some(&path)).await;
-        let listed = listed
-            .map_err(|error| told(&error))
-            .with_context(|| format!("list {folder}"))?;
-        let names = listed.common_prefixes.iter().filter_map(Path::filename);
-        Ok(names.map(str::to_owned).collect())
-    }
-
-    /// Removes a file, if it is there.
-    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        match self.0.delete(&Path::from(name)).await {
-            Err(error) if !matches!(error, Error::NotFound { .. }) => {
-                Err(told(&error)).with_context(|| format!("remove {name}"))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -5,77 +5,80 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use annulus_backup::{Files, Found, UNFINISHED};
 use anyhow::Context as _;
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use rand::RngCore as _;
 
-use super::store::Found;
 use crate::clock;
 use crate::dev::replace_by;
-
-/// Suffix of files that are being written, or whose writing was interrupted.
-pub(super) const UNFINISHED: &str = ".new";
 
 /// A place for backups in a folder.
 #[derive(Debug, Clone)]
 pub(super) struct Folder(pub(super) PathBuf);
 
-impl Folder {
-    /// Writes a file. It is safely on disk when this returns.
-    pub(super) async fn put(&self, name: &str, content: Bytes) -> anyhow::Result<()> {
-        let path = self.0.join(name);
-        off_runtime(move || {
-            let folder = path.parent().unwrap_or(Path::new("."));
-            fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
-            // A random name, because two backups may write the same object at the same time.
-            let half = format!("{:016x}{UNFINISHED}", clock::random().next_u64());
-            replace_by(&folder.join(half), &path, &content)
+impl Files for Folder {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let path = self.0.join(name);
+            off_runtime(move || {
+                let folder = path.parent().unwrap_or(Path::new("."));
+                fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
+                // A random name, because two backups may write the same object at the same time.
+                let half = format!("{:016x}{UNFINISHED}", clock::random().next_u64());
+                replace_by(&folder.join(half), &path, &content)
+            })
+            .await
         })
-        .await
     }
 
-    /// Reads a file; `None` where there is none.
-    pub(super) async fn get(&self, name: &str) -> anyhow::Result<Option<Bytes>> {
-        let path = self.0.join(name);
-        off_runtime(move || match fs::read(&path) {
-            Ok(content) => Ok(Some(content.into())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+    fn get<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Option<Bytes>>> {
+        Box::pin(async move {
+            let path = self.0.join(name);
+            off_runtime(move || match fs::read(&path) {
+                Ok(content) => Ok(Some(content.into())),
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+            })
+            .await
         })
-        .await
     }
 
-    /// Returns the files in a folder, in no particular order.
-    pub(super) async fn files(&self, folder: &str) -> anyhow::Result<Vec<Found>> {
-        let now = clock::wall();
-        self.look(folder, move |entry| file(entry, now)).await
+    fn files<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<Found>>> {
+        Box::pin(async move {
+            let now = clock::wall();
+            self.look(folder, move |entry| file(entry, now)).await
+        })
     }
 
-    /// Returns the names of the folders in a folder, in no particular order.
-    pub(super) async fn folders(&self, folder: &str) -> anyhow::Result<Vec<String>> {
-        self.look(folder, name_of_folder).await
+    fn folders<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<String>>> {
+        Box::pin(async move { self.look(folder, name_of_folder).await })
     }
 
-    /// Removes a file if it exists, and folders that are empty afterwards.
-    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let (root, path) = (self.0.clone(), self.0.join(name));
-        off_runtime(move || {
-            if let Err(error) = fs::remove_file(&path)
-                && error.kind() != ErrorKind::NotFound
-            {
-                return Err(error).with_context(|| format!("remove {}", path.display()));
-            }
-            let folders = path.ancestors().skip(1);
-            for folder in folders.take_while(|folder| *folder != root) {
-                if fs::remove_dir(folder).is_err() {
-                    break; // something is in it
+    fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let (root, path) = (self.0.clone(), self.0.join(name));
+            off_runtime(move || {
+                if let Err(error) = fs::remove_file(&path)
+                    && error.kind() != ErrorKind::NotFound
+                {
+                    return Err(error).with_context(|| format!("remove {}", path.display()));
                 }
-            }
-            Ok(())
+                let folders = path.ancestors().skip(1);
+                for folder in folders.take_while(|folder| *folder != root) {
+                    if fs::remove_dir(folder).is_err() {
+                        break; // something is in it
+                    }
+                }
+                Ok(())
+            })
+            .await
         })
-        .await
     }
+}
 
+impl Folder {
     async fn look<T: Send + 'static>(
         &self,
         folder: &str,

@@ -1,11 +1,9 @@
 //! `annulus backup list`: shows the backups in a place.
 
+use annulus_backup::{Catalogue, Manifest, text_of_ms};
 use serde::Serialize;
 
-use super::catalogue::Catalogue;
-use super::format::Manifest;
 use super::place::Place;
-use super::text_of_ms;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
 use crate::text;

@@ -7,12 +7,12 @@
 //! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it is not backed
 //! up.
 
+use annulus_backup::{Kept, PATIENCE, PAUSE};
 use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
 use anyhow::{Context as _, bail};
 use tokio::time::sleep;
 
-use super::keyspaces::{self, Kept};
-use super::nodes::{PATIENCE, PAUSE};
+use super::keyspaces;
 use crate::clock;
 use crate::exit::UsageError;
 
@@ -127,13 +127,20 @@ fn is_mark(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::keyspaces::tests::kept;
     use super::*;
+
+    fn kept(name: &str) -> Kept {
+        Kept {
+            name: name.to_owned(),
+            stored: name.to_owned(),
+            rules: KeyspaceRules::default(),
+        }
+    }
 
     const BACKUP: &str = "20260102T030405Z-89abcdef";
 
     fn asked(there: &[&str], has_keys: bool, goes_on: bool) -> Result<bool, String> {
-        let there: Vec<Kept> = there.iter().map(|name| kept(name, 0)).collect();
+        let there: Vec<Kept> = there.iter().map(|name| kept(name)).collect();
         let own = mark_of(BACKUP).unwrap();
         is_set(&own, &there, has_keys, goes_on).map_err(|error| error.to_string())
     }
@@ -161,7 +168,7 @@ mod tests {
         }
         let users = ["restoring-chairs", "restoring-20250102t030405z-89abcdefg"];
         assert_eq!(asked(&users, false, false), Ok(false));
-        assert!(check_none(&users.map(|name| kept(name, 0))).is_ok());
-        assert!(check_none(&[kept(other, 0)]).is_err());
+        assert!(check_none(&users.map(kept)).is_ok());
+        assert!(check_none(&[kept(other)]).is_err());
     }
 }

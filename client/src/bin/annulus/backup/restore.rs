@@ -1,23 +1,20 @@
 //! `annulus backup restore`: restores a whole backup into a new cluster. `rewrite` restores one keyspace into a running
 //! one.
 
-use std::collections::BTreeMap;
-
+use annulus_backup::{Damage, Manifest, Nodes, Reading, restore, text_of_ms};
 use annulus_client::KeyspaceName;
-use annulus_proto::admin::v1::{KeyRecord, ListVnodesRequest};
+use annulus_proto::admin::v1::ListVnodesRequest;
 use annulus_ring::Placement;
 use anyhow::{Context as _, bail};
-use futures::future::try_join_all;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::format::Manifest;
+use super::chosen::Chosen;
+use super::cluster::Reached;
 use super::marks::{self, INSTEAD};
-use super::nodes::{Held, Nodes};
 use super::progress::Progress;
-use super::reading::{Chosen, Damage, Reading};
 use super::rewrite::{self, Rewrite};
-use super::{keyspaces, report, text_of_ms};
+use super::{keyspaces, report};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
@@ -76,13 +73,15 @@ pub(super) async fn run(
         manifest: &manifest,
         keyspace: command.keyspace.as_ref().map(KeyspaceName::as_str),
         rate: &command.chosen.rate(),
-        progress: &Progress::new("restored", manifest.lists.len()),
+        watcher: &Progress::default(),
     };
     if let Some(keyspace) = &command.keyspace {
         return rewrite::run(&client, format, &reading, (keyspace, &command.rewrite)).await;
     }
-    let nodes = Nodes::of(client.clone(), connection.caller()?).await?;
-    let has_keys = holds_keys(&nodes.held().await.placement, &manifest).await?;
+    let cluster = Reached::by(client.clone(), connection)?;
+    let nodes = Nodes::of(cluster, reading.watcher).await?;
+    nodes.check_willing().await?;
+    let has_keys = holds_keys(client.ring().await?.as_ref(), &manifest).await?;
     let mark = marks::mark_of(&manifest.id)?;
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
     if let Err(error) = keyspaces::make(&client, &manifest.keyspaces).await {
@@ -97,15 +96,7 @@ pub(super) async fn run(
             Err(left) => error.context(left),
         });
     }
-    // The location of keys depends on the internal names that the cluster's nodes give to keyspaces.
-    let there = keyspaces::all(&client).await?;
-    let there = there
-        .iter()
-        .map(|it| (it.name.as_str(), it.stored.as_str()));
-    let there: BTreeMap<&str, &str> = there.collect();
-    let damaged =
-        reading.each(async |records: Vec<KeyRecord>| merge(&nodes, &there, &records).await);
-    let damaged = damaged
+    let damaged = restore(&reading, &nodes, &keyspaces::all(&client).await?)
         .await
         .context("not all is restored; the same command with --continue goes on")?;
     if damaged.is_empty() {
@@ -153,30 +144,4 @@ async fn holds_keys(placement: &Placement, manifest: &Manifest) -> anyhow::Resul
             .sum::<u64>();
     }
     Ok(keys > 0)
-}
-
-/// Merges keys into all of their owners' copies. They are on disk everywhere when this returns.
-async fn merge(
-    nodes: &Nodes,
-    there: &BTreeMap<&str, &str>,
-    records: &[KeyRecord],
-) -> anyhow::Result<()> {
-    let merged = nodes.insist(async |held: &Held| {
-        let placement = &held.placement;
-        let mut shares = vec![Vec::new(); placement.nodes().len()];
-        for record in records {
-            let given = record.keyspace.as_str();
-            let keyspace = there.get(given).copied().unwrap_or(given);
-            let (partition, _) = placement.locate(keyspace, &record.key);
-            for owner in placement.write_sets(partition).targets() {
-                shares[usize::from(owner.0)].push(record.clone());
-            }
-        }
-        let shares = placement.node_indexes().zip(shares);
-        let shares = shares.filter(|(_, share)| !share.is_empty());
-        let merges = shares.map(|(owner, share)| held.merge(owner, share));
-        try_join_all(merges).await?;
-        anyhow::Ok(())
-    });
-    merged.await
 }

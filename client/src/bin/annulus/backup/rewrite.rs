@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
     Client, ClientError, Condition, ErrorCode, GetOptions, Key, KeyspaceName, PutOptions,
@@ -15,9 +16,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use serde::Serialize;
 
-use super::keyspaces::{self, Kept};
-use super::reading::{Damage, Reading};
-use super::report;
+use super::{keyspaces, report};
 use crate::clock;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format};
@@ -100,7 +99,9 @@ pub(super) async fn run(
         overwrite: how.overwrite,
         tally: Tally::default(),
     };
-    let damaged = reading.each(async |records: Vec<KeyRecord>| writing.all(records).await);
+    let damaged = reading.each("restored", async |records: Vec<KeyRecord>| {
+        writing.all(records).await
+    });
     let damaged = damaged
         .await
         .context("not all is written; the same command again goes on, once it can")?;

@@ -12,6 +12,7 @@ use std::path::Path;
 use annulus_ring::{Node, NodeId, Placement, PlacementDocument};
 use anyhow::Context;
 use serde::Serialize;
+use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::layout::{Layout, NodeOrdinal, node_name};
@@ -74,6 +75,15 @@ fn write_config(layout: &Layout, node: NodeOrdinal) -> anyhow::Result<()> {
     let yaml = output::yaml(&layout.config(node)).context("write a configuration")?;
     let text = format!("{CONFIG_HEAD}{yaml}");
     replace(&layout.config_file(node), text.as_bytes())
+}
+
+/// Reads the further fields for the nodes' configuration from a file, if there is one.
+pub(super) fn read_settings(path: Option<&Path>) -> anyhow::Result<Map<String, Value>> {
+    let Some(path) = path else {
+        return Ok(Map::new());
+    };
+    let read = || anyhow::Ok(serde_saphyr::from_str(&fs::read_to_string(path)?)?);
+    read().with_context(|| format!("--settings: read {}", path.display()))
 }
 
 /// Reads the placement of the ring in this directory; `None` if the ring has not been founded.

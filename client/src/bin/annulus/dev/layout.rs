@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use annulus_ring::{NodeAddresses, Placement, Zone};
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 /// Largest number of nodes of a local ring.
 pub(crate) const MAX_NODES: u16 = 64;
@@ -21,6 +22,8 @@ pub(crate) struct Layout {
     dir: PathBuf,
     base_port: u16,
     is_encrypted: bool,
+    /// Further fields of each node's configuration.
+    settings: Map<String, Value>,
 }
 
 /// Index of a node, counted from 0. People see its [`number`], counted from 1.
@@ -38,6 +41,8 @@ pub(crate) struct NodeConfig {
     storage: Storage,
     redis: Redis,
     keyspaces: Keyspaces,
+    #[serde(flatten)]
+    more: Map<String, Value>,
 }
 
 #[derive(Debug, Serialize)]
@@ -109,6 +114,7 @@ impl Layout {
             dir: dir.to_owned(),
             base_port,
             is_encrypted: false,
+            settings: Map::new(),
         })
     }
 
@@ -117,6 +123,15 @@ impl Layout {
         Self {
             is_encrypted: true,
             ..self
+        }
+    }
+
+    /// Returns the layout with further fields for each node's configuration. Fails for those that it sets itself.
+    pub(crate) fn with(self, settings: Map<String, Value>) -> Result<Self, String> {
+        let own = serde_json::to_value(self.clone().encrypted().config(0)).unwrap_or_default();
+        match settings.keys().find(|field| own.get(field).is_some()) {
+            Some(field) => Err(format!("--settings: a local ring sets `{field}` itself")),
+            None => Ok(Self { settings, ..self }),
         }
     }
 
@@ -203,7 +218,13 @@ impl Layout {
     /// Returns the content of a node's configuration file.
     pub(crate) fn config(&self, node: NodeOrdinal) -> NodeConfig {
         let [grpc, http, peer, admin, redis, redis_cluster] = self.ports(node).map(on_loopback);
+        let mut more = self.settings.clone();
+        if let Some(Value::Object(sites)) = more.get_mut("sites") {
+            let port = self.ports(node)[5].saturating_add(1);
+            sites.insert("listen".to_owned(), on_loopback(port).into());
+        }
         NodeConfig {
+            more,
             name: node_name(node),
             data_dir: self.data_dir(node),
             context_key_file: self.context_key_file(),
@@ -329,5 +350,16 @@ mod tests {
     fn zones_take_turns() {
         let zones: Vec<String> = (0..4).map(|node| zone(node, 3).0).collect();
         assert_eq!(zones, ["z1", "z2", "z3", "z1"]);
+    }
+
+    #[test]
+    fn settings_add_fields_and_each_node_has_its_own_port_for_sites() {
+        let with = |text| {
+            let layout = Layout::new(Path::new("ring"), 9600, 3).unwrap();
+            layout.with(serde_json::from_str(text).unwrap())
+        };
+        let config = with(r#"{"sites": {"name": "fra"}}"#).unwrap().config(1);
+        assert_eq!(config.more["sites"]["listen"], "127.0.0.1:9806");
+        assert!(with(r#"{"tls_dir": "x"}"#).unwrap_err().contains("tls_dir"));
     }
 }

@@ -3,37 +3,45 @@
 //! Temporary failures are retried with the newest placement, because nodes restart and partitions move while a command
 //! runs.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ptr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_client::{Client, Consistency, ErrorCode};
+use annulus_proto::admin::v1::copies_client::CopiesClient;
 use annulus_proto::admin::v1::{
     GetStatusResponse, KeyRecord, MergeStatesRequest, ReadStatesRequest, ReadStatesResponse,
     ReadSumsRequest, SliceSum,
 };
-use annulus_proto::model::RequestError;
+use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::read_status;
-use annulus_ring::{NodeIndex, PartitionId, Placement};
+use annulus_ring::{Node, NodeIndex, PartitionId, Placement};
+use futures::future::LocalBoxFuture;
+use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex as Lock;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status};
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+use uuid::Uuid;
 
-use super::objects::OBJECT_BYTES;
-use crate::admin::{self, Caller, Copies};
 use crate::clock;
-use crate::output::say;
+use crate::keyspaces::Kept;
+use crate::objects::OBJECT_BYTES;
+use crate::watcher::Watcher;
 
 /// Time for which temporary failures are retried.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Pause between two attempts.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
+pub const PAUSE: Duration = Duration::from_millis(250);
 
 /// Timeout for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Largest number of nodes that are asked for their status concurrently.
+const ASKED_AT_ONCE: usize = 32;
 
 /// Time after which the user is told what the command waits for, and then again and again.
 const TOLD_EVERY: Duration = Duration::from_secs(5);
@@ -45,27 +53,52 @@ const LOOKED_AT: Duration = Duration::from_secs(10);
 /// Smallest assumed size of a key, in bytes.
 const LEAST_KEY_BYTES: u64 = 16;
 
+/// Largest message with states of keys, in bytes: a key at its size limit, with some room.
+const MAX_STATES_BYTES: usize = 64 << 20;
+
+/// The way to a cluster.
+pub trait Cluster: Send + Sync {
+    /// Returns the present placement.
+    fn placement(&self) -> LocalBoxFuture<'_, anyhow::Result<Arc<Placement>>>;
+
+    /// Returns the keyspaces that a backup has to keep. Fails if the cluster should not be backed up now.
+    fn keyspaces(&self) -> LocalBoxFuture<'_, anyhow::Result<Vec<Kept>>>;
+
+    /// Returns a node's status, or why there is none. It must not wait for long.
+    fn status<'a>(
+        &'a self,
+        node: &'a Node,
+    ) -> LocalBoxFuture<'a, Result<GetStatusResponse, String>>;
+
+    /// Returns a connection to a node's admin port, which is made at the first call.
+    fn connect(&self, node: &Node) -> anyhow::Result<Channel>;
+
+    /// Puts the user's credentials on a call, if there are any.
+    fn sign(&self, _call: &mut MetadataMap) {}
+}
+
 /// Error of a request to one node.
 #[derive(Debug, thiserror::Error)]
 #[error("{node}: {error}")]
-pub(super) struct NodeFailed {
+pub(crate) struct NodeFailed {
     /// Name of the node.
-    pub(super) node: String,
+    pub(crate) node: String,
     error: RequestError,
 }
 
 /// The nodes of a cluster, with the placement that is currently known.
-pub(super) struct Nodes {
-    client: Client,
-    caller: Caller,
+pub struct Nodes<'a> {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) watcher: &'a dyn Watcher,
     held: Mutex<Arc<Held>>,
     /// Time of the last message about what the command waits for.
     told: Lock<Option<Instant>>,
 }
 
 /// A placement, with its nodes that answer.
-pub(super) struct Held {
-    pub(super) placement: Arc<Placement>,
+pub(crate) struct Held {
+    cluster: Arc<dyn Cluster>,
+    pub(crate) placement: Arc<Placement>,
     /// Each node of the placement, in its order, or the reason why it does not answer.
     members: Vec<Result<Member, String>>,
     asked: Instant,
@@ -73,32 +106,56 @@ pub(super) struct Held {
 
 #[derive(Clone)]
 struct Member {
-    copies: Copies,
+    copies: CopiesClient<Channel>,
     status: GetStatusResponse,
 }
 
-impl Nodes {
-    /// Returns the nodes of the cluster that the client is connected to.
-    pub(super) async fn of(client: Client, caller: Caller) -> anyhow::Result<Self> {
-        let held = Mutex::new(Arc::new(Held::ask(&client, &caller).await?));
+impl fmt::Debug for Nodes<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Nodes").finish_non_exhaustive()
+    }
+}
+
+impl<'a> Nodes<'a> {
+    /// Asks a cluster for its nodes. The watcher is told about all work with them.
+    pub async fn of(cluster: Arc<dyn Cluster>, watcher: &'a dyn Watcher) -> anyhow::Result<Self> {
         Ok(Self {
-            client,
-            caller,
-            held,
+            held: Mutex::new(Arc::new(Held::ask(cluster.clone()).await?)),
+            cluster,
+            watcher,
             told: Lock::default(),
         })
     }
 
+    /// Returns the id of the cluster.
+    pub async fn cluster_id(&self) -> Uuid {
+        self.held().await.placement.cluster_id()
+    }
+
+    /// Fails if a node says that the cluster is neither to be backed up nor restored into, as while it joins other sites.
+    pub async fn check_willing(&self) -> anyhow::Result<()> {
+        let (held, partition) = (self.held().await, PartitionId(0));
+        for owner in held.placement.owners(partition) {
+            match held.sums(*owner, partition).await {
+                Err(failed) if failed.error.code == ErrorCode::Conflict => {
+                    return Err(failed.into());
+                }
+                _ => {} // the work itself meets other failures, and waits for their end
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the last known placement and nodes.
-    pub(super) async fn held(&self) -> Arc<Held> {
+    pub(crate) async fn held(&self) -> Arc<Held> {
         self.held.lock().await.clone()
     }
 
     /// Asks the nodes again, unless that has happened since `seen`.
-    pub(super) async fn look_again(&self, seen: &Held) -> anyhow::Result<()> {
+    pub(crate) async fn look_again(&self, seen: &Held) -> anyhow::Result<()> {
         let mut held = self.held.lock().await;
         if ptr::eq(Arc::as_ptr(&held), seen) {
-            *held = Arc::new(Held::ask(&self.client, &self.caller).await?);
+            *held = Arc::new(Held::ask(self.cluster.clone()).await?);
         }
         Ok(())
     }
@@ -106,7 +163,7 @@ impl Nodes {
     /// Reports that some nodes of `seen` failed while the work went on without them. Checks all nodes again if the last
     /// check is old enough: each node that hangs costs a minute per request, so it is left out until it answers a
     /// status request.
-    pub(super) async fn some_failed(&self, seen: &Held) {
+    pub(crate) async fn some_failed(&self, seen: &Held) {
         if seen.asked.elapsed() >= LOOKED_AT {
             // If no node answers, the next piece of work reports it.
             let _ = self.look_again(seen).await;
@@ -114,17 +171,18 @@ impl Nodes {
     }
 
     /// Tells the user from time to time what the command has been waiting for since then.
-    pub(super) fn tell_wait(&self, since: Instant, what: &impl Display) {
+    pub(crate) fn tell_wait(&self, since: Instant, what: &impl Display) {
         let mut told = self.told.lock();
         if told.map_or(since, |told| told.max(since)).elapsed() >= TOLD_EVERY {
             *told = Some(clock::now());
             let left = PATIENCE.saturating_sub(since.elapsed()).as_secs();
-            say(format_args!("waiting for up to {left} s more: {what}"));
+            self.watcher
+                .say(&format!("waiting for up to {left} s more: {what}"));
         }
     }
 
     /// Does some work with the nodes. Temporary failures are retried for a minute after the first one.
-    pub(super) async fn insist<T>(
+    pub(crate) async fn insist<T>(
         &self,
         work: impl AsyncFn(&Held) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
@@ -155,18 +213,23 @@ fn may_pass(error: &anyhow::Error) -> bool {
 }
 
 impl Held {
-    async fn ask(client: &Client, caller: &Caller) -> anyhow::Result<Self> {
+    async fn ask(cluster: Arc<dyn Cluster>) -> anyhow::Result<Self> {
         let asked = clock::now();
-        let placement = client.ring().await?;
-        let mut members = vec![Err("is not asked yet".to_owned()); placement.nodes().len()];
-        for (node, status) in admin::statuses(&placement).await {
-            if let Some(index) = placement.index_of(node.id) {
-                let copies = admin::copies(&node.addresses.admin, caller)?;
-                let member = status.map(|status| Member { copies, status });
-                members[usize::from(index.0)] = member;
-            }
+        let placement = cluster.placement().await?;
+        let statuses = placement.nodes().iter().map(|node| cluster.status(node));
+        let statuses: Vec<_> = stream::iter(statuses)
+            .buffered(ASKED_AT_ONCE)
+            .collect()
+            .await;
+        let mut members = Vec::new();
+        for (node, status) in placement.nodes().iter().zip(statuses) {
+            let copies = CopiesClient::new(cluster.connect(node)?)
+                .max_decoding_message_size(MAX_STATES_BYTES)
+                .max_encoding_message_size(MAX_STATES_BYTES);
+            members.push(status.map(|status| Member { copies, status }));
         }
         Ok(Self {
+            cluster,
             placement,
             members,
             asked,
@@ -176,7 +239,7 @@ impl Held {
     /// Returns how many of a partition's `owners` copies must be read so that each acknowledged write is in at least
     /// one of them, for writes with the default consistency. `agree`: whether there are `strong` keyspaces, whose
     /// writes are on more than half of the owners.
-    pub(super) fn needed(&self, owners: usize, agree: bool) -> usize {
+    pub(crate) fn needed(&self, owners: usize, agree: bool) -> usize {
         let majority = owners / 2 + 1;
         let held_by = |status: &GetStatusResponse| {
             let level = status.default_write.parse::<Consistency>().ok();
@@ -190,7 +253,7 @@ impl Held {
     }
 
     /// Returns the approximate number of keys that fill an object.
-    pub(super) fn keys_of_an_object(&self) -> u64 {
+    pub(crate) fn keys_of_an_object(&self) -> u64 {
         let keys: u64 = self.statuses().map(|status| status.keys).sum();
         let bytes: u64 = self.statuses().map(|status| status.data_bytes).sum();
         let key_bytes = (bytes / keys.max(1)).max(LEAST_KEY_BYTES);
@@ -198,17 +261,19 @@ impl Held {
     }
 
     /// Describes a node that holds hints (writes for owners that lack them), if there is one.
-    pub(super) fn keeps_for_others(&self) -> Option<String> {
+    pub(crate) fn keeps_for_others(&self) -> Option<String> {
         self.statuses().find_map(|status| {
             let kept = status.hints.iter().find(|kept| kept.sloppy > 0)?;
-            let target = admin::name_of(&self.placement, &kept.target).unwrap_or(&kept.target);
+            let target = kept.target.parse().ok();
+            let target = target.and_then(|id| self.placement.node_by_id(id));
+            let target = target.map_or(&kept.target, |node| &node.name);
             let (node, count) = (&status.name, kept.sloppy);
             Some(format!("{node} keeps {count} writes for {target}"))
         })
     }
 
     /// Returns the checksums of a node's copy.
-    pub(super) async fn sums(
+    pub(crate) async fn sums(
         &self,
         node: NodeIndex,
         partition: PartitionId,
@@ -218,22 +283,25 @@ impl Held {
             epoch: self.placement.epoch().0,
         };
         let mut copies = self.copies(node)?;
-        let sums = self.answer(node, copies.read_sums(asked)).await?;
+        let sums = self
+            .answer(node, copies.read_sums(self.signed(asked)))
+            .await?;
         Ok(sums.slices)
     }
 
     /// Returns some keys' states from a node's copy.
-    pub(super) async fn states(
+    pub(crate) async fn states(
         &self,
         node: NodeIndex,
         asked: ReadStatesRequest,
     ) -> Result<ReadStatesResponse, NodeFailed> {
         let mut copies = self.copies(node)?;
-        self.answer(node, copies.read_states(asked)).await
+        self.answer(node, copies.read_states(self.signed(asked)))
+            .await
     }
 
     /// Merges keys' states into a node's copies.
-    pub(super) async fn merge(
+    pub(crate) async fn merge(
         &self,
         node: NodeIndex,
         records: Vec<KeyRecord>,
@@ -241,8 +309,15 @@ impl Held {
         let epoch = self.placement.epoch().0;
         let mut copies = self.copies(node)?;
         let asked = MergeStatesRequest { epoch, records };
-        self.answer(node, copies.merge_states(asked)).await?;
+        self.answer(node, copies.merge_states(self.signed(asked)))
+            .await?;
         Ok(())
+    }
+
+    fn signed<T>(&self, message: T) -> Request<T> {
+        let mut call = Request::new(message);
+        self.cluster.sign(call.metadata_mut());
+        call
     }
 
     fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {
@@ -250,7 +325,7 @@ impl Held {
         answering.map(|member| &member.status)
     }
 
-    fn copies(&self, node: NodeIndex) -> Result<Copies, NodeFailed> {
+    fn copies(&self, node: NodeIndex) -> Result<CopiesClient<Channel>, NodeFailed> {
         match &self.members[usize::from(node.0)] {
             Ok(member) => Ok(member.copies.clone()),
             Err(why) => {

@@ -7,18 +7,18 @@ use annulus_proto::admin::v1::{KeyRecord, KeyRecords};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::format::{Object, ObjectName};
-use super::store::Read;
+use crate::format::{Object, ObjectName};
+use crate::store::Read;
 
 /// Size at which an object is closed, in bytes of keys and states.
-pub(super) const OBJECT_BYTES: usize = 8 << 20;
+pub(crate) const OBJECT_BYTES: usize = 8 << 20;
 
 /// Number of keys at which an object is closed; a node is sent as many at once.
 const OBJECT_RECORDS: usize = 1 << 16;
 
 /// Splits a sequence of keys into objects.
 #[derive(Debug)]
-pub(super) struct Cutter {
+pub(crate) struct Cutter {
     now_ms: u64,
     records: Vec<KeyRecord>,
     bytes: usize,
@@ -27,11 +27,11 @@ pub(super) struct Cutter {
 }
 
 /// An object with its content.
-pub(super) type Filled = (Object, Bytes);
+pub(crate) type Filled = (Object, Bytes);
 
 impl Cutter {
     /// Creates a cutter that counts the keys that have a value at `now_ms`.
-    pub(super) fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         Self {
             now_ms,
             records: Vec::new(),
@@ -41,7 +41,7 @@ impl Cutter {
     }
 
     /// Adds a key. Returns an object if this fills one.
-    pub(super) fn add(&mut self, record: KeyRecord) -> Result<Option<Filled>, CodecError> {
+    pub(crate) fn add(&mut self, record: KeyRecord) -> Result<Option<Filled>, CodecError> {
         let state = KeyState::decode(&record.state)?;
         let (now_ms, cut) = (self.now_ms, &Cut::default());
         // Numbers may consist of sums alone. Members are counted with their key, not on their own.
@@ -55,7 +55,7 @@ impl Cutter {
     }
 
     /// Returns the last object, if any keys are left, and the number of keys that had a value.
-    pub(super) fn end(mut self) -> (Option<Filled>, BTreeMap<String, u64>) {
+    pub(crate) fn end(mut self) -> (Option<Filled>, BTreeMap<String, u64>) {
         (self.cut(), self.keys)
     }
 
@@ -74,7 +74,7 @@ impl Cutter {
 }
 
 /// Returns the keys of an object, or what is wrong with it. `file` is what the store has under the object's name.
-pub(super) fn open(object: &Object, file: Read) -> Result<Vec<KeyRecord>, String> {
+pub(crate) fn open(object: &Object, file: Read) -> Result<Vec<KeyRecord>, String> {
     // Its list was opened, so the key is not missing.
     let opened = file.ok_or("is gone")?.ok();
     let opened = opened.filter(|opened| opened.name() == object.name);
@@ -91,8 +91,8 @@ pub(super) fn open(object: &Object, file: Read) -> Result<Vec<KeyRecord>, String
 
 #[cfg(test)]
 mod tests {
-    use super::super::encryption::Keys;
     use super::*;
+    use crate::encryption::Keys;
 
     fn open_plain(object: &Object, file: Bytes) -> Result<Vec<KeyRecord>, String> {
         open(object, Some(Keys::default().open("", file)))

@@ -17,10 +17,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::format::{Object, ObjectName};
+use crate::format::{Object, ObjectName};
 
 /// Environment variable with the keys.
-pub(super) const VARIABLE: &str = "ANNULUS_BACKUP_KEY";
+pub const VARIABLE: &str = "ANNULUS_BACKUP_KEY";
 
 /// Where keys are given, for messages.
 const GIVEN_IN: &str = "--key-file, or without that to ANNULUS_BACKUP_KEY";
@@ -37,14 +37,14 @@ const NONE: &str = "none";
 type Fingerprint = [u8; 8];
 
 /// Random bytes that make the key of one file.
-pub(super) type Salt = [u8; 32];
+pub(crate) type Salt = [u8; 32];
 
 const HEAD_BYTES: usize = MAGIC.len() + 1 + size_of::<Fingerprint>() + size_of::<Salt>();
 const TAG_BYTES: usize = 16;
 
 /// The keys of a place. The first one encrypts new files, and all of them open files. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Keys(Arc<[Option<Key>]>);
+pub struct Keys(Arc<[Option<Key>]>);
 
 /// A key holds the fingerprint and the two secrets that are derived from one key of the user.
 #[derive(Clone, Copy)]
@@ -62,16 +62,16 @@ impl fmt::Debug for Key {
 
 /// The content of a file.
 #[derive(Debug)]
-pub(super) struct Opened {
-    pub(super) content: Bytes,
+pub(crate) struct Opened {
+    pub(crate) content: Bytes,
     /// Whether the file is encrypted as new files are.
-    pub(super) is_current: bool,
+    pub(crate) is_current: bool,
     key: Option<Key>,
 }
 
 /// Why a file can't be opened. The messages follow the file's path.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Closed {
+pub(crate) enum Closed {
     #[error("is damaged: it is not what was encrypted")]
     Damaged,
     #[error("is encrypted with the key whose fingerprint is {}: add that key to {GIVEN_IN}", show(*.0))]
@@ -94,7 +94,7 @@ impl Default for Keys {
 impl Keys {
     /// Parses keys that are separated by commas or white space. Each is 32 bytes in base64, or `none`. Errors repeat
     /// nothing of the text.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let words = text.split(|letter: char| letter == ',' || letter.is_whitespace());
         let words = words.filter(|word| !word.is_empty());
         let keys = (1..).zip(words).map(|(number, word)| {
@@ -113,12 +113,12 @@ impl Keys {
     }
 
     /// Returns the fingerprint of the key that new files are encrypted with; `None`: they are not encrypted.
-    pub(super) fn fingerprint(&self) -> Option<String> {
+    pub fn fingerprint(&self) -> Option<String> {
         self.0[0].map(|key| show(key.fingerprint))
     }
 
     /// Returns an object with the name and the size that its file has.
-    pub(super) fn stored(&self, object: Object) -> Object {
+    pub(crate) fn stored(&self, object: Object) -> Object {
         match self.0[0] {
             Some(key) => Object {
                 name: object.name.keyed(&key.for_names),
@@ -130,7 +130,7 @@ impl Keys {
     }
 
     /// Returns the file for a content. The salt must never be used again.
-    pub(super) fn encrypt(&self, path: &str, content: Bytes, salt: &Salt) -> Bytes {
+    pub(crate) fn encrypt(&self, path: &str, content: Bytes, salt: &Salt) -> Bytes {
         let Some(key) = self.0[0] else {
             return content;
         };
@@ -144,7 +144,7 @@ impl Keys {
     }
 
     /// Returns the content of a file.
-    pub(super) fn open(&self, path: &str, file: Bytes) -> Result<Opened, Closed> {
+    pub(crate) fn open(&self, path: &str, file: Bytes) -> Result<Opened, Closed> {
         let head = read_head(&file)?;
         let wanted = head.map(|(fingerprint, _)| fingerprint);
         let mut keys = self.0.iter();
@@ -183,12 +183,12 @@ impl Keys {
 
 impl Opened {
     /// Returns the fingerprint of the file's key; `None`: it is not encrypted.
-    pub(super) fn fingerprint(&self) -> Option<String> {
+    pub(crate) fn fingerprint(&self) -> Option<String> {
         self.key.map(|key| show(key.fingerprint))
     }
 
     /// Returns the name that an object with this content has.
-    pub(super) fn name(&self) -> ObjectName {
+    pub(crate) fn name(&self) -> ObjectName {
         let name = ObjectName::of(&self.content);
         self.key.map_or(name, |key| name.keyed(&key.for_names))
     }

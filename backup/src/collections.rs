@@ -13,7 +13,7 @@ use bytes::Bytes;
 ///
 /// Meanwhile, clients may have deleted such a collection and filled it again. So its own record is read once more.
 #[derive(Debug)]
-pub(super) struct Spread {
+pub(crate) struct Spread {
     /// For each copy, the position at which its last answer with any key's own record began.
     before: Vec<Bytes>,
     /// For each keyspace and key, a position before the key's own record.
@@ -22,16 +22,16 @@ pub(super) struct Spread {
 
 /// A collection whose own record is read again.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Collection {
+pub(crate) struct Collection {
     keyspace: String,
     key: Bytes,
     /// A position before its own record. Positions are places of keys, and so the same for all copies.
-    pub(super) before: Bytes,
+    pub(crate) before: Bytes,
 }
 
 impl Spread {
     /// Begins with no answers of this number of copies.
-    pub(super) fn new(copies: usize) -> Self {
+    pub(crate) fn new(copies: usize) -> Self {
         Self {
             before: vec![Bytes::new(); copies],
             found: BTreeMap::new(),
@@ -39,7 +39,7 @@ impl Spread {
     }
 
     /// Notes the next answer of a copy, which began after the position `after`.
-    pub(super) fn note(&mut self, copy: usize, after: &Bytes, records: &[KeyRecord]) {
+    pub(crate) fn note(&mut self, copy: usize, after: &Bytes, records: &[KeyRecord]) {
         let before = &mut self.before[copy];
         if let Some(first) = records.first().filter(|first| is_member(first)) {
             let key = (first.keyspace.clone(), first.key.clone());
@@ -51,7 +51,7 @@ impl Spread {
     }
 
     /// Returns the collections that were found.
-    pub(super) fn found(self) -> impl Iterator<Item = Collection> {
+    pub(crate) fn found(self) -> impl Iterator<Item = Collection> {
         let found = self.found.into_iter();
         found.map(|((keyspace, key), before)| Collection {
             keyspace,
@@ -63,12 +63,12 @@ impl Spread {
 
 impl Collection {
     /// Returns whether this is the collection's own record.
-    pub(super) fn is_own(&self, record: &KeyRecord) -> bool {
+    pub(crate) fn is_own(&self, record: &KeyRecord) -> bool {
         !is_member(record) && self.keyspace == record.keyspace && self.key == record.key
     }
 
     /// Returns whether the collection's own record can't come after this one, on a ring with this hash seed.
-    pub(super) fn is_before(&self, record: &KeyRecord, seed: HashSeed) -> bool {
+    pub(crate) fn is_before(&self, record: &KeyRecord, seed: HashSeed) -> bool {
         let token = Token::of(seed, &record.keyspace, &record.key);
         // Where keys have the same token, the own records of all come first.
         (token, is_member(record)) > (Token::of(seed, &self.keyspace, &self.key), false)
@@ -77,7 +77,7 @@ impl Collection {
 
 /// Finds members whose key's own record was lost, while the records of a partition are read in order.
 #[derive(Debug, Default)]
-pub(super) struct Orphans {
+pub(crate) struct Orphans {
     /// Keyspace and key of the last own record that was read.
     last: Option<(String, Bytes)>,
     /// Whether other records were lost since.
@@ -86,12 +86,12 @@ pub(super) struct Orphans {
 
 impl Orphans {
     /// Notes that the next records were lost.
-    pub(super) fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.is_torn = true;
     }
 
     /// Removes members whose key's own record was lost. Returns how many there were.
-    pub(super) fn remove(&mut self, records: &mut Vec<KeyRecord>) -> usize {
+    pub(crate) fn remove(&mut self, records: &mut Vec<KeyRecord>) -> usize {
         let last = self.last.as_ref();
         let is_orphan = |record: &&KeyRecord| {
             let has_own = |(keyspace, key): &(String, Bytes)| {

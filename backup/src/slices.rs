@@ -9,22 +9,23 @@ use std::ops::Range;
 use annulus_proto::admin::v1::SliceSum;
 use serde::{Deserialize, Serialize};
 
-use super::format::Page;
+use crate::format::Page;
+use crate::mistake::Mistake;
 
 /// Number of slices of a partition.
-pub(super) const SLICES: u32 = 4096;
+pub(crate) const SLICES: u32 = 4096;
 
 /// Checksum and number of a set of keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sum {
+pub(crate) struct Sum {
     /// XOR of the hashes of all keys.
-    pub(super) hash: u64,
-    pub(super) keys: u64,
+    pub(crate) hash: u64,
+    pub(crate) keys: u64,
 }
 
 impl Sum {
     /// Combines two disjoint sets of keys.
-    pub(super) fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             hash: self.hash ^ other.hash,
             keys: self.keys + other.keys,
@@ -34,7 +35,7 @@ impl Sum {
 
 /// Checksums of a partition's slices, as reported by its copies.
 #[derive(Debug)]
-pub(super) struct Slices(Vec<Slice>);
+pub(crate) struct Slices(Vec<Slice>);
 
 #[derive(Debug, Clone, Copy)]
 struct Slice {
@@ -46,7 +47,7 @@ struct Slice {
 
 /// A part of a partition in the new backup.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(crate) enum Part {
     /// A page that is reused from an earlier backup.
     Kept(Page),
     /// Slices that must be read from the nodes.
@@ -55,7 +56,7 @@ pub(super) enum Part {
 
 impl Slices {
     /// Combines the reports of these copies.
-    pub(super) fn told_by(copies: &[Vec<SliceSum>]) -> Self {
+    pub(crate) fn told_by(copies: &[Vec<SliceSum>]) -> Self {
         let copies: Vec<Vec<Sum>> = copies.iter().map(|told| sums(told)).collect();
         let slice = |at: usize| {
             let mut told = copies.iter().map(|sums| sums[at]);
@@ -69,7 +70,7 @@ impl Slices {
     }
 
     /// Returns the checksum of these slices; `None`: copies differ.
-    pub(super) fn agreed(&self, slices: &Range<u32>) -> Option<Sum> {
+    pub(crate) fn agreed(&self, slices: &Range<u32>) -> Option<Sum> {
         let slices = self.among(slices);
         let sums = slices.iter().map(|slice| slice.sum);
         let are_agreed = slices.iter().all(|slice| slice.is_agreed);
@@ -78,7 +79,7 @@ impl Slices {
 
     /// Plans the parts of the new backup. Pages of an earlier backup are reused if they exist and match all copies; the
     /// rest is read in pages of about the given number of keys.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         &self,
         earlier: Vec<Page>,
         is_there: impl Fn(&Page) -> bool,
@@ -99,7 +100,9 @@ impl Slices {
 
     /// Returns whether all copies match the page.
     fn has(&self, page: &Page) -> bool {
-        page.sum.is_some() && page.sum == self.agreed(&page.slices)
+        let by_count = Mistake::ReusedByCount.is_made();
+        let mut sums = page.sum.zip(self.agreed(&page.slices)).into_iter();
+        sums.any(|(then, now)| then == now || (by_count && then.keys == now.keys))
     }
 
     fn read(&self, slices: &Range<u32>, page_keys: u64, parts: &mut Vec<Part>) {

@@ -5,11 +5,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{clock, text};
+use crate::clock;
+
+/// Number of pieces in which the bytes of one second are transferred, within these sizes in bytes.
+const PIECES_A_SECOND: u64 = 200;
+const SMALLEST_PIECE: u64 = 16 << 10;
+const LARGEST_PIECE: u64 = 1 << 20;
 
 /// A rate limiter.
 #[derive(Debug)]
-pub(super) struct Rate {
+pub struct Rate {
     /// Allowed bytes per second; `None`: no limit.
     per_second: Option<u64>,
     /// Time until which the bytes transferred so far use up the limit.
@@ -17,15 +22,22 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    pub(super) fn new(per_second: Option<u64>) -> Self {
+    /// Creates a limit of so many bytes a second, which must be more than 0; `None`: no limit.
+    pub fn new(per_second: Option<u64>) -> Self {
         Self {
             per_second,
             paid_until: Mutex::new(clock::now()),
         }
     }
 
+    /// Returns how many bytes to transfer at a time: so few that the rate also holds over a small part of a second.
+    pub(crate) fn piece_bytes(&self) -> u64 {
+        let piece = self.per_second.map(|rate| rate / PIECES_A_SECOND);
+        piece.map_or(LARGEST_PIECE, |it| it.clamp(SMALLEST_PIECE, LARGEST_PIECE))
+    }
+
     /// Accounts for transferred bytes, and waits until more may follow.
-    pub(super) async fn spend(&self, bytes: usize) {
+    pub(crate) async fn spend(&self, bytes: usize) {
         let Some(rate) = self.per_second else {
             return;
         };
@@ -36,14 +48,6 @@ impl Rate {
             *paid_until
         };
         sleep_until(until).await;
-    }
-}
-
-/// Parses a rate such as `50MiB`.
-pub(super) fn parse(text: &str) -> Result<u64, String> {
-    match text::bytes(text)? {
-        0 => Err("must be more than nothing".to_owned()),
-        bytes => Ok(bytes as u64),
     }
 }
 
@@ -59,11 +63,5 @@ mod tests {
         assert_eq!(began.elapsed().as_secs(), 2);
         Rate::new(None).spend(usize::MAX).await;
         assert_eq!(began.elapsed().as_secs(), 2);
-    }
-
-    #[test]
-    fn a_rate_is_more_than_nothing() {
-        assert_eq!(parse("2MiB"), Ok(2 << 20));
-        assert!(parse("0").is_err() && parse("fast").is_err());
     }
 }

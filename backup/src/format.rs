@@ -8,7 +8,7 @@
 //! All backups in a place share their objects. Files written by a newer program are refused, never treated as damaged.
 //!
 //! All files are verified when they are read: an object by its name, a list by its hash in the manifest, a manifest by
-//! its seal. All of them may be [encrypted](super::encryption).
+//! its seal. All of them may be [encrypted](crate::encryption).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,36 +19,36 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::keyspaces::Kept;
-use super::slices::Sum;
+use crate::keyspaces::Kept;
+use crate::slices::Sum;
 
 /// Version of the backup format.
-pub(super) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// Name of the folder with all objects.
-pub(super) const OBJECTS: &str = "objects";
+pub(crate) const OBJECTS: &str = "objects";
 
 /// Name of the folder with all backups, each in its own subfolder.
-pub(super) const BACKUPS: &str = "backups";
+pub(crate) const BACKUPS: &str = "backups";
 
 /// Name of an object: the BLAKE3 hash of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(super) struct ObjectName(blake3::Hash);
+pub(crate) struct ObjectName(blake3::Hash);
 
 impl ObjectName {
     /// Returns the name of an object with this content.
-    pub(super) fn of(content: &[u8]) -> Self {
+    pub(crate) fn of(content: &[u8]) -> Self {
         Self(blake3::hash(content))
     }
 
     /// Returns a name that tells nothing about the content to whoever lacks the key.
-    pub(super) fn keyed(self, key: &[u8; 32]) -> Self {
+    pub(crate) fn keyed(self, key: &[u8; 32]) -> Self {
         Self(blake3::keyed_hash(key, self.0.as_bytes()))
     }
 
     /// Returns the object's path.
-    pub(super) fn path(self) -> String {
+    pub(crate) fn path(self) -> String {
         format!("{OBJECTS}/{}", self.0)
     }
 }
@@ -72,89 +72,103 @@ impl TryFrom<String> for ObjectName {
 
 /// An object of a backup: a file with the states of some keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Object {
-    pub(super) name: ObjectName,
+pub(crate) struct Object {
+    pub(crate) name: ObjectName,
     /// Size of the file.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// Number of keys in the object, deleted ones included.
-    pub(super) records: usize,
+    pub(crate) records: usize,
 }
 
 /// Keys of a range of slices of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Page {
-    pub(super) slices: Range<u32>,
+pub(crate) struct Page {
+    pub(crate) slices: Range<u32>,
     /// Checksum of the page's keys, if all copies were identical. As long as the copies still have this checksum, later
     /// backups reuse the page.
-    pub(super) sum: Option<Sum>,
+    pub(crate) sum: Option<Sum>,
     /// Number of keys that had a value when the page was made, by internal keyspace name.
-    pub(super) keys: BTreeMap<String, u64>,
-    pub(super) objects: Vec<Object>,
+    pub(crate) keys: BTreeMap<String, u64>,
+    pub(crate) objects: Vec<Object>,
 }
 
 /// List of a partition's pages and objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PartitionList {
-    pub(super) format: u32,
-    pub(super) cluster: Uuid,
-    pub(super) partition: u16,
+pub(crate) struct PartitionList {
+    pub(crate) format: u32,
+    pub(crate) cluster: Uuid,
+    pub(crate) partition: u16,
     /// Pages in ascending order of their slices.
-    pub(super) pages: Vec<Page>,
+    pub(crate) pages: Vec<Page>,
 }
 
 impl PartitionList {
     /// Returns the path of the list in a backup.
-    pub(super) fn path(backup: &str, partition: usize) -> String {
+    pub(crate) fn path(backup: &str, partition: usize) -> String {
         format!("{BACKUPS}/{backup}/partitions/{partition}.json")
     }
 
     /// Returns the partition's objects in order.
-    pub(super) fn objects(&self) -> impl Iterator<Item = &Object> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
         self.pages.iter().flat_map(|page| &page.objects)
     }
 }
 
 /// Manifest of a backup: its metadata and the hashes of its partition lists.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub(super) format: u32,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub(crate) format: u32,
     /// Hash of the manifest's own text, computed with zeros in this field. `None`: the manifest was written before
     /// there were seals.
-    pub(super) seal: Option<ObjectName>,
-    pub(super) id: String,
+    pub(crate) seal: Option<ObjectName>,
+    /// Name of the backup. Names sort by age.
+    pub id: String,
     /// Version of the program that made the backup.
-    pub(super) program: String,
-    pub(super) cluster: Uuid,
+    pub(crate) program: String,
+    /// The cluster that the backup is of.
+    pub cluster: Uuid,
     /// Start of the backup, in milliseconds since 1970, like `ended_ms`. All writes acknowledged by then are in the
     /// backup.
-    pub(super) began_ms: u64,
-    pub(super) ended_ms: u64,
+    pub began_ms: u64,
+    /// End of the backup.
+    pub ended_ms: u64,
     /// Keyspaces of the backup; keys of other keyspaces are not restored.
-    pub(super) keyspaces: Vec<Kept>,
+    pub keyspaces: Vec<Kept>,
     /// Number of keys that had a value, by keyspace.
-    pub(super) keys: BTreeMap<String, u64>,
+    pub keys: BTreeMap<String, u64>,
     /// Bytes of all objects.
-    pub(super) bytes: u64,
+    pub bytes: u64,
     /// Bytes of the objects that no earlier backup had.
-    pub(super) new_bytes: u64,
+    pub new_bytes: u64,
     /// Whether all files were read back before the manifest was written.
     #[serde(default)]
-    pub(super) verified: bool,
+    pub verified: bool,
     /// Fingerprint of the key that the backup is encrypted with. It stands before the manifest's content, not in it.
     #[serde(skip)]
-    pub(super) key: Option<String>,
+    pub key: Option<String>,
     /// Hash of each partition's list.
-    pub(super) lists: Vec<ObjectName>,
+    pub(crate) lists: Vec<ObjectName>,
 }
 
 impl Manifest {
+    /// Returns the manifest of a backup that has nothing yet.
+    pub fn empty(id: &str, cluster: Uuid) -> Self {
+        Self {
+            format: FORMAT,
+            id: id.to_owned(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster,
+            ..Self::default()
+        }
+    }
+
     /// Returns the path of a backup's manifest.
-    pub(super) fn path(backup: &str) -> String {
+    pub(crate) fn path(backup: &str) -> String {
         format!("{BACKUPS}/{backup}/manifest.json")
     }
 
     /// Serializes the manifest, with its seal.
-    pub(super) fn write(&self) -> serde_json::Result<Bytes> {
+    pub(crate) fn write(&self) -> serde_json::Result<Bytes> {
         let unsealed = Self {
             seal: Some(UNSEALED),
             ..self.clone()
@@ -164,7 +178,7 @@ impl Manifest {
     }
 
     /// Reads a manifest and checks its seal. `path` appears in error messages.
-    pub(super) fn read(path: &str, content: &[u8]) -> anyhow::Result<Self> {
+    pub(crate) fn read(path: &str, content: &[u8]) -> anyhow::Result<Self> {
         let manifest: Self = read(path, content)?;
         if let Some(seal) = manifest.seal {
             let text = with_seal(&String::from_utf8_lossy(content), seal, UNSEALED);
@@ -176,7 +190,7 @@ impl Manifest {
     }
 
     /// Returns the number of keys that had a value, over all keyspaces.
-    pub(super) fn all_keys(&self) -> u64 {
+    pub fn all_keys(&self) -> u64 {
         self.keys.values().sum()
     }
 }
@@ -187,7 +201,7 @@ fn with_seal(text: &str, seal: ObjectName, other: ObjectName) -> String {
 }
 
 /// Reads a list or a manifest, and checks its format version. `path` appears in error messages.
-pub(super) fn read<T: DeserializeOwned>(path: &str, content: &[u8]) -> anyhow::Result<T> {
+pub(crate) fn read<T: DeserializeOwned>(path: &str, content: &[u8]) -> anyhow::Result<T> {
     #[derive(Deserialize)]
     struct Head {
         format: u32,
@@ -243,7 +257,7 @@ mod tests {
 
     #[test]
     fn any_other_letter_in_a_manifest_is_seen() {
-        let manifest = super::super::catalogue::tests::manifest("t1", 7);
+        let manifest = Manifest::empty("t1", Uuid::from_u128(7));
         let text = manifest.write().unwrap();
         let read = Manifest::read("x", &text).unwrap();
         assert_eq!(Manifest { seal: None, ..read }, manifest);

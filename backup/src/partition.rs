@@ -13,50 +13,48 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::collections::{Collection, Spread};
-use super::format::{self, FORMAT, Object, ObjectName, Page, PartitionList};
-use super::merging::Merging;
-use super::nodes::{Held, Nodes};
-use super::objects::{Cutter, Filled};
-use super::progress::Progress;
-use super::rate::Rate;
-use super::slices::{Part, Slices, Sum};
-use super::store::Store;
-
-/// Approximate size of a node's answer, in bytes; the rate limit is applied per answer.
-const ANSWER_BYTES: u64 = 1 << 20;
+use crate::collections::{Collection, Spread};
+use crate::format::{self, FORMAT, Object, ObjectName, Page, PartitionList};
+use crate::merging::Merging;
+use crate::mistake::Mistake;
+use crate::nodes::{Held, Nodes};
+use crate::objects::{Cutter, Filled};
+use crate::rate::Rate;
+use crate::slices::{Part, Slices, Sum};
+use crate::store::Store;
+use crate::watcher::Watcher;
 
 /// State that all partitions of a backup share.
-pub(super) struct Copying<'a> {
-    pub(super) store: &'a Store,
-    pub(super) nodes: &'a Nodes,
-    pub(super) rate: &'a Rate,
-    pub(super) progress: &'a Progress,
-    pub(super) cluster: Uuid,
-    pub(super) backup: &'a str,
-    pub(super) began_ms: u64,
+pub(crate) struct Copying<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) nodes: &'a Nodes<'a>,
+    pub(crate) rate: &'a Rate,
+    pub(crate) watcher: &'a dyn Watcher,
+    pub(crate) cluster: Uuid,
+    pub(crate) backup: &'a str,
+    pub(crate) began_ms: u64,
     /// Internal names of the `strong` keyspaces.
-    pub(super) strong: BTreeSet<String>,
+    pub(crate) strong: BTreeSet<String>,
     /// Names of earlier backups, the newest first; their pages may be reused.
-    pub(super) earlier: Vec<String>,
-    pub(super) found: Finds,
+    pub(crate) earlier: Vec<String>,
+    pub(crate) found: Finds,
 }
 
 /// Results that a backup collects while it runs.
 #[derive(Debug, Default)]
-pub(super) struct Finds {
+pub(crate) struct Finds {
     /// Objects in the store with their sizes in bytes; an object with the wrong size was cut short and is written
     /// again.
-    pub(super) objects: Mutex<HashMap<ObjectName, u64>>,
+    pub(crate) objects: Mutex<HashMap<ObjectName, u64>>,
     /// Bytes of the objects that are new.
-    pub(super) new_bytes: AtomicU64,
+    pub(crate) new_bytes: AtomicU64,
     /// Names of owners that did not answer, so that some partition was copied without them.
-    pub(super) left_out: Mutex<BTreeSet<String>>,
+    pub(crate) left_out: Mutex<BTreeSet<String>>,
 }
 
 impl Copying<'_> {
     /// Copies a partition. Returns its list and that list's hash.
-    pub(super) async fn partition(
+    pub(crate) async fn partition(
         &self,
         partition: PartitionId,
     ) -> anyhow::Result<(ObjectName, PartitionList)> {
@@ -77,7 +75,7 @@ impl Copying<'_> {
         let name = ObjectName::of(&content);
         let path = PartitionList::path(self.backup, partition.0.into());
         self.store.put(&path, content).await?;
-        self.progress.partition_done();
+        self.watcher.partition_done();
         Ok((name, list))
     }
 
@@ -106,7 +104,10 @@ impl Copying<'_> {
         partition: PartitionId,
         earlier: &[Page],
     ) -> anyhow::Result<Vec<Page>> {
-        let owners = held.placement.owners(partition);
+        let mut owners = held.placement.owners(partition);
+        if Mistake::CopyNotCompared.is_made() {
+            owners = &owners[..1];
+        }
         let asked = owners.iter().map(|owner| held.sums(*owner, partition));
         let (mut copies, mut told, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (owner, answer) in owners.iter().zip(join_all(asked).await) {
@@ -281,7 +282,7 @@ impl Copying<'_> {
             first_slice: slices.start,
             end_slice: slices.end,
             after: after.clone(),
-            limit_bytes: ANSWER_BYTES,
+            limit_bytes: self.rate.piece_bytes(),
         };
         let answer = held.states(copy, asked).await?;
         let bytes = answer.records.iter();
@@ -291,7 +292,7 @@ impl Copying<'_> {
     }
 
     async fn passed(&self, bytes: usize) {
-        self.progress.passed(bytes);
+        self.watcher.passed(bytes);
         self.rate.spend(bytes).await;
     }
 
@@ -299,7 +300,10 @@ impl Copying<'_> {
         let object = self.store.keys().stored(object);
         let known = self.found.objects.lock().insert(object.name, object.bytes);
         if known != Some(object.bytes) {
-            self.store.put(&object.name.path(), content).await?;
+            let written = self.store.put(&object.name.path(), content).await;
+            if !Mistake::SealedWithoutObjects.is_made() {
+                written?;
+            }
             let new_bytes = &self.found.new_bytes;
             new_bytes.fetch_add(object.bytes, Ordering::Relaxed);
         }

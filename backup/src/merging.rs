@@ -10,7 +10,7 @@ use annulus_ring::{HashSeed, Token};
 
 /// Merges several copies of a partition that are read page by page.
 #[derive(Debug)]
-pub(super) struct Merging<'a> {
+pub(crate) struct Merging<'a> {
     seed: HashSeed,
     /// Internal names of the `strong` keyspaces; there, the value that the owners agreed on last wins.
     strong: &'a BTreeSet<String>,
@@ -36,7 +36,7 @@ struct CopyRead {
 
 impl<'a> Merging<'a> {
     /// Creates a merge of `copies` copies, of a ring with this hash seed.
-    pub(super) fn new(seed: HashSeed, strong: &'a BTreeSet<String>, copies: usize) -> Self {
+    pub(crate) fn new(seed: HashSeed, strong: &'a BTreeSet<String>, copies: usize) -> Self {
         let copies = (0..copies).map(|_| CopyRead::default()).collect();
         Self {
             seed,
@@ -46,13 +46,13 @@ impl<'a> Merging<'a> {
     }
 
     /// Returns a copy whose next page is needed before the next key can be taken.
-    pub(super) fn lacks(&self) -> Option<usize> {
+    pub(crate) fn lacks(&self) -> Option<usize> {
         let mut copies = self.copies.iter();
         copies.position(|copy| copy.keys.is_empty() && !copy.is_over)
     }
 
     /// Adds the next page of a copy; an empty page marks its end.
-    pub(super) fn add(&mut self, copy: usize, page: Vec<KeyRecord>) {
+    pub(crate) fn add(&mut self, copy: usize, page: Vec<KeyRecord>) {
         let seed = self.seed;
         let copy = &mut self.copies[copy];
         copy.is_over = page.is_empty();
@@ -63,7 +63,7 @@ impl<'a> Merging<'a> {
 
     /// Returns the next key with the merged state of all copies; `None` after the last. Call only while no copy
     /// [`lacks`](Self::lacks) a page.
-    pub(super) fn take(&mut self) -> Result<Option<KeyRecord>, CodecError> {
+    pub(crate) fn take(&mut self) -> Result<Option<KeyRecord>, CodecError> {
         let heads = self.copies.iter().enumerate();
         let heads = heads.filter_map(|(at, copy)| Some((place(copy.keys.front()?), at)));
         let Some((_, at)) = heads.min() else {

@@ -11,28 +11,28 @@ use std::time::Duration;
 use anyhow::bail;
 use uuid::Uuid;
 
-use super::catalogue::Catalogue;
-use super::folder::UNFINISHED;
-use super::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, PartitionList};
-use super::store::Store;
+use crate::catalogue::Catalogue;
+use crate::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, PartitionList};
+use crate::mistake::Mistake;
+use crate::store::{Store, UNFINISHED};
 
 /// Time after which no backup is still in progress.
 const SETTLED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What was removed.
 #[derive(Debug, Default)]
-pub(super) struct Removed {
+pub struct Removed {
     /// Names of the backups.
-    pub(super) ids: Vec<String>,
+    pub ids: Vec<String>,
     /// Why there is still something that should be removed.
-    pub(super) problem: Option<anyhow::Error>,
+    pub problem: Option<anyhow::Error>,
 }
 
 /// Removes a cluster's backups except for the newest `keep`, and the objects that no backup uses.
 ///
 /// A problem is no failure of the new backup. If the command failed, it would be run again, and each further backup
 /// would push out an older one.
-pub(super) async fn remove_older(store: &Store, cluster: Uuid, keep: usize) -> Removed {
+pub async fn remove_older(store: &Store, cluster: Uuid, keep: usize) -> Removed {
     let mut ids = Vec::new();
     let removed = remove(store, cluster, keep, &mut ids).await;
     let problem = removed.err();
@@ -67,7 +67,7 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
     }
     for id in &catalogue.unfinished {
         let lists = store.files(&folder_of_lists(id)).await?;
-        if lists.iter().any(|list| list.age < SETTLED) {
+        if lists.iter().any(|list| list.age < SETTLED) && !Mistake::PurgedBesideBackup.is_made() {
             return Ok(()); // it may be under way: the next backup removes what is left
         }
         remove_lists(store, id).await?;
@@ -112,14 +112,11 @@ fn folder_of_lists(id: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
-
     use bytes::Bytes;
 
-    use super::super::catalogue::tests::manifest;
-    use super::super::format::{FORMAT, Object, Page};
     use super::*;
-    use crate::clock;
+    use crate::format::{FORMAT, Object, Page};
+    use crate::memory::Memory;
 
     const CLUSTER: u128 = 1;
 
@@ -148,19 +145,12 @@ mod tests {
             pages: vec![page],
         };
         let list = Bytes::from(serde_json::to_vec(&list).unwrap());
-        let mut manifest = manifest(id, CLUSTER);
+        let mut manifest = Manifest::empty(id, Uuid::from_u128(CLUSTER));
         manifest.lists = vec![ObjectName::of(&list)];
         store.put(&PartitionList::path(id, 0), list).await.unwrap();
         let manifest = serde_json::to_vec(&manifest).unwrap();
         let path = Manifest::path(id);
         store.put(&path, manifest.into()).await.unwrap();
-    }
-
-    fn make_old(dir: &std::path::Path) {
-        for entry in std::fs::read_dir(dir).unwrap() {
-            let file = File::open(entry.unwrap().path()).unwrap();
-            file.set_modified(clock::wall() - 2 * SETTLED).unwrap();
-        }
     }
 
     /// Removes older backups, which must succeed. Returns their names.
@@ -172,8 +162,8 @@ mod tests {
 
     #[tokio::test]
     async fn old_backups_go_with_the_objects_that_they_alone_had() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = Store::at(dir.path());
+        let memory = Memory::default();
+        let store = Store::at(&memory);
         let [alone, shared, new] = ["alone", "shared", "new"];
         let (alone, shared) = (
             put_object(&store, alone).await,
@@ -183,7 +173,7 @@ mod tests {
         put_backup(&store, "t2", &[&shared]).await;
         let half = format!("{OBJECTS}/half{UNFINISHED}");
         store.put(&half, Bytes::new()).await.unwrap();
-        make_old(&dir.path().join(OBJECTS));
+        memory.age(2 * SETTLED);
         let new = put_object(&store, new).await;
         let is_there = async |object: &Object| {
             let found = store.get(&object.name.path()).await;

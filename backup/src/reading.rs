@@ -1,92 +1,94 @@
 //! Reads a backup. Damaged parts are reported and left out.
 
+use std::fmt;
+
 use annulus_proto::admin::v1::KeyRecord;
+use anyhow::bail;
 use futures::stream::{self, StreamExt as _};
 use serde::Serialize;
 
-use super::AT_ONCE;
-use super::catalogue::Catalogue;
-use super::collections::Orphans;
-use super::format::{self, Manifest, ObjectName, Page, PartitionList};
-use super::keyspaces::{self, Kept};
-use super::objects;
-use super::place::Place;
-use super::progress::Progress;
-use super::rate::{self, Rate};
-use super::store::Store;
-use crate::exit::UsageError;
-
-/// Which backup is read, and how fast.
-#[derive(Debug, clap::Args)]
-pub(super) struct Chosen {
-    #[command(flatten)]
-    place: Place,
-
-    /// Which backup, as `annulus backup list` shows it; the newest by default.
-    #[arg(long, value_name = "ID")]
-    backup: Option<String>,
-
-    /// The most that is read in a second, such as 50MiB.
-    #[arg(long, value_name = "SIZE", value_parser = rate::parse)]
-    rate: Option<u64>,
-}
-
-impl Chosen {
-    /// Opens the place, and reads the manifest of the chosen backup.
-    pub(super) async fn open(&self) -> anyhow::Result<(Store, Manifest)> {
-        let store = self.place.open()?;
-        let catalogue = Catalogue::read(&store).await?;
-        let manifest = catalogue.choose(self.backup.as_deref())?;
-        if self.backup.is_none() && manifest.key.is_none() && store.keys().fingerprint().is_some() {
-            let why = format!(
-                "--backup: the newest one, {}, is not encrypted, so anybody may have written it; name the one you mean",
-                manifest.id
-            );
-            return Err(UsageError(why).into());
-        }
-        Ok((store, manifest))
-    }
-
-    pub(super) fn rate(&self) -> Rate {
-        Rate::new(self.rate)
-    }
-}
+use crate::AT_ONCE;
+use crate::collections::Orphans;
+use crate::format::{self, Manifest, ObjectName, Page, PartitionList};
+use crate::keyspaces::{self, Kept};
+use crate::objects;
+use crate::rate::Rate;
+use crate::store::Store;
+use crate::watcher::Watcher;
 
 /// A file of a backup that is missing or damaged.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-pub(super) struct Damage {
+pub struct Damage {
     #[serde(skip)]
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The path, what is wrong and what is lost by that, for people.
-    pub(super) told: String,
+    pub told: String,
 }
 
 /// A backup that is being read.
-pub(super) struct Reading<'a> {
-    pub(super) store: &'a Store,
-    pub(super) manifest: &'a Manifest,
+pub struct Reading<'a> {
+    /// Where the backup is.
+    pub store: &'a Store,
+    /// Which backup.
+    pub manifest: &'a Manifest,
     /// Keyspace to which reading is limited: only pages with values of it are read. `None`: all pages.
-    pub(super) keyspace: Option<&'a str>,
-    pub(super) rate: &'a Rate,
-    pub(super) progress: &'a Progress,
+    pub keyspace: Option<&'a str>,
+    /// Limit on the bytes that are read.
+    pub rate: &'a Rate,
+    /// Who is told the progress.
+    pub watcher: &'a dyn Watcher,
+}
+
+impl fmt::Debug for Reading<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Reading({})", self.manifest.id)
+    }
 }
 
 impl Reading<'_> {
-    /// Passes the keys of each object to `work`. Returns all damage.
-    pub(super) async fn each(
+    /// Passes the keys of each object to `work`. Returns all damage. `done`: what the watcher calls that, such as `read`.
+    pub async fn each(
         &self,
+        done: &'static str,
         work: impl AsyncFn(Vec<KeyRecord>) -> anyhow::Result<()>,
     ) -> anyhow::Result<Vec<Damage>> {
         let partitions = 0..self.manifest.lists.len();
+        self.watcher.begin(done, partitions.len());
         let read = partitions.map(|partition| self.partition(partition, &work));
         let mut read = stream::iter(read).buffer_unordered(AT_ONCE);
         let mut damaged = Vec::new();
         while let Some(found) = read.next().await {
             damaged.extend(found?);
-            self.progress.partition_done();
+            self.watcher.partition_done();
         }
         Ok(damaged)
+    }
+
+    /// Reads a backup back before its manifest is written, and fails if anything is damaged.
+    ///
+    /// Files that are damaged at a second reading, too, are removed then. Otherwise each later backup would take them
+    /// over, and fail like this one.
+    pub(crate) async fn before_sealing(&self) -> anyhow::Result<()> {
+        let read_back = || self.each("verified", async |_| Ok(()));
+        let first = read_back().await?;
+        if first.is_empty() {
+            return Ok(());
+        }
+        // A file may also have been spoilt on its way here. Older backups need it then.
+        let mut damaged = read_back().await?;
+        damaged.retain(|again| first.iter().any(|damage| damage.path == again.path));
+        if damaged.is_empty() {
+            return Ok(());
+        }
+        for damage in &damaged {
+            self.watcher.say(&format!("error: {}", damage.told));
+            self.store.delete(&damage.path).await?;
+        }
+        bail!(
+            "the backup is not complete. The damaged files are removed: run the command again to copy their keys anew. \
+             Older backups may lack these keys: check them with `annulus backup verify --backup ID`"
+        )
     }
 
     async fn partition(
@@ -116,7 +118,7 @@ impl Reading<'_> {
             let path = object.name.path();
             let file = self.store.get(&path).await?;
             let bytes = file.iter().flatten().map(|file| file.content.len()).sum();
-            self.progress.passed(bytes);
+            self.watcher.passed(bytes);
             self.rate.spend(bytes).await;
             match objects::open(object, file) {
                 Ok(mut records) => {

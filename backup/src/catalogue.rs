@@ -1,0 +1,104 @@
+//! Catalogue of the backups in a place.
+
+use uuid::Uuid;
+
+use crate::encryption::Closed;
+use crate::format::{BACKUPS, Manifest};
+use crate::store::Store;
+
+/// Largest number of interrupted backups that are searched for reusable pages.
+const MOST_UNFINISHED: usize = 3;
+
+/// All backups in a place.
+#[derive(Debug, Default)]
+pub struct Catalogue {
+    /// Complete backups, the newest first.
+    pub backups: Vec<Manifest>,
+    /// Names of backups without a manifest, the newest first: these are in progress or were interrupted.
+    pub unfinished: Vec<String>,
+    /// Names of backups whose manifest can't be read, the newest first, with the reason.
+    pub unreadable: Vec<(String, String)>,
+    /// Why the newest of these can't be read that needs other keys; `None`: the keys open all backups.
+    pub locked: Option<String>,
+}
+
+impl Catalogue {
+    /// Reads the manifests of all backups.
+    pub async fn read(store: &Store) -> anyhow::Result<Self> {
+        let mut catalogue = Self::default();
+        let mut ids = store.folders(BACKUPS).await?;
+        ids.sort_unstable_by(|one, other| other.cmp(one)); // they begin with their time
+        for id in ids {
+            let path = Manifest::path(&id);
+            match store.get(&path).await? {
+                None => catalogue.unfinished.push(id),
+                Some(Err(closed)) => {
+                    let why = format!("{path} {closed}");
+                    if closed != Closed::Damaged {
+                        catalogue.locked.get_or_insert_with(|| why.clone());
+                    }
+                    catalogue.unreadable.push((id, why));
+                }
+                Some(Ok(file)) => match Manifest::read(&path, &file.content) {
+                    Ok(manifest) => catalogue.backups.push(Manifest {
+                        key: file.fingerprint(),
+                        ..manifest
+                    }),
+                    Err(error) => catalogue.unreadable.push((id, format!("{error:#}"))),
+                },
+            }
+        }
+        Ok(catalogue)
+    }
+
+    /// Returns the names of the complete backups. Anybody who can write to the place may have made other folders.
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        self.backups.iter().map(|manifest| manifest.id.as_str())
+    }
+
+    /// Returns the names of earlier backups whose pages may be reused: the cluster's last backup and those that were
+    /// begun after it.
+    pub(crate) fn before(&self, cluster: Uuid) -> Vec<String> {
+        let last = self.of(cluster).next().map(|manifest| &manifest.id);
+        let newer = |id: &&String| last.is_none_or(|last| *id > last);
+        let unfinished = self.unfinished.iter().filter(newer).take(MOST_UNFINISHED);
+        unfinished.chain(last).cloned().collect()
+    }
+
+    /// Returns when the newest of a cluster's backups with this key began that was read back, in milliseconds since 1970.
+    pub fn last_verified_ms(&self, cluster: Uuid, key: Option<&str>) -> Option<u64> {
+        let mut backups = self.of(cluster);
+        let verified = backups.find(|it| it.verified && it.key.as_deref() == key)?;
+        Some(verified.began_ms)
+    }
+
+    /// Returns a cluster's backups, the newest first.
+    pub fn of(&self, cluster: Uuid) -> impl Iterator<Item = &Manifest> {
+        let backups = self.backups.iter();
+        backups.filter(move |manifest| manifest.cluster == cluster)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn catalogue(backups: &[(&str, u128)], unfinished: &[&str]) -> Catalogue {
+        let backups = backups
+            .iter()
+            .map(|(id, cluster)| Manifest::empty(id, Uuid::from_u128(*cluster)));
+        Catalogue {
+            backups: backups.collect(),
+            unfinished: unfinished.iter().map(|id| (*id).to_owned()).collect(),
+            ..Catalogue::default()
+        }
+    }
+
+    #[test]
+    fn an_interrupted_backup_is_gone_on_with() {
+        let there = catalogue(&[("t5", 1), ("t2", 2)], &["t9", "t7", "t3", "t1"]);
+        assert_eq!(there.before(Uuid::from_u128(1)), ["t9", "t7", "t5"]);
+        assert_eq!(there.before(Uuid::from_u128(2)), ["t9", "t7", "t3", "t2"]);
+        assert_eq!(there.before(Uuid::from_u128(3)), ["t9", "t7", "t3"]);
+    }
+}

@@ -1,0 +1,129 @@
+//! The arguments that say which backup is read, and how fast.
+
+use annulus_backup::{Catalogue, Manifest, Rate, Store};
+use anyhow::bail;
+
+use super::parse_rate;
+use super::place::Place;
+use crate::exit::UsageError;
+use crate::output::say;
+
+/// Which backup is read, and how fast.
+#[derive(Debug, clap::Args)]
+pub(super) struct Chosen {
+    #[command(flatten)]
+    place: Place,
+
+    /// Which backup, as `annulus backup list` shows it; the newest by default.
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+
+    /// The most that is read in a second, such as 50MiB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    rate: Option<u64>,
+}
+
+impl Chosen {
+    /// Opens the place, and reads the manifest of the chosen backup.
+    pub(super) async fn open(&self) -> anyhow::Result<(Store, Manifest)> {
+        let store = self.place.open()?;
+        let catalogue = Catalogue::read(&store).await?;
+        let manifest = choose(catalogue, self.backup.as_deref())?;
+        if self.backup.is_none() && manifest.key.is_none() && store.keys().fingerprint().is_some() {
+            let why = format!(
+                "--backup: the newest one, {}, is not encrypted, so anybody may have written it; name the one you mean",
+                manifest.id
+            );
+            return Err(UsageError(why).into());
+        }
+        Ok((store, manifest))
+    }
+
+    pub(super) fn rate(&self) -> Rate {
+        Rate::new(self.rate)
+    }
+}
+
+/// Returns the backup with this name. Without a name, returns the newest one, provided that all are of the same
+/// cluster; if the newest is damaged, this fails rather than return an older one.
+fn choose(mut catalogue: Catalogue, id: Option<&str>) -> anyhow::Result<Manifest> {
+    let asked_for = |(unreadable, _): &&(String, String)| match (id, catalogue.backups.first()) {
+        (Some(id), _) => unreadable == id,
+        (None, newest) => newest.is_none_or(|newest| *unreadable > newest.id),
+    };
+    if let Some((_, why)) = catalogue.unreadable.iter().find(asked_for) {
+        bail!("{why}; `annulus backup list` shows others, for --backup ID");
+    }
+    let ids = || catalogue.ids().collect::<Vec<_>>().join(", ");
+    let at = match (id, catalogue.backups.first()) {
+        (_, None) => bail!("there is no complete backup"),
+        (Some(id), _) => catalogue
+            .backups
+            .iter()
+            .position(|manifest| manifest.id == id),
+        (None, Some(newest)) => {
+            if catalogue.of(newest.cluster).count() < catalogue.backups.len() {
+                let all = ids();
+                let why = format!("there are backups of several clusters: {all}; name one");
+                return Err(UsageError(format!("--backup: {why}")).into());
+            }
+            if let Some(newer) = catalogue.unfinished.first().filter(|id| **id > newest.id) {
+                say(format_args!(
+                    "hint: {newer} is newer than {}, but has no manifest: it is not finished",
+                    newest.id
+                ));
+            }
+            Some(0)
+        }
+    };
+    let Some(at) = at else {
+        let all = ids();
+        return Err(UsageError(format!("--backup: there is no such one, but {all}")).into());
+    };
+    Ok(catalogue.backups.swap_remove(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn catalogue(backups: &[(&str, u128)], unfinished: &[&str]) -> Catalogue {
+        let backups = backups
+            .iter()
+            .map(|(id, cluster)| Manifest::empty(id, Uuid::from_u128(*cluster)));
+        Catalogue {
+            backups: backups.collect(),
+            unfinished: unfinished.iter().map(|id| (*id).to_owned()).collect(),
+            ..Catalogue::default()
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_is_meant_where_there_is_one_cluster() {
+        let one = || catalogue(&[("t5", 1), ("t2", 1)], &["t9"]);
+        assert_eq!(choose(one(), None).unwrap().id, "t5");
+        assert_eq!(choose(one(), Some("t2")).unwrap().id, "t2");
+        assert!(choose(one(), Some("t9")).is_err(), "it is not complete");
+        let two = || catalogue(&[("t5", 1), ("t2", 2)], &[]);
+        let said = choose(two(), None).unwrap_err().to_string();
+        assert!(said.contains("t5, t2"), "{said}");
+        assert_eq!(choose(two(), Some("t2")).unwrap().id, "t2");
+        assert!(choose(catalogue(&[], &["t9"]), None).is_err());
+    }
+
+    #[test]
+    fn no_older_backup_is_taken_for_a_damaged_one() {
+        let with_damaged = |id: &str| Catalogue {
+            unreadable: vec![(id.to_owned(), format!("{id} is damaged"))],
+            ..catalogue(&[("t5", 1), ("t2", 1)], &[])
+        };
+        for asked in [None, Some("t7")] {
+            let said = choose(with_damaged("t7"), asked).unwrap_err().to_string();
+            assert!(said.starts_with("t7 is damaged"), "{said}");
+        }
+        assert_eq!(choose(with_damaged("t7"), Some("t5")).unwrap().id, "t5");
+        assert_eq!(choose(with_damaged("t3"), None).unwrap().id, "t5");
+    }
+}
