@@ -86,8 +86,9 @@ impl Reading<'_> {
             self.store.delete(&damage.path).await?;
         }
         bail!(
-            "the backup is not complete. The damaged files are removed: run the command again to copy their keys anew. \
-             Older backups may lack these keys: check them with `annulus backup verify --backup ID`"
+            "the backup is not complete. The damaged files are removed ({}): run the command again to copy their keys anew. \
+             Older backups may lack these keys: check them with `annulus backup verify --backup ID`",
+            damaged.len()
         )
     }
 

@@ -1,4 +1,4 @@
-//! Whoever is told how long work goes on.
+//! Reports the progress of long work.
 
 /// Receives the progress of making or reading a backup. By default it ignores it.
 pub trait Watcher {

@@ -3,7 +3,7 @@
 //! Invariant: without the feature `simulation`, which only tests turn on, [`is_made`] is the constant `false`, and
 //! the compiler removes the code that depends on it. With it, a bug is injected only on a thread that asked for it.
 
-/// One injected bug. Each is made at one place in the code, where [`is_made`] names it.
+/// One injected bug. It is made where [`is_made`] names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mistake {
     /// A write is acknowledged when it is applied, before the log is on disk.
@@ -133,6 +133,14 @@ pub enum Mistake {
     RefusedKeyHoldsUp,
     /// A tombstone of a shared keyspace is removed without the word of other sites.
     ReapWithoutSites,
+    /// A tombstone is removed without the word of a site that can't be reached.
+    AwaySiteLeftOut,
+    /// A site confirms a tombstone for another site although not all of its owners answer.
+    SiteConfirmsBySome,
+    /// States from other sites are merged however long they were on their way.
+    LateStatesMerged,
+    /// A tombstone is removed as soon as all sites have confirmed it.
+    NoPauseBetweenSites,
     /// A site that joins serves before it has the data of the others.
     JoiningSiteServes,
     /// A partition counts as sent to a joining site as soon as one of its owners has sent its copy.

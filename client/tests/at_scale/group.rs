@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
 
 use crate::dev_process::{DevRing, free_base_port};
 use crate::load::{Door, door, other_disk, seconds, within};
@@ -32,6 +35,43 @@ pub(crate) struct Group {
     sites: Vec<Site>,
     /// The ways from one site to the nodes of another.
     ways: BTreeMap<(usize, usize), Vec<LongWay>>,
+    network: Network,
+}
+
+/// A thread for the ways, so that clients don't queue behind them. It ends when this is dropped.
+struct Network {
+    runtime: Handle,
+    /// The system's id of the thread.
+    thread: String,
+    _alive: oneshot::Sender<()>,
+}
+
+impl Network {
+    fn start() -> Self {
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let ((alive, dropped), (tell, told)) = (oneshot::channel(), std::sync::mpsc::channel());
+        let handle = runtime.handle().clone();
+        std::thread::spawn(move || {
+            let own = std::fs::read_link("/proc/thread-self").unwrap();
+            tell.send(own.file_name().unwrap().display().to_string())
+                .unwrap();
+            runtime.block_on(dropped)
+        });
+        Self {
+            runtime: handle,
+            thread: told.recv().unwrap(),
+            _alive: alive,
+        }
+    }
+
+    async fn way_to(&self, door: SocketAddr) -> LongWay {
+        let way = self.runtime.spawn(async move {
+            let mut way = LongWay::beside(door).await.unwrap();
+            way.lead_to(door, DELAY);
+            way
+        });
+        way.await.unwrap()
+    }
 }
 
 impl Group {
@@ -52,17 +92,21 @@ impl Group {
             shapes.iter().enumerate().map(site).collect::<Vec<_>>(),
             BTreeMap::new(),
         );
+        let network = Network::start();
         for (to, site) in sites.iter().enumerate() {
             for from in (0..sites.len()).filter(|from| *from != to) {
                 for node in 1..=site.nodes {
                     let door = SocketAddr::from(([127, 0, 0, 1], site.base_port + 100 * node + 6));
-                    let mut way = LongWay::beside(door).await.unwrap();
-                    way.lead_to(door, DELAY);
+                    let way = network.way_to(door).await;
                     ways.entry((from, to)).or_insert_with(Vec::new).push(way);
                 }
             }
         }
-        Self { sites, ways }
+        Self {
+            sites,
+            ways,
+            network,
+        }
     }
 
     /// Starts sites that all name each other, with further settings of `sites`, and waits until they have met.
@@ -115,6 +159,20 @@ impl Group {
 
     pub(crate) fn ring(&self, site: usize) -> &DevRing {
         self.sites[site].ring.as_ref().unwrap()
+    }
+
+    /// Leaves a site and the ways only the processors that others don't want, since they would be on other machines.
+    pub(crate) fn give_way(&self, site: usize) {
+        let make_idle = |scope: &[&str], id: &str| {
+            let mut chrt = Command::new("chrt");
+            chrt.args(scope).args(["--idle", "--pid", "0", id]);
+            assert!(chrt.status().unwrap().success());
+        };
+        let ring = self.ring(site);
+        for node in 1..=ring.nodes {
+            make_idle(&["--all-tasks"], &ring.pid(node).unwrap().to_string());
+        }
+        make_idle(&[], &self.network.thread);
     }
 
     /// Connects to the first node of a site.

@@ -9,6 +9,8 @@ use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::{BatchRequest, DeleteRequest, GetRequest, PutRequest};
+use annulus_proto::model::Outcome;
+use annulus_proto::read_status;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use tempfile::TempDir;
@@ -79,7 +81,24 @@ pub(crate) fn delete(keyspace: &str, number: u32) -> Request {
     })
 }
 
-/// Sends a request for each number, again if it was rejected for now. Returns for how many the answer is right.
+/// Sends a write, again for as long as it is rejected for now.
+pub(crate) async fn insist(door: &mut Door, write: PutRequest) {
+    while let Err(status) = door.put(write.clone()).await {
+        let error = read_status(&status);
+        assert!(
+            error.is_retryable() && error.outcome == Outcome::Rejected,
+            "{error}"
+        );
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Returns whether a request does the same twice as once: a write where the last one wins.
+fn may_be_repeated(request: &Request) -> bool {
+    matches!(request, Request::Put(put) if put.keyspace == "data")
+}
+
+/// Sends a request for each number, again if it failed for now. Returns for how many the answer is right.
 pub(crate) async fn batch(
     mut door: Door,
     numbers: impl IntoIterator<Item = u32>,
@@ -102,7 +121,10 @@ pub(crate) async fn batch(
             room.add_permits(1);
             let number = u32::try_from(answer.id).unwrap();
             match answer.response.unwrap() {
-                Response::Error(it) if it.retryable && it.outcome == "rejected" => {
+                Response::Error(it)
+                    if it.retryable
+                        && (it.outcome == "rejected" || may_be_repeated(&ask(number))) =>
+                {
                     left.push(number);
                 }
                 response => right += usize::from(is_right(number, &response)),

@@ -1,5 +1,6 @@
 //! Two or three sites under load, cuts and losses.
 
+use annulus_proto::kv::v1::PutRequest;
 use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_proto::read_status;
@@ -10,8 +11,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::dev_process::DevRing;
 use crate::group::{Group, INTERVAL, THREE};
 use crate::load::{
-    VALUE_BYTES, change, count, delete, door, fill, get, has_all, other_disk, p99, put, records,
-    seconds, steadily, times_beside, value, within,
+    VALUE_BYTES, change, count, delete, door, fill, get, has_all, insist, other_disk, p99, put,
+    records, seconds, steadily, times_beside, value, within,
 };
 
 const LINK: (usize, usize) = (0, 1);
@@ -25,6 +26,7 @@ async fn two() -> Group {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "measures, and needs a quiet machine"]
 async fn writes_arrive_within_moments_and_do_not_wait_for_that() {
+    const ROUNDS: usize = 11;
     let group = two().await;
     let (here, there) = (group.door(0).await, group.door(1).await);
     let own = here.clone();
@@ -52,18 +54,25 @@ async fn writes_arrive_within_moments_and_do_not_wait_for_that() {
     assert!(soon >= 0.5 && later >= 0.99);
     assert!(has_all(group.door(1).await, looks.len().try_into().unwrap()).await);
 
-    let mut times = [Vec::new(), Vec::new()];
-    for is_cut in [false, true].repeat(4) {
+    group.give_way(1);
+    let p99_of_puts = async |is_cut| {
         group.until_even().await;
+        sleep(seconds(2)).await; // comparisons catch up, too
         group.set_cut(LINK, is_cut);
-        let (round, ()) = times_beside((&here, 300), sleep(seconds(8))).await;
-        println!("p99 of puts, cut: {is_cut}: {:.2?}", p99(round.clone()));
-        times[usize::from(is_cut)].extend(round);
+        let (times, ()) = times_beside((&here, 300), sleep(seconds(5))).await;
         group.set_cut(LINK, false);
+        p99(times)
+    };
+    let mut ratios = Vec::new();
+    for _ in 0..ROUNDS {
+        let (linked, cut) = (p99_of_puts(false).await, p99_of_puts(true).await);
+        println!("p99 of puts: {linked:.2?} linked, {cut:.2?} cut");
+        ratios.push(linked.div_duration_f64(cut));
     }
-    let [linked, cut] = times.map(p99);
-    println!("p99 of puts: {linked:.2?} linked, {cut:.2?} cut");
-    assert!(linked <= cut.mul_f64(1.2));
+    ratios.sort_by(f64::total_cmp);
+    let [least, median, most] = [0, ROUNDS / 2, ROUNDS - 1].map(|place| ratios[place]);
+    println!("linked to cut: {median:.2} in the median, from {least:.2} to {most:.2}");
+    assert!(median <= 1.2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -226,6 +235,15 @@ async fn deleted_keys_outlast_a_cut_and_go_everywhere_and_a_backup_brings_them_b
     assert!(has_all(group.door(0).await, KEYS).await && has_all(group.door(1).await, KEYS).await);
 }
 
+/// Writes at the first site, and returns the size of the state that it sends to the only other one.
+async fn bytes_of(group: &Group, write: PutRequest) -> f64 {
+    let sent = async || group.figure(0, "site_sent_bytes_total").await;
+    let before = sent().await;
+    insist(&mut group.door(0).await, write).await;
+    group.until_even().await;
+    sent().await - before
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
 async fn a_third_site_joins_under_load_and_losses_and_never_says_that_a_key_is_not_there() {
@@ -234,9 +252,8 @@ async fn a_third_site_joins_under_load_and_losses_and_never_says_that_a_key_is_n
     for site in [0, 1] {
         group.start_site(site, 2, &Value::Null, &[]);
     }
-    fill(group.door(0).await, 0..1).await;
-    group.until_even().await;
-    let state_bytes = group.figure(0, "site_sent_bytes_total").await;
+    let state_bytes = bytes_of(&group, put("data", 0, value(0))).await;
+    let load_bytes = bytes_of(&group, put("kv", u32::MAX, "load".into())).await;
     fill(group.door(0).await, 1..MANY).await;
     group.until_even().await;
     for site in [0, 1] {
@@ -247,7 +264,7 @@ async fn a_third_site_joins_under_load_and_losses_and_never_says_that_a_key_is_n
     let ask = move |number: u32, _| {
         let (mut here, mut there) = (here.clone(), there.clone());
         async move {
-            here.put(put("kv", number, "load".into())).await.unwrap();
+            insist(&mut here, put("kv", number, "load".into())).await;
             let found = there.get(get("data", number * 7_919 % MANY)).await;
             found.err().map(|status| read_status(&status).code)
         }
@@ -279,7 +296,8 @@ async fn a_third_site_joins_under_load_and_losses_and_never_says_that_a_key_is_n
         async || count(group.door(2).await, load, |_| vec!["load".into()]).await == load.1;
     within(seconds(120), "what was written meanwhile arrives", has_load).await;
     let sent = sent_by_killed + group.figure(0, SENT).await + group.figure(1, SENT).await;
-    let twice = 100.0 * (sent / state_bytes / f64::from(MANY) - 1.0);
+    let once = state_bytes * f64::from(MANY) + load_bytes * f64::from(load.1);
+    let twice = 100.0 * (sent / once - 1.0);
     println!("it opened after {took:.0?} and {refused} refusals; {twice:.1} % were sent twice");
     assert!(twice < 5.0);
 }
@@ -322,12 +340,12 @@ async fn a_write_for_each_quorum_is_read_at_once_at_the_other_site_or_rejected_a
 async fn sites_of_other_shapes_reach_each_other_by_way_of_a_third() {
     let group = Group::start(&[THREE, (1, 256), (3, 256)], &Value::Null).await;
     group.set_cut((0, 2), true);
-    for (keys, limit) in [(2, 2 * INTERVAL + seconds(10)), (1_000, seconds(180))] {
+    for keys in [2, 1_000] {
         fill(group.door(0).await, 0..keys / 2).await;
         fill(group.door(2).await, keys / 2..keys).await;
         let has = async |site| has_all(group.door(site).await, keys).await;
         let are_equal = async || has(0).await && has(1).await && has(2).await;
-        let took = within(limit, "equal", are_equal).await;
+        let took = within(2 * INTERVAL + seconds(10), "equal", are_equal).await;
         println!("{keys} writes are everywhere after {took:.1?}");
     }
 }

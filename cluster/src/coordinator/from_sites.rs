@@ -49,17 +49,17 @@ impl Coordinator {
         }
     }
 
-    /// Returns the digest of the state that a majority of the owners holds, whatever consistency level the keyspace
-    /// has for reads; `None`: there is no record.
+    /// Returns the digest of the state that as many owners hold as `level` says, whatever level the keyspace has for
+    /// reads; `None`: there is no record.
     pub async fn digest(
         &self,
         (keyspace, key): (Arc<Keyspace>, Key),
-        deadline: Instant,
+        (level, deadline): (Consistency, Instant),
     ) -> Result<Option<u64>, RequestError> {
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require()?;
             let read = Read {
-                needed: quorum_of("r", Consistency::Quorum, &placement)?,
+                needed: quorum_of("r", level, &placement)?,
                 address: KeyAddress::of(&placement, keyspace.clone(), key.clone()),
                 min_context: None,
                 deadline,

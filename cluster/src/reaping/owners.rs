@@ -2,6 +2,7 @@
 
 use annulus_causality::{KeyState, VnodeId};
 use annulus_proto::peer::v1::MergeReason;
+use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{
     KeyAddress, Merge, Reclaim, ReclaimStep, ReplicaError, TombstoneFound, TombstonesFound,
 };
@@ -35,6 +36,19 @@ impl Owners<'_> {
         node == parts.placement.node()
             || (!parts.membership.is_down(node)
                 && parts.peers.reachability(node) != Reachability::Unreachable)
+    }
+
+    /// Returns those of these nodes that have to answer before a tombstone goes at all sites: all of them.
+    pub(super) fn needed(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+        let by_some = mistake::is_made(Mistake::SiteConfirmsBySome);
+        let nodes = nodes.into_iter();
+        nodes.filter(|it| !by_some || self.is_live(*it)).collect()
+    }
+
+    /// Returns all nodes of the ring.
+    fn members(&self, placement: &Placement) -> impl Iterator<Item = NodeId> + use<> {
+        let members = placement.nodes().iter().map(|node| node.id);
+        self.needed(members).into_iter()
     }
 
     /// Returns what is known to prevent removals in a partition, before any owner is asked.
@@ -114,7 +128,7 @@ impl Owners<'_> {
             return Err(obstacle.into());
         }
         let (own, deadline) = (&notes.known(), self.deadline());
-        let members = placement.nodes().iter().map(|node| node.id);
+        let members = self.members(placement);
         let others = members.filter(|node| *node != self.parts.placement.node());
         let asked = others.map(|node| async move {
             let peers = &self.parts.peers;
@@ -174,8 +188,7 @@ impl Owners<'_> {
         partition: PartitionId,
     ) -> Result<(), Blocked> {
         let deadline = self.deadline();
-        let members = placement.nodes().iter().map(|node| node.id);
-        let asked = members.map(|node| async move {
+        let asked = self.members(placement).map(|node| async move {
             let undelivered = if node == self.parts.placement.node() {
                 Ok(self.parts.hints.undelivered_sloppy(partition))
             } else {

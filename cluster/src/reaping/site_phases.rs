@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use annulus_proto::peer::v1::KnownSites;
+use annulus_replica::mistake::{self, Mistake};
 
 use crate::site_notes::Obstacle;
 use crate::sites::SiteAnswer;
@@ -18,9 +19,10 @@ pub(super) fn verdict(
     if answers.is_empty() {
         return Err(Obstacle::Away);
     }
-    answers
-        .iter()
-        .try_for_each(|answer| verdict_of(place, answer))
+    let counts =
+        |answer: &&Result<_, _>| answer.is_ok() || !mistake::is_made(Mistake::AwaySiteLeftOut);
+    let mut answers = answers.iter().filter(counts);
+    answers.try_for_each(|answer| verdict_of(place, answer))
 }
 
 /// Returns one site's verdict on the tombstone at this place.
@@ -34,6 +36,9 @@ pub(super) fn verdict_of(
 
 /// Returns the pause between the phases. `own`: the one that this site needs.
 pub(super) fn pause(own: Duration, answers: &[Result<SiteAnswer, Obstacle>]) -> Duration {
+    if mistake::is_made(Mistake::NoPauseBetweenSites) {
+        return Duration::ZERO;
+    }
     let pauses = answers.iter().flatten().map(|answer| answer.pause);
     pauses.fold(own, Duration::max)
 }

@@ -36,6 +36,7 @@ use annulus_proto::model::{KeyspaceName, RequestError};
 use annulus_proto::peer::v1::{FilledSite, KnownSites};
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
+use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::PartitionId;
 use parking_lot::Mutex;
@@ -60,6 +61,10 @@ pub const STATE_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Time without a successful call after which a site counts as away. One of its nodes may fail while the others answer.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
+
+/// Time for which the oldest noted key waits for more. One call for many keys costs both sites less than one for each,
+/// and does not compete with the write that a client still waits for.
+const LINGER: Duration = Duration::from_millis(50);
 
 /// What each other site lacks. By default there are no other sites. Clones share the same state.
 #[derive(Debug, Clone, Default)]
@@ -309,7 +314,8 @@ impl SiteLacks {
     /// Returns why no tombstone can be removed together with the site, as far as that is known without asking it.
     pub fn obstacle(&self) -> Option<Obstacle> {
         let known = self.standing.lock().obstacle();
-        known.or(self.has_failed().then_some(Obstacle::Away))
+        let is_away = self.has_failed() && !mistake::is_made(Mistake::AwaySiteLeftOut);
+        known.or(is_away.then_some(Obstacle::Away))
     }
 
     /// Queues a state that a client waits for. Returns `false` if there is no room for it.
@@ -336,11 +342,11 @@ impl SiteLacks {
         loop {
             let due = {
                 let mut notes = self.notes.lock();
-                let taken = notes.take(most, clock.now());
-                if !taken.is_empty() {
-                    return taken;
+                let due = notes.next_due().map(|due| due + LINGER);
+                if due.is_some_and(|due| due <= clock.now()) {
+                    return notes.take(most, clock.now());
                 }
-                notes.next_due()
+                due
             };
             // If a key was noted in the meantime, `noted` holds a permit, so this does not miss it.
             match due {

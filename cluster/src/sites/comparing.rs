@@ -3,6 +3,11 @@
 //! This node sends digests of clocks and dots. The site answers which records it holds in another state, and this node
 //! sends those states. The site does the same with its own replicas, so each side only sends. The sites may differ in
 //! their numbers of partitions, nodes and replicas.
+//!
+//! A partition is compared as a whole when nobody knows what the site lacks of it. From then on only the keys that have
+//! changed are compared ([`changes`]), so that the cost grows with the writes, and not with the data.
+
+mod changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +17,15 @@ use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
 use annulus_proto::site::v1::{RecordDigest, RecordState, ShareResponse};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{KeyAddress, KeyDigest};
+use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, Sweep};
 use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
-use super::SitesParts;
 use super::due::{Begun, Copies, Due, turn};
 use super::link::{LONGEST_READING, MOST_BYTES};
 use super::record::{record, shared_keyspace};
-use super::way::{Way, WayError};
+use super::way::{Check, Way, WayError};
+use super::{MOST_RECORDS, SitesParts};
 use crate::overload::{Allowance, Class};
 use crate::site_notes::{Obstacle, SiteLacks};
 
@@ -41,12 +46,21 @@ const MOST_REFUSALS: usize = 1000;
 /// Bytes of a digest in a message, in addition to its key.
 const DIGEST_BYTES: usize = 24;
 
+/// A record's address, and its digest for the site.
+type Named = (KeyAddress, RecordDigest);
+
+/// The partition of a record that the site did not accept, and the reason.
+type Refusal = (PartitionId, String);
+
 /// Compares this node's replicas with one site. See the module's description.
 pub(super) struct Comparer {
     parts: SitesParts,
     site: Arc<SiteLacks>,
     way: Way,
     due: Due,
+    /// Where shared keys were written since they were compared.
+    changed: Arc<ChangedLeaves>,
+    sweep: Sweep,
     /// When the site was last asked which keyspaces it accepts. `taken` and `cluster` hold its answer.
     asked: Option<Instant>,
     taken: BTreeSet<KeyspaceName>,
@@ -59,11 +73,14 @@ pub(super) struct Comparer {
 impl Comparer {
     pub(super) fn new(parts: SitesParts, site: Arc<SiteLacks>, way: Way) -> Self {
         let (rate, now) = (parts.settings.compare_bytes_per_second, parts.clock.now());
+        let notes = parts.notes.clone();
         Self {
+            changed: parts.replica.watch_leaves(move |it| notes.ships(it)),
             parts,
             site,
             way,
             due: Due::default(),
+            sweep: Sweep::default(),
             asked: None,
             taken: BTreeSet::new(),
             cluster: String::new(),
@@ -77,8 +94,7 @@ impl Comparer {
         loop {
             let next = self.look_around();
             if let Err(error) = self.ask_what_it_takes().await {
-                let pause = self.way.pause(&error);
-                sleep(pause).await;
+                sleep(self.way.pause(&error)).await;
                 continue;
             }
             self.way.succeeded();
@@ -90,16 +106,24 @@ impl Comparer {
                         self.due.postpone(partition, self.parts.clock.now());
                     }
                     Err(error) => {
-                        let pause = self.way.pause(&error);
-                        sleep(pause).await;
+                        sleep(self.way.pause(&error)).await;
+                        continue;
                     }
                 }
+                self.look_at_changes().await;
             }
+            self.look_at_changes().await;
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Returns the partitions to compare, marked ones first.
+    async fn look_at_changes(&mut self) {
+        if let Err(error) = self.compare_changes().await {
+            sleep(self.way.pause(&error)).await;
+        }
+    }
+
+    /// Returns the partitions to compare as a whole, marked ones first.
     fn look_around(&mut self) -> Vec<PartitionId> {
         let copies = self.copies();
         let membership = &self.parts.membership;
@@ -115,14 +139,13 @@ impl Comparer {
             }
         }
         self.site.keep_marks(|held| copies.contains_key(&held));
+        self.changed.retain(|held| copies.contains_key(&held));
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();
         let (mut next, rest): (Vec<_>, Vec<_>) = copies.into_keys().partition(is_marked);
         if let Some(placement) = self.parts.placement.current() {
             next.sort_by_cached_key(|partition| turn(&placement, own, *partition));
         }
-        let interval = self.parts.settings.compare_interval;
-        let old = rest.into_iter();
-        next.extend(old.filter(|partition| self.due.is_old(*partition, interval, now)));
+        next.extend(rest.into_iter().filter(|it| !self.due.is_known(*it, now)));
         next.retain(|partition| !self.due.rests(*partition, now));
         next
     }
@@ -168,7 +191,7 @@ impl Comparer {
             );
         }
         for partition in self.site.set_refused(refused.clone(), now) {
-            self.due.resume(partition); // what was compared before an interruption lacks a keyspace
+            self.due.begin_anew(partition); // what was compared so far lacks a keyspace
         }
         for keyspace in refused.intersection(&self.taken) {
             // The site accepted the keyspace before, and no longer has any of its data.
@@ -209,44 +232,35 @@ impl Comparer {
         }
     }
 
-    /// Compares a partition, unless it is unchanged. If the site refuses nothing any more, but did so before an
-    /// interruption, the partition stays due.
+    /// Compares a partition as a whole. If the site refuses nothing any more, but did so before an interruption, the
+    /// partition stays due.
     async fn look_at(&mut self, partition: PartitionId) -> Result<(), WayError> {
         self.ask_what_it_takes().await?;
-        let begun = match self.due.resume(partition) {
-            Some(begun) => Some(begun),
+        let mut begun = match self.due.resume(partition) {
+            Some(begun) => begun,
             None => self.begin(partition).await?,
-        };
-        let Some(mut begun) = begun else {
-            return Ok(());
         };
         let compared = self.compare(partition, &mut begun).await;
         if compared.is_err() {
             self.due.interrupt(partition, begun);
         } else if !begun.has_refusals {
-            let now = self.parts.clock.now();
-            self.due.compared(partition, begun.sum, now);
+            self.due.compared(partition, self.parts.clock.now());
             self.site.clear(&self.cluster, partition, begun.seen);
         }
         compared
     }
 
-    /// Begins to compare a partition; `None`: it is unchanged since the site had all of it.
-    async fn begin(&mut self, partition: PartitionId) -> Result<Option<Begun>, WayError> {
+    async fn begin(&mut self, partition: PartitionId) -> Result<Begun, WayError> {
         let seen = self.site.mark_of(partition);
+        self.due.begin_anew(partition);
+        self.changed.forget(partition);
         // A key is marked before its write is in the log, so this waits for the log.
         self.parts.replica.settled().await?;
-        let sum = self.parts.replica.tree_root(partition).await?;
-        let now = self.parts.clock.now();
-        if seen.is_none() && self.due.is_unchanged(partition, sum, now) {
-            return Ok(None);
-        }
-        Ok(Some(Begun {
+        Ok(Begun {
             seen,
-            sum,
             after: None,
             has_refusals: false,
-        }))
+        })
     }
 
     /// Compares the pages that are left. Records that the site refuses hold up no others, and are reported at the end.
@@ -255,20 +269,9 @@ impl Comparer {
         loop {
             let after = begun.after.clone();
             let page = self.parts.replica.digests(partition, after).await?;
-            let shared = page
-                .digests
-                .into_iter()
-                .filter_map(|found| self.named(partition, found));
-            let (addresses, digests): (Vec<_>, Vec<_>) = shared.unzip();
-            if !digests.is_empty() {
-                let bytes: usize = digests.iter().map(size_of_digest).sum();
-                let differing = self.way.compare(digests).await?;
-                self.pay(bytes).await;
-                let differing = differing
-                    .into_iter()
-                    .map(|(at, is_absent)| (&addresses[at], is_absent));
-                refusals.append(&mut self.send(differing.collect()).await?);
-            }
+            let found = page.digests.into_iter();
+            let shared: Vec<_> = found.filter_map(|it| self.named(partition, it)).collect();
+            refusals.append(&mut self.level(&shared, Check::Thorough).await?);
             begun.after = page.next;
             begun.has_refusals |= !refusals.is_empty();
             if begun.after.is_none() || refusals.len() >= MOST_REFUSALS {
@@ -277,17 +280,27 @@ impl Comparer {
         }
         let count = refusals.len();
         match refusals.pop() {
-            Some(code) => Err(WayError::Refused { count, code }),
+            Some((_, code)) => Err(WayError::Refused { count, code }),
             None => Ok(()),
         }
     }
 
+    /// Asks which of these records the site holds in another state, and sends those.
+    async fn level(&mut self, records: &[Named], check: Check) -> Result<Vec<Refusal>, WayError> {
+        let mut refusals = Vec::new();
+        for page in records.chunks(MOST_RECORDS) {
+            let digests: Vec<_> = page.iter().map(|(_, digest)| digest.clone()).collect();
+            let bytes: usize = digests.iter().map(size_of_digest).sum();
+            let differing = self.way.compare(digests, check).await?.into_iter();
+            self.pay(bytes).await;
+            let differing = differing.map(|(at, is_absent)| (&page[at].0, is_absent));
+            refusals.append(&mut self.send(differing.collect()).await?);
+        }
+        Ok(refusals)
+    }
+
     /// Returns the address of a record, and its digest for the site; `None`: its keyspace is not shared with the site.
-    fn named(
-        &self,
-        partition: PartitionId,
-        found: KeyDigest,
-    ) -> Option<(KeyAddress, RecordDigest)> {
+    fn named(&self, partition: PartitionId, found: KeyDigest) -> Option<Named> {
         let keyspace = self.parts.keyspaces.get(&found.keyspace).ok()?;
         if !self.parts.notes.ships(&keyspace) || !self.site.takes(&keyspace.name, partition) {
             return None;
@@ -301,9 +314,8 @@ impl Comparer {
         Some((address, digest))
     }
 
-    /// Sends the states of these records, each given with whether the site has none. Returns the reasons for those that
-    /// the site refused.
-    async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<String>, WayError> {
+    /// Sends the states of these records, each given with whether the site has none.
+    async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<Refusal>, WayError> {
         let (mut states, mut bytes, mut refusals) = (Vec::new(), 0, Vec::new());
         let mut read_at = self.parts.clock.now();
         for (address, is_absent) in records {
@@ -312,11 +324,8 @@ impl Comparer {
             {
                 let state = state.encode();
                 bytes += state.len();
-                let record = record(address.keyspace(), address.key());
-                states.push(RecordState {
-                    record: Some(record),
-                    state,
-                });
+                let record = Some(record(address.keyspace(), address.key()));
+                states.push((address.partition(), RecordState { record, state }));
             }
             if bytes >= MOST_BYTES || self.parts.clock.now() >= read_at + LONGEST_READING {
                 let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
@@ -340,18 +349,20 @@ impl Comparer {
 
     async fn merge(
         &mut self,
-        (states, bytes): (Vec<RecordState>, usize),
+        (states, bytes): (Vec<(PartitionId, RecordState)>, usize),
         read_at: Instant,
-    ) -> Result<Vec<String>, WayError> {
+    ) -> Result<Vec<Refusal>, WayError> {
         if states.is_empty() {
             return Ok(Vec::new());
         }
-        let mut refusals = self.way.merge(states, read_at).await?;
+        let (partitions, states): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+        let answers = self.way.merge(states, read_at).await?;
         let (site, metrics) = (self.site.name(), &self.parts.metrics);
         metrics.sent(site, bytes);
-        refusals.retain(|refusal| !refusal.is_empty());
-        for refusal in &refusals {
-            metrics.refused(site, refusal);
+        let answers = partitions.into_iter().zip(answers);
+        let refusals: Vec<_> = answers.filter(|(_, code)| !code.is_empty()).collect();
+        for (_, code) in &refusals {
+            metrics.refused(site, code);
         }
         self.pay(bytes).await;
         Ok(refusals)

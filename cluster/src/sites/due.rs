@@ -1,14 +1,15 @@
 //! Decides which partition has to be compared with another site next: pure.
 //!
-//! | when | which |
-//! |---|---|
-//! | at once | marked ones: new here, of an owner that went down or left, or with more changes than could be noted |
-//! | after an interval | partitions that have changed since they were compared |
+//! | when | which | what of it |
+//! |---|---|---|
+//! | at once | marked ones: new here, of an owner that went down or left, or with more changes than could be noted | all |
+//! | after a pause | those of which the site refused something when all was compared | all |
+//! | once an interval, in turns | the others | what has changed |
+//! | once a week | the others | all |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use annulus_replica::storage::Sum;
 use annulus_ring::{NodeId, PartitionId, Placement};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -29,23 +30,12 @@ const TRUSTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The partitions that this node holds, each with its other owners.
 pub(super) type Copies = BTreeMap<PartitionId, Vec<NodeId>>;
 
-#[derive(Debug)]
-struct Compared {
-    /// Root sum of the partition's hash tree, as it was before the comparison that brought the site up to date.
-    sum: Sum,
-    at: Instant,
-    /// When the partition was last found to still have this sum.
-    seen: Instant,
-}
-
 /// A comparison that has begun. If it is interrupted, it is continued where it stopped, so that nothing at its front
 /// can keep it from ever reaching its end.
 #[derive(Debug)]
 pub(super) struct Begun {
     /// The partition's mark when the comparison began: its end removes no later one.
     pub(super) seen: Option<MarkId>,
-    /// Root sum of the partition's hash tree when the comparison began.
-    pub(super) sum: Sum,
     /// The stored key after which the next page begins; `None`: at the first one.
     pub(super) after: Option<Bytes>,
     /// Whether the site refused something, so that the partition has to be compared again.
@@ -55,7 +45,10 @@ pub(super) struct Begun {
 /// The results of comparisons with one site. See the module's description.
 #[derive(Debug, Default)]
 pub(super) struct Due {
-    compared: BTreeMap<PartitionId, Compared>,
+    /// Partitions of which the site has all but what has changed since, and when they were compared as a whole.
+    compared: BTreeMap<PartitionId, Instant>,
+    /// When the turns began, and when they were last given out.
+    turns: Option<(Instant, Instant)>,
     held: Copies,
     down: BTreeSet<NodeId>,
     /// Partitions of which the site refused something: when their pause ends, and how long it is.
@@ -63,7 +56,7 @@ pub(super) struct Due {
     interrupted: BTreeMap<PartitionId, Begun>,
 }
 
-/// Returns the key by which a node sorts the partitions that it has to compare.
+/// Returns the key by which a node sorts the partitions that it compares.
 ///
 /// Owners that compared a partition at the same time would all send what the site lacks. So each one begins with the
 /// partitions that it owns first, and takes those of one rank in an order of its own.
@@ -105,8 +98,9 @@ impl Due {
         marked
     }
 
-    /// Notes that the site refused something of a partition, and lengthens its pause.
+    /// Notes that the site refused something of a partition, and lengthens its pause. Then all of it is due.
     pub(super) fn postpone(&mut self, partition: PartitionId, now: Instant) {
+        self.compared.remove(&partition);
         let last = self.postponed.get(&partition);
         let rest = last.map_or(FIRST_REST, |(_, rest)| LONGEST_REST.min(*rest * 2));
         self.postponed.insert(partition, (now + rest, rest));
@@ -118,23 +112,42 @@ impl Due {
         until.is_some_and(|(until, _)| now < *until)
     }
 
-    /// Returns whether it is time to check if a partition has changed.
-    pub(super) fn is_old(&self, partition: PartitionId, interval: Duration, now: Instant) -> bool {
+    /// Returns whether the site had all of a partition not too long ago, so that only changes have to be compared.
+    pub(super) fn is_known(&self, partition: PartitionId, now: Instant) -> bool {
         let compared = self.compared.get(&partition);
-        compared.is_none_or(|it| now.saturating_duration_since(it.seen) >= interval)
+        compared.is_some_and(|at| now.saturating_duration_since(*at) < TRUSTED_FOR)
     }
 
-    /// Returns whether a partition is unchanged since the site had all of it, which must not be too long ago.
-    pub(super) fn is_unchanged(&mut self, partition: PartitionId, sum: Sum, now: Instant) -> bool {
-        let Some(compared) = self.compared.get_mut(&partition) else {
-            return false;
-        };
-        let is_trusted = now.saturating_duration_since(compared.at) < TRUSTED_FOR;
-        let is_unchanged = is_trusted && compared.sum == sum;
-        if is_unchanged {
-            compared.seen = now;
+    /// Returns the known partitions whose turn has come since the last call.
+    ///
+    /// Each one has a turn once an interval. The turns are spread evenly in this `order`, so that neither site has all the
+    /// work at once.
+    pub(super) fn in_turn<K: Ord>(
+        &mut self,
+        order: impl Fn(PartitionId) -> K,
+        interval: Duration,
+        now: Instant,
+    ) -> Vec<PartitionId> {
+        let mut partitions: Vec<_> = self.held.keys().copied().collect();
+        let count = partitions.len() as u128;
+        let (began, last) = self.turns.unwrap_or((now, now));
+        self.turns = Some((began, now));
+        let passed = |at: Instant| (at - began).as_nanos() * count / interval.as_nanos().max(1);
+        let (first, due) = (passed(last), passed(now) - passed(last));
+        if due == 0 {
+            return Vec::new();
         }
-        is_unchanged
+        partitions.sort_by_cached_key(|partition| order(*partition));
+        let is_in_turn = |place: u128| (place + count - first % count) % count < due;
+        let places = (0..).zip(partitions);
+        let due = places.filter(|(place, it)| is_in_turn(*place) && self.is_known(*it, now));
+        due.map(|(_, partition)| partition).collect()
+    }
+
+    /// Forgets what was compared of a partition, so that all of it is due.
+    pub(super) fn begin_anew(&mut self, partition: PartitionId) {
+        self.compared.remove(&partition);
+        self.interrupted.remove(&partition);
     }
 
     /// Keeps a comparison that ended early, unless it has to begin at the first key again.
@@ -149,14 +162,9 @@ impl Due {
         self.interrupted.remove(&partition)
     }
 
-    /// Notes that the site has everything that was covered by this sum.
-    pub(super) fn compared(&mut self, partition: PartitionId, sum: Sum, now: Instant) {
-        let compared = Compared {
-            sum,
-            at: now,
-            seen: now,
-        };
-        self.compared.insert(partition, compared);
+    /// Notes that the site has all that the partition held when its comparison began.
+    pub(super) fn compared(&mut self, partition: PartitionId, now: Instant) {
+        self.compared.insert(partition, now);
         self.postponed.remove(&partition);
     }
 }
@@ -193,21 +201,39 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_changed_costs_a_look_at_its_sum() {
+    fn a_partition_is_due_as_a_whole_at_first_after_a_refusal_and_after_a_week() {
         let (partition, now) = (PartitionId(1), Instant::now());
-        let sum = Sum { hash: 5, keys: 1 };
         let mut due = Due::default();
-        assert!(due.is_old(partition, HOUR, now) && !due.is_unchanged(partition, sum, now));
-        due.compared(partition, sum, now);
-        assert!(!due.is_old(partition, HOUR, now) && due.is_old(partition, HOUR, now + HOUR));
-        assert!(due.is_unchanged(partition, sum, now + HOUR));
-        assert!(!due.is_old(partition, HOUR, now + HOUR), "seen just now");
-        assert!(!due.is_unchanged(partition, Sum::ZERO, now));
-        let later = now + TRUSTED_FOR;
-        assert!(
-            !due.is_unchanged(partition, sum, later),
-            "it may have changed there"
-        );
+        assert!(!due.is_known(partition, now));
+        due.compared(partition, now);
+        assert!(due.is_known(partition, now + HOUR));
+        assert!(!due.is_known(partition, now + TRUSTED_FOR));
+        due.postpone(partition, now);
+        assert!(!due.is_known(partition, now));
+    }
+
+    #[test]
+    fn known_partitions_have_one_turn_an_interval_and_not_all_at_once() {
+        let (mut due, now) = (Due::default(), Instant::now());
+        let copies = (0..4).map(|id| (PartitionId(id), Vec::new()));
+        due.newly_due(&copies.collect(), |_| false);
+        for id in [0, 1, 3] {
+            due.compared(PartitionId(id), now);
+        }
+        let after = |due: &mut Due, quarters: u32| {
+            let turns = due.in_turn(|it| it.0, HOUR, now + HOUR * quarters / 4);
+            turns.iter().map(|it| it.0).collect::<Vec<_>>()
+        };
+        let expected: [(u32, &[u16]); 5] = [
+            (0, &[]),
+            (1, &[0]),
+            (3, &[1]),
+            (5, &[0, 3]),
+            (40, &[0, 1, 3]),
+        ];
+        for (quarters, partitions) in expected {
+            assert_eq!(after(&mut due, quarters), partitions, "{quarters}");
+        }
     }
 
     #[test]
@@ -218,7 +244,7 @@ mod tests {
         assert!(due.rests(partition, now) && !due.rests(partition, now + FIRST_REST));
         due.postpone(partition, now);
         assert!(due.rests(partition, now + FIRST_REST), "longer each time");
-        due.compared(partition, Sum::ZERO, now);
+        due.compared(partition, now);
         assert!(!due.rests(partition, now));
     }
 
@@ -227,7 +253,6 @@ mod tests {
         let partition = PartitionId(1);
         let begun = |after: Option<&'static [u8]>| Begun {
             seen: None,
-            sum: Sum::ZERO,
             after: after.map(Bytes::from_static),
             has_refusals: false,
         };

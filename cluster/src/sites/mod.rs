@@ -7,7 +7,7 @@
 //! | [`record`] | identifies records in a way that both sites understand |
 //! | [`link`] | sends keys that were written here |
 //! | [`courier`] | sends states that clients wait for |
-//! | [`comparing`], [`due`] | compares whole partitions; which one is next (pure) |
+//! | [`comparing`], [`due`] | compares partitions, or what has changed in them; which one is next (pure) |
 //! | [`joining`] | a new site waits for the data of the others |
 //! | [`time`] | deadlines that hold between sites (pure) |
 //! | [`tombstones`] | asks other sites to confirm and to remove tombstones |
@@ -62,6 +62,12 @@ pub const MOST_RECORDS: usize = 1024;
 /// Most bytes of a compressed call once it is unpacked: a few bytes must not take much memory.
 pub const MOST_UNPACKED_BYTES: usize = 4 << 20;
 
+/// Number of records that a routine comparison reads in one go, at both sites.
+pub const ROUTINE_STEP: usize = 16;
+
+/// Pause after each such step, so that no client's request waits for more than one of them.
+pub const ROUTINE_PAUSE: Duration = Duration::from_millis(1);
+
 /// Timeout for one call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -78,7 +84,7 @@ pub struct Settings {
     pub name: String,
     /// Addresses of the other sites, by their names.
     pub others: BTreeMap<String, Vec<String>>,
-    /// Shortest time between two comparisons of a partition that has changed.
+    /// Time between two comparisons of the keys that have changed in a partition.
     pub compare_interval: Duration,
     /// Rate limit for comparisons with one site, in bytes per second over longer periods.
     pub compare_bytes_per_second: u64,
@@ -106,18 +112,16 @@ pub fn work(parts: &SitesParts) -> Vec<BoxFuture<'static, ()>> {
     let mut work: Vec<BoxFuture<'static, ()>> = Vec::new();
     work.push(Box::pin(joining::join(parts.clone(), Way::to_each(parts))));
     for site in parts.notes.sites() {
-        let addresses = parts.settings.others.get(site.name());
-        let addresses = addresses.cloned().unwrap_or_default();
         for number in 0..LINKS {
-            let way = Way::new(parts, site.clone(), (addresses.clone(), number));
+            let way = Way::new(parts, site, number);
             work.push(Box::pin(Link::new(parts.clone(), site.clone(), way).run()));
         }
         for number in 0..COURIERS {
-            let way = Way::new(parts, site.clone(), (addresses.clone(), number));
+            let way = Way::new(parts, site, number);
             let courier = Courier::new(parts.clone(), site.clone(), way);
             work.push(Box::pin(courier.run()));
         }
-        let way = Way::new(parts, site.clone(), (addresses, LINKS));
+        let way = Way::new(parts, site, LINKS);
         work.push(Box::pin(
             Comparer::new(parts.clone(), site.clone(), way).run(),
         ));

@@ -84,6 +84,15 @@ pub(super) enum WayError {
     Own(#[from] ReplicaError),
 }
 
+/// How closely a site looks when records are compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    /// A majority of its owners has to hold the same state.
+    Thorough,
+    /// One owner is enough, since the records were probably sent already.
+    Routine,
+}
+
 struct Connected {
     client: SitesClient<Channel>,
     until: Instant,
@@ -121,16 +130,13 @@ pub(super) struct Way {
 
 impl Way {
     /// Creates a connection to a site, which is made at the first call. `first`: index of the address to try first.
-    pub(super) fn new(
-        parts: &SitesParts,
-        site: Arc<SiteLacks>,
-        (addresses, first): (Vec<String>, usize),
-    ) -> Self {
+    pub(super) fn new(parts: &SitesParts, site: &Arc<SiteLacks>, first: usize) -> Self {
+        let addresses = parts.settings.others.get(site.name());
         Self {
-            site,
+            site: site.clone(),
             own_name: parts.settings.name.clone(),
             placement: parts.placement.clone(),
-            addresses,
+            addresses: addresses.cloned().unwrap_or_default(),
             next: first,
             failures: 0,
             network: parts.network.clone(),
@@ -143,12 +149,8 @@ impl Way {
 
     /// Creates a connection to each other site.
     pub(super) fn to_each(parts: &SitesParts) -> Vec<Self> {
-        let ways = parts.notes.sites().iter().map(|site| {
-            let addresses = parts.settings.others.get(site.name());
-            let addresses = addresses.cloned().unwrap_or_default();
-            Self::new(parts, site.clone(), (addresses, 0))
-        });
-        ways.collect()
+        let sites = parts.notes.sites().iter();
+        sites.map(|site| Self::new(parts, site, 0)).collect()
     }
 
     /// Returns the name of the site.
@@ -261,6 +263,7 @@ impl Way {
     pub(super) async fn compare(
         &mut self,
         records: Vec<RecordDigest>,
+        check: Check,
     ) -> Result<Vec<(usize, bool)>, WayError> {
         let sent = records.len();
         let request = CompareRequest {
@@ -268,6 +271,7 @@ impl Way {
             to: self.site.name().to_owned(),
             within_ms: within_ms(),
             records,
+            is_routine: check == Check::Routine,
         };
         let mut client = self.client().await?;
         let answer = in_time(client.compare(request)).await;

@@ -14,9 +14,10 @@ use annulus_e2e::{
 };
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use reqwest::Client;
 use serde_json::{Value, json};
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, sleep};
 
 const REQUESTS_PER_SECOND: u64 = 40;
 
@@ -50,7 +51,7 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
         let [fra, ams] = found_and_join(&namespace).await?;
         catch_up([&fra, &ams]).await?;
         if minutes.is_some() {
-            writes_wait_for_no_other_site(&fra.cluster).await?;
+            writes_wait_for_no_other_site(&fra.cluster, seed).await?;
         }
 
         let mut here = Load::start(&fra.cluster, REQUESTS_PER_SECOND, seed).await?;
@@ -241,14 +242,15 @@ async fn says_that_it_is_cut(cluster: &KvCluster, cut_at: Instant) -> Result<()>
 }
 
 /// Writes in turn to a site and to a cluster that is alone, and compares the medians of their times.
-async fn writes_wait_for_no_other_site(site: &KvCluster) -> Result<()> {
+async fn writes_wait_for_no_other_site(site: &KvCluster, seed: u64) -> Result<()> {
     let alone = cluster(site.namespace(), "alone", &Value::Null).await?;
     let nodes = [first_node(site).await?, first_node(&alone).await?];
-    let (http, mut pace) = (HttpClient::new()?, interval(Duration::from_millis(17)));
+    let (http, mut chance) = (HttpClient::new()?, StdRng::seed_from_u64(seed));
     let mut times = [Vec::new(), Vec::new()];
     for number in 0..2 * MEASURED {
         let key = format!("measured-{number}");
-        pace.tick().await;
+        // At a fixed pace, the sending of one write would always meet the same later one.
+        sleep(Duration::from_millis(chance.random_range(0..28))).await;
         let began = Instant::now();
         let written = http.put(&nodes[number % 2], &key, &value_of(&key)).await;
         times[number % 2].push(began.elapsed());

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::address::KeyAddress;
+use super::changed_leaves::LeafWatch;
 use super::error::ReplicaError;
 use super::operation::Merged;
 use super::tombstones::Reclaimed;
@@ -220,6 +221,7 @@ pub(super) struct CommitBatch {
     asides: HashMap<(Space, Bytes), Option<Bytes>>,
     /// Answers that do not wait for the log.
     answers: Vec<Answer>,
+    watch: Option<LeafWatch>,
 }
 
 /// Key of a record that is written only to cause an fsync.
@@ -227,9 +229,10 @@ const SYNC_MARK: &[u8] = b"sync-mark";
 
 impl CommitBatch {
     /// Creates an empty batch. `place` is the place of its records in caches.
-    pub(super) fn at(place: u64) -> Self {
+    pub(super) fn at(place: u64, watch: LeafWatch) -> Self {
         Self {
             place,
+            watch: Some(watch),
             ..Self::default()
         }
     }
@@ -263,6 +266,9 @@ impl CommitBatch {
         } else {
             log.batch.put(Space::Data, stored.clone(), record);
             log.change(vnode, address, before, Some(&after));
+            if let Some(watch) = &self.watch {
+                watch.note(address);
+            }
         }
         self.note(address, Some(after));
     }

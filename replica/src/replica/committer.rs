@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::ancestries::Ancestries;
 use super::aside::{Aside, AsideRecords};
 use super::caches::Caches;
+use super::changed_leaves::LeafWatch;
 use super::commit_batch::{CommitBatch, LogWrite, Waiter};
 use super::damage::intact;
 use super::error::ReplicaError;
@@ -186,6 +187,7 @@ pub(super) struct Committer {
     pub(super) votes: Votes,
     pub(super) caches: Arc<Caches>,
     pub(super) ancestries: Arc<Ancestries>,
+    pub(super) watch: LeafWatch,
     pub(super) metrics: ReplicaMetrics,
     pub(super) meter: DiskMeter,
     pub(super) fatal: Fatal,
@@ -218,7 +220,7 @@ impl Committer {
         let group = self.gather(first);
         self.votes.next_group();
         self.metrics.group_operations.observe(group.len() as f64);
-        let mut batch = CommitBatch::at(self.caches.place());
+        let mut batch = CommitBatch::at(self.caches.place(), self.watch.clone());
         for operation in group {
             self.apply(operation, &mut batch);
         }

@@ -1,8 +1,10 @@
 //! The interface of the replica for all other modules: start and operations. [`beside`]: records next to the data.
 //! [`rebuild`]: rebuilding vnodes. [`listing`]: lists of keys. [`slices`]: backups. [`condition`]: the state of the
-//! disk and of the replicas on it. [`stopping`]: the clean end. [`types`]: typed values.
+//! disk and of the replicas on it. [`stopping`]: the clean end. [`types`]: typed values. [`changes`]: what was
+//! written lately.
 
 mod beside;
+mod changes;
 mod condition;
 mod joined;
 mod listing;
@@ -32,6 +34,7 @@ pub use self::types::{MemberKnown, MembersPage, MembersWanted};
 use super::address::KeyAddress;
 use super::ancestries::Ancestries;
 use super::caches::{Caches, state_read};
+use super::changed_leaves::LeafWatch;
 use super::committer::{Committer, GroupLimit, Operation};
 use super::damage::{damaged, intact};
 use super::error::ReplicaError;
@@ -124,6 +127,7 @@ pub(super) struct Shared {
     pub(super) unsettled: Arc<Unsettled>,
     pub(super) caches: Arc<Caches>,
     pub(super) ancestries: Arc<Ancestries>,
+    watch: LeafWatch,
     pub(super) metrics: ReplicaMetrics,
     meter: DiskMeter,
     pub(super) fatal: Fatal,
@@ -241,6 +245,7 @@ impl Replica {
             unsettled: Arc::default(),
             caches: Arc::new(caches),
             ancestries: Arc::default(),
+            watch: LeafWatch::default(),
             metrics,
             meter: DiskMeter::new(clock.now()),
             fatal: Fatal::default(),
@@ -537,6 +542,7 @@ impl Shared {
             votes: Votes::new(self.unsettled.clone()),
             caches: self.caches.clone(),
             ancestries: self.ancestries.clone(),
+            watch: self.watch.clone(),
             metrics: self.metrics.clone(),
             meter: self.meter.clone(),
             fatal: self.fatal.clone(),

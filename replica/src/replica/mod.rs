@@ -13,6 +13,7 @@
 //! | [`update`], [`apply`] | updates of typed values, and the records that result (pure) |
 //! | [`updating`], [`crowds`], [`lists`] | the same in the committer thread; member counts; the ends of lists |
 //! | [`ancestries`] | what the last writes began with, in memory |
+//! | [`changed_leaves`] | where records were written since a reader last looked |
 //! | [`caches`] | eviction of keys from caches that are full |
 //! | [`aside`] | records that are stored next to the data, by the same thread and with the same fsync |
 //! | [`deleted`] | pure: the number of tombstones that are still kept |
@@ -48,6 +49,7 @@ mod apply;
 mod aside;
 mod before;
 mod caches;
+mod changed_leaves;
 mod commit_batch;
 mod committer;
 mod crowds;
@@ -85,6 +87,7 @@ mod tests;
 pub use acceptor::Promises;
 pub use address::KeyAddress;
 pub use aside::AsideRecords;
+pub use changed_leaves::{ChangedLeaves, Sweep, TakenLeaves};
 pub use crowds::Crowd;
 pub use deleted::Amount;
 pub use error::ReplicaError;

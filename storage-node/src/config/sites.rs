@@ -38,7 +38,7 @@ pub struct Sites {
     /// Bytes of memory, per other site, for the names of keys that it still lacks. Keys that do not fit are found by
     /// comparing partitions. Default 64 MiB.
     pub notes_bytes: usize,
-    /// Interval between comparisons of a changed partition with another site. Default 1h.
+    /// Interval at which the keys that have changed are compared with another site. Default 10m.
     #[serde(deserialize_with = "fields::duration")]
     pub compare_interval: Duration,
     /// Long-term average of bytes per second that comparisons with one other site may send. Default 10,000,000.
@@ -55,7 +55,7 @@ impl Default for Sites {
             join: false,
             homes: BTreeMap::new(),
             notes_bytes: 64 << 20,
-            compare_interval: Duration::from_secs(3600),
+            compare_interval: Duration::from_secs(600),
             compare_bytes_per_second: 10_000_000,
         }
     }

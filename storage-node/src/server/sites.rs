@@ -15,20 +15,21 @@ use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::peer::{MAX_MESSAGE_BYTES, MAX_TOMBSTONES};
 use annulus_cluster::reaping::ForSites;
 use annulus_cluster::sites::{
-    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, SitesParts, read_keyspace,
-    read_record, tell_filling,
+    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, ROUTINE_PAUSE, ROUTINE_STEP,
+    SitesParts, read_keyspace, read_record, tell_filling,
 };
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
     CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
-    GetFillingRequest, GetFillingResponse, MergeRequest, MergeResponse, Record, RecordState,
+    GetFillingRequest, GetFillingResponse, MergeRequest, MergeResponse, RecordDigest, RecordState,
     RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse,
 };
+use annulus_replica::mistake::{self, Mistake};
 use axum::Router;
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 use tower::ServiceExt as _;
@@ -148,7 +149,8 @@ impl SitesService {
             self.parts.sites.clock.now(),
             self.deadline(request.within_ms),
         );
-        let Some(not_after) = request.not_after else {
+        let counts = !mistake::is_made(Mistake::LateStatesMerged);
+        let Some(not_after) = request.not_after.filter(|_| counts) else {
             return Some(deadline);
         };
         let left = self.parts.time.left(not_after, now)?;
@@ -185,15 +187,24 @@ impl SitesService {
         Err(RequestError::rejected(ErrorCode::Unsupported, message))
     }
 
-    /// Returns the digest that this site has of a record; `None`: it has no record.
+    /// Returns the digest that this site has of a record; `None`: it has no record. In a routine check, one owner's
+    /// digest counts if it is the one that was sent.
     async fn digest(
         &self,
-        record: Option<Record>,
+        (sent, is_routine): (RecordDigest, bool),
         deadline: Instant,
     ) -> Result<Option<u64>, RequestError> {
         let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
-        let record = read_record(record, known)?;
-        self.parts.coordinator.digest(record, deadline).await
+        let record = read_record(sent.record, known)?;
+        let read = |level| {
+            self.parts
+                .coordinator
+                .digest(record.clone(), (level, deadline))
+        };
+        if is_routine && read(Consistency::One).await == Ok(Some(sent.digest)) {
+            return Ok(Some(sent.digest));
+        }
+        read(Consistency::Quorum).await
     }
 
     /// Admits a call about tombstones, of which fewer fit into one call than of other records.
@@ -297,12 +308,18 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.records.len())?;
         let deadline = self.deadline(request.within_ms);
+        let is_routine = request.is_routine;
+        let at_once = if is_routine { ROUTINE_STEP } else { AT_ONCE };
         let looks = (0_u32..)
             .zip(request.records)
             .map(|(place, sent)| async move {
-                (place, sent.digest, self.digest(sent.record, deadline).await)
+                (
+                    place,
+                    sent.digest,
+                    self.digest((sent, is_routine), deadline).await,
+                )
             });
-        let mut looks = stream::iter(looks).buffer_unordered(AT_ONCE);
+        let mut looks = stream::iter(looks).buffer_unordered(at_once);
         let mut answer = CompareResponse::default();
         while let Some((place, theirs, own)) = looks.next().await {
             // A record that can't be read now counts as different: it is sent, and refused then if it still can't be
@@ -312,6 +329,9 @@ impl Sites for SitesService {
             }
             if own == Ok(None) {
                 answer.absent.push(place);
+            }
+            if is_routine && (place as usize + 1).is_multiple_of(ROUTINE_STEP) {
+                sleep(ROUTINE_PAUSE).await;
             }
         }
         Ok(Response::new(answer))

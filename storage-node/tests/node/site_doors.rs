@@ -73,6 +73,7 @@ async fn the_certificate_of_a_site_opens_shared_keyspaces_and_nothing_else() {
     let has_left = door.share(from("zrh")).await.unwrap_err();
     assert_eq!(has_left.code(), Code::PermissionDenied);
     let local = CompareRequest {
+        is_routine: false,
         from: "ams".to_owned(),
         to: "fra".to_owned(),
         within_ms: 5_000,

@@ -331,7 +331,7 @@ fn check_ports(
     nodes: &BTreeSet<NodeOrdinal>,
     had: Option<u16>,
 ) -> anyhow::Result<()> {
-    for port in nodes.iter().flat_map(|node| layout.ports(*node)) {
+    for port in nodes.iter().flat_map(|node| layout.needed_ports(*node)) {
         if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
             let instead = had.map_or_else(
                 || "give another --base-port".to_owned(),

@@ -8,8 +8,10 @@
 //! | [`promises`] | what must hold between sites |
 //! | [`storms`] | runs from seeds, with the faults of a single cluster at all sites |
 //! | [`scenarios`] | fixed sequences, each with the mistakes that it must find |
+//! | [`deletes`] | the same for the removal of tombstones |
 //! | [`joining`] | the same for a site that joins |
 
+mod deletes;
 pub(crate) mod group;
 mod joining;
 mod promises;

@@ -38,7 +38,7 @@ impl Group {
     }
 
     /// Returns the states of a key at all sites.
-    fn states(&self, name: &Name) -> impl Iterator<Item = KeyState> {
+    pub(super) fn states(&self, name: &Name) -> impl Iterator<Item = KeyState> {
         let copies = self.copies(name).into_iter();
         copies.filter_map(|(_, copy)| copy.ok().flatten())
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use annulus_causality::VersionVector;
-use annulus_node::simulation::{Mistake, REAP_AGE, SyncTakes};
+use annulus_node::simulation::{Mistake, SyncTakes};
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 
 use super::group::{self, Group, Setup, Ties, key, request};
@@ -20,13 +20,17 @@ use crate::world::Far;
 pub(super) const DISTANCE: Duration = Duration::from_millis(40);
 
 /// Time within which a write reaches the other site, if nothing is in its way.
-const SOON: Duration = Duration::from_secs(3);
+pub(super) const SOON: Duration = Duration::from_secs(3);
 
 /// Time within which it does after a fault that has to be noticed first.
 pub(super) const LATER: Duration = Duration::from_secs(45);
 
 /// Runs a scenario without mistakes, and with each of these. The second site has this shape.
-fn check(scenario: fn(&mut Group) -> Result<(), Broken>, other: Shape, mistakes: &[Mistake]) {
+pub(super) fn check(
+    scenario: fn(&mut Group) -> Result<(), Broken>,
+    other: Shape,
+    mistakes: &[Mistake],
+) {
     group::check(mistakes, |mistake| {
         let mut group = Group::start(&Setup {
             seed: 1,
@@ -45,7 +49,7 @@ fn put(key: &Key, value: &str) -> Asked {
     request(key.clone(), What::Put(value.to_owned(), None))
 }
 
-fn name(key: &Key) -> Name {
+pub(super) fn name(key: &Key) -> Name {
     (KeyspaceName::kv(), key.clone())
 }
 
@@ -72,7 +76,11 @@ pub(super) fn keys(count: usize, bytes: usize) -> Vec<Key> {
     (0..count).map(padded).collect()
 }
 
-fn become_equal(group: &mut Group, keys: &[Key], within: Duration) -> Result<(), Broken> {
+pub(super) fn become_equal(
+    group: &mut Group,
+    keys: &[Key],
+    within: Duration,
+) -> Result<(), Broken> {
     let names: Vec<_> = keys.iter().map(name).collect();
     group.eventually(within, |group| group.are_equal(&names))
 }
@@ -83,7 +91,7 @@ fn a_key_that_is_written_while_it_is_sent_arrives_as_it_is_last_and_nothing_circ
         let twice = [key("hot"), key("hot")];
         write(group, 0, (&twice[..1], "first"), Duration::ZERO)?;
         group.wait(SOON)?;
-        write(group, 0, (&twice, "again"), DISTANCE)?;
+        write(group, 0, (&twice, "again"), 2 * DISTANCE)?;
         become_equal(group, &twice, SOON)?;
         group.rests()
     };
@@ -158,7 +166,7 @@ fn keys_that_a_site_refuses_hold_up_no_others() {
         let before = group.sent();
         group.wait(SOON)?;
         match group.sent() - before {
-            0..5_000 => Ok(()),
+            0..15_000 => Ok(()), // the refused keys once more
             sent => Err(Broken::new("G6 refused keys wait", format!("{sent} bytes"))),
         }
     };
@@ -167,23 +175,33 @@ fn keys_that_a_site_refuses_hold_up_no_others() {
 }
 
 #[test]
-fn a_delete_outlasts_a_cut_that_is_longer_than_tombstones_are_kept() {
-    let scenario = |group: &mut Group| {
-        let gone = [key("gone")];
-        write(group, 0, (&gone, "for a while"), Duration::ZERO)?;
-        become_equal(group, &gone, SOON)?;
-        group.cut_off(0);
-        let delete = request(gone[0].clone(), What::Delete);
-        group.ask(0, vec![delete], Duration::ZERO)?;
-        group.wait(2 * REAP_AGE)?;
-        group.connect();
-        let gone = gone.map(|key| name(&key));
-        group.eventually(LATER, |group| group.is_deleted(&gone[0]))?;
-        group.eventually(2 * LATER, |group| group.have_no_tombstones(&gone))?;
-        group.is_deleted(&gone[0])
+fn comparisons_carry_writes_around_a_cut_at_a_cost_that_does_not_grow_with_the_data() {
+    const INTERVAL: Duration = Duration::from_secs(5);
+    let one = Shape {
+        nodes: 1,
+        replicas: 1,
+        ..THREE
     };
-    let mistakes = [Mistake::ReapByAgeAlone, Mistake::ReapWithoutSites];
-    check(scenario, THREE, &mistakes);
+    let mut group = Group::start(&Setup {
+        seed: 1,
+        shapes: vec![one; 3],
+        ties: Ties::Shared,
+        distance: DISTANCE,
+        mends_every: INTERVAL,
+        mistake: None,
+    })
+    .unwrap();
+    group.world.set_far((0, 2), Far::Cut);
+    let keys = keys(1_000, 100);
+    let mut carry = |keys: &[Key]| {
+        let before = group.sent();
+        write(&mut group, 0, (keys, "x"), Duration::from_millis(1))?;
+        become_equal(&mut group, keys, INTERVAL + SOON)?;
+        group.wait(INTERVAL + SOON)?;
+        Ok::<_, Broken>(group.sent() - before)
+    };
+    let (all, few) = (carry(&keys).unwrap(), carry(&keys[..10]).unwrap());
+    assert!(few < all / 10, "{few} bytes for 10 keys, {all} for all");
 }
 
 #[test]

@@ -103,7 +103,7 @@ struct Listen {
 impl Layout {
     /// Creates a layout. Fails if `nodes` nodes would need ports that don't exist.
     pub(crate) fn new(dir: &Path, base_port: u16, nodes: u16) -> Result<Self, String> {
-        let last = u32::from(base_port) + u32::from(PORTS_APART) * u32::from(nodes) + 5;
+        let last = u32::from(base_port) + u32::from(PORTS_APART) * u32::from(nodes) + 6;
         if last > u32::from(u16::MAX) {
             return Err(format!(
                 "{nodes} nodes from port {base_port} on would need port {last}; \
@@ -220,7 +220,7 @@ impl Layout {
         let [grpc, http, peer, admin, redis, redis_cluster] = self.ports(node).map(on_loopback);
         let mut more = self.settings.clone();
         if let Some(Value::Object(sites)) = more.get_mut("sites") {
-            let port = self.ports(node)[5].saturating_add(1);
+            let port = self.sites_port(node);
             sites.insert("listen".to_owned(), on_loopback(port).into());
         }
         NodeConfig {
@@ -259,6 +259,17 @@ impl Layout {
     pub(crate) fn ports(&self, node: NodeOrdinal) -> [u16; 6] {
         let first = self.base_port + PORTS_APART * number(node);
         [0, 1, 2, 3, 4, 5].map(|port| first + port)
+    }
+
+    /// Returns all ports that a node needs: with sites, one more than [`Self::ports`].
+    pub(crate) fn needed_ports(&self, node: NodeOrdinal) -> impl Iterator<Item = u16> + use<> {
+        let has_sites = self.settings.contains_key("sites");
+        let for_sites = has_sites.then(|| self.sites_port(node));
+        self.ports(node).into_iter().chain(for_sites)
+    }
+
+    fn sites_port(&self, node: NodeOrdinal) -> u16 {
+        self.ports(node)[5].saturating_add(1)
     }
 
     /// Returns the addresses at which a node listens.
@@ -342,8 +353,8 @@ mod tests {
 
     #[test]
     fn ports_that_do_not_exist_are_refused() {
-        assert!(Layout::new(Path::new("/d"), 65_230, 3).is_ok());
-        assert!(Layout::new(Path::new("/d"), 65_231, 3).is_err());
+        assert!(Layout::new(Path::new("/d"), 65_229, 3).is_ok());
+        assert!(Layout::new(Path::new("/d"), 65_230, 3).is_err());
     }
 
     #[test]

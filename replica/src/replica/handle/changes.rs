@@ -1,0 +1,56 @@
+//! Tells in which leaves records were written lately, and lists the digests of those records.
+
+use std::sync::Arc;
+
+use annulus_ring::PartitionId;
+
+use super::{DIGEST_PAGE, Replica};
+use crate::keyspace::Keyspace;
+use crate::replica::{ChangedLeaves, KeyDigest, ReplicaError};
+use crate::storage::{Engine, EngineError, Entry, KeyRange, ScanLimit, Space};
+
+impl Replica {
+    /// Notes from now on, for as long as the replica runs, in which leaves keys of some keyspaces get new records.
+    /// Removals and caches are left out.
+    pub fn watch_leaves(
+        &self,
+        is_wanted: impl Fn(&Keyspace) -> bool + Send + Sync + 'static,
+    ) -> Arc<ChangedLeaves> {
+        self.shared.watch.add(is_wanted)
+    }
+
+    /// Returns a page of the digests in some ranges of a partition, and the ranges that are left.
+    pub async fn digests_in(
+        &self,
+        partition: PartitionId,
+        mut ranges: Vec<KeyRange>,
+    ) -> Result<(Vec<KeyDigest>, Vec<KeyRange>), ReplicaError> {
+        let vnode = self.shared.vnode(partition)?;
+        let since = vnode.readable()?;
+        let engine = self.shared.engine.clone();
+        let read = self.on_disk(move || (read_page(engine.as_ref(), &mut ranges), ranges));
+        let (found, left) = read.await?;
+        let found = self.intact(&vnode, found)?;
+        let digests = found.iter().map(|entry| self.key_digest(&vnode, entry));
+        let digests = digests.collect::<Result<_, _>>()?;
+        vnode.still_readable(since)?;
+        Ok((digests, left))
+    }
+}
+
+/// Reads records until a page is full, and takes what it has read out of the ranges.
+fn read_page(engine: &dyn Engine, ranges: &mut Vec<KeyRange>) -> Result<Vec<Entry>, EngineError> {
+    let (mut page, mut room): (Vec<Entry>, ScanLimit) = (Vec::new(), DIGEST_PAGE);
+    while room.entries > 0
+        && room.bytes > 0
+        && let Some(range) = ranges.pop()
+    {
+        let found = engine.scan(Space::Data, &range, room)?;
+        ranges.extend(found.last().map(|last| range.after(&last.key)));
+        let bytes = found.iter().map(|it| it.key.len() + it.value.len()).sum();
+        room.entries = room.entries.saturating_sub(found.len());
+        room.bytes = room.bytes.saturating_sub(bytes);
+        page.extend(found);
+    }
+    Ok(page)
+}
