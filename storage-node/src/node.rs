@@ -240,6 +240,8 @@ impl Node {
             sites,
             mut registry,
         } = around;
+        // Before any other task, which would take an older disk for the latest one.
+        let (own, vouches) = begin_to_vouch(&data, &keyspaces, &background);
         let clock = clocks.registered(&mut registry);
         let transport = TonicTransport::start(
             network,
@@ -276,7 +278,6 @@ impl Node {
         let (sites, other_sites) = sites.serve(&upkeep, &reaper, &background, &mut registry);
         let agreement = agree(&upkeep, &context_key);
         let others = upkeep.other_copies();
-        let (own, vouches) = begin_to_vouch(&data, &keyspaces, &background);
         let membership = Membership::new(MembershipParts {
             options: config.gossip.options(),
             placement: data.placement.clone(),

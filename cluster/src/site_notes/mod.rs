@@ -398,10 +398,15 @@ impl SiteLacks {
         let mut known = self.refused.lock();
         let lacking = known.replace(refused);
         for partition in &lacking {
-            self.filled.lock().remove(*partition);
-            self.mark(*partition, now);
+            self.lacks_keyspace(*partition, now);
         }
         lacking
+    }
+
+    /// Notes that the site lacks a whole keyspace of a partition, whatever it was sent before.
+    pub fn lacks_keyspace(&self, partition: PartitionId, now: Instant) {
+        self.filled.lock().remove(partition);
+        self.mark(partition, now);
     }
 
     /// Returns whether the site has been sent all that this node's copy of a partition held at some time.

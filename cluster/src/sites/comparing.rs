@@ -10,6 +10,7 @@
 mod changes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
 use annulus_proto::site::v1::{RecordDigest, RecordState, ShareResponse};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, Sweep};
+use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, ReplicaError, Sweep};
 use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +64,8 @@ pub(super) struct Comparer {
     sweep: Sweep,
     /// When the site was last asked which keyspaces it accepts. `taken` and `cluster` hold its answer.
     asked: Option<Instant>,
-    taken: BTreeSet<KeyspaceName>,
+    /// The keyspaces that it accepts, each with the number that grows when it is created again there.
+    taken: BTreeMap<KeyspaceName, u64>,
     cluster: String,
     /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
     logged: Option<Obstacle>,
@@ -82,7 +84,7 @@ impl Comparer {
             due: Due::default(),
             sweep: Sweep::default(),
             asked: None,
-            taken: BTreeSet::new(),
+            taken: BTreeMap::new(),
             cluster: String::new(),
             logged: None,
             sending: Allowance::new(rate, SAVES, now),
@@ -92,6 +94,10 @@ impl Comparer {
     /// Compares partitions when they are due, until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
+            // Until then no copy counts as held, so none would be marked, and the lag would be 0.
+            while !self.parts.replica.vouches() {
+                sleep(LOOK_EVERY / 10).await;
+            }
             let next = self.look_around();
             if let Err(error) = self.ask_what_it_takes().await {
                 sleep(self.way.pause(&error)).await;
@@ -101,6 +107,8 @@ impl Comparer {
             for partition in next {
                 match self.look_at(partition).await {
                     Ok(()) => self.way.succeeded(),
+                    // The node is finding out whether its disk is the latest, which takes moments.
+                    Err(WayError::Own(ReplicaError::Unrecognised { .. })) => break,
                     Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
                         tracing::debug!(%partition, %error, "a copy is compared with another site later");
                         self.due.postpone(partition, self.parts.clock.now());
@@ -179,6 +187,7 @@ impl Comparer {
         let placement = self.parts.placement.current();
         let own = placement.map_or_else(String::new, |it| it.cluster_id().to_string());
         let (places, answer) = self.way.share(asked.collect(), own).await?;
+        let made = answer.made.clone().into_iter().chain(repeat(0));
         self.note_who_answers(answer);
         let refused = places.into_iter().map(|place| &named[place].name);
         let refused: BTreeSet<_> = refused.cloned().collect();
@@ -193,22 +202,41 @@ impl Comparer {
         for partition in self.site.set_refused(refused.clone(), now) {
             self.due.begin_anew(partition); // what was compared so far lacks a keyspace
         }
-        for keyspace in refused.intersection(&self.taken) {
+        for keyspace in refused.iter().filter(|it| self.taken.contains_key(*it)) {
             // The site accepted the keyspace before, and no longer has any of its data.
             for partition in self.copies().into_keys() {
                 self.site.takes(keyspace, partition);
             }
         }
         let names = named.iter().map(|keyspace| keyspace.name.clone());
-        self.taken = names.filter(|name| !refused.contains(name)).collect();
+        let taken = names.zip(made).filter(|(name, _)| !refused.contains(name));
+        self.note_taken(taken.collect(), now);
         self.asked = Some(now);
         Ok(())
+    }
+
+    /// Notes which keyspaces the site accepts. If it has created one of them again, all partitions are compared anew.
+    fn note_taken(&mut self, mut taken: BTreeMap<KeyspaceName, u64>, now: Instant) {
+        let mut is_new = false;
+        for (name, made) in &mut taken {
+            let before = self.taken.get(name).copied().unwrap_or(*made);
+            is_new |= before < *made;
+            *made = before.max(*made); // the node that answers may not know yet
+        }
+        self.taken = taken;
+        if is_new {
+            for partition in self.copies().into_keys() {
+                self.site.lacks_keyspace(partition, now);
+                self.due.begin_anew(partition);
+            }
+        }
     }
 
     /// Notes which cluster answers and which sites it names. Logs it if tombstones have to be kept because of that.
     fn note_who_answers(&mut self, answer: ShareResponse) {
         if !self.cluster.is_empty() && self.cluster != answer.cluster_id {
             self.due = Due::default(); // it is a new one, and has nothing
+            self.taken.clear();
         }
         self.cluster = answer.cluster_id;
         self.site.met(&self.cluster);

@@ -120,6 +120,8 @@ pub(super) struct Way {
     addresses: Vec<String>,
     next: usize,
     failures: u32,
+    /// Whether the site itself has refused a call since the last success.
+    was_refused: bool,
     network: Network,
     certificates: Option<SiteCertificates>,
     clock: Arc<dyn Clock>,
@@ -139,6 +141,7 @@ impl Way {
             addresses: addresses.cloned().unwrap_or_default(),
             next: first,
             failures: 0,
+            was_refused: false,
             network: parts.network.clone(),
             certificates: parts.certificates.clone(),
             clock: parts.clock.clone(),
@@ -317,10 +320,14 @@ impl Way {
         })
     }
 
-    /// Returns how long to wait after a failure. Only the first of several failures in a row is logged.
+    /// Returns how long to wait after a failure. Of several failures in a row, only the first is logged, and the first
+    /// refusal by the site, which says what somebody has to mend.
     pub(super) fn pause(&mut self, error: &WayError) -> Duration {
         self.site.called(false, self.clock.now());
-        if self.failures == 0 {
+        let is_refusal = matches!(error, WayError::Call(status)
+            if matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied));
+        let is_first_refusal = is_refusal && !std::mem::replace(&mut self.was_refused, true);
+        if self.failures == 0 || is_first_refusal {
             tracing::warn!(site = self.site.name(), %error, "another site is not reached; it is tried again");
         }
         let pause = FIRST_PAUSE * 2_u32.pow(self.failures.min(5));
@@ -330,6 +337,7 @@ impl Way {
 
     /// Notes that a call succeeded, so that the next failure has a short pause again.
     pub(super) fn succeeded(&mut self) {
+        self.was_refused = false;
         if std::mem::take(&mut self.failures) > 0 {
             tracing::info!(site = self.site.name(), "another site is reached again");
         }

@@ -102,15 +102,25 @@ fn busy() -> Status {
 
 impl SitesService {
     /// Notes which cluster calls under a site's name. Returns the id of this node's cluster.
+    ///
+    /// A copy of this cluster is refused: its vnodes have the same ids, so a dot could name another value there.
     fn meet(&self, from: &str, cluster_id: &str) -> Result<String, Status> {
+        let placement = self.parts.coordinator.placement();
+        let own = placement.map(|placement| placement.cluster_id().to_string());
+        if own.as_deref() == Some(cluster_id) {
+            return Err(Status::failed_precondition(format!(
+                "the disks of site {from:?} and site {:?} are copies of each other, and would lose writes together: \
+                 create the new site empty, with `sites.join`",
+                self.parts.sites.settings.name
+            )));
+        }
         let mut others = self.parts.sites.notes.sites().iter();
         if let Some(site) = others.find(|site| site.name() == from) {
             site.met(cluster_id);
         }
-        let placement = self.parts.coordinator.placement().ok_or_else(|| {
+        own.ok_or_else(|| {
             Status::unavailable("this node has not been told its placement yet; try another")
-        })?;
-        Ok(placement.cluster_id().to_string())
+        })
     }
 
     /// Admits a call if it is addressed to this site and comes from a known one.
@@ -228,14 +238,15 @@ impl Sites for SitesService {
         self.admit(sites, request.keyspaces.len())?;
         let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
-        let mut refused = Vec::new();
+        let (mut refused, mut made) = (Vec::new(), Vec::new());
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
             match read_keyspace((&shared.name, &shared.conflict), known) {
-                Ok(_) => {}
+                Ok(keyspace) => made.push(keyspace.name.made().unwrap_or(0)),
                 Err(error)
                     if matches!(error.code, ErrorCode::InvalidArgument | ErrorCode::Conflict) =>
                 {
                     refused.push(place);
+                    made.push(0);
                 }
                 // This node does not know the keyspace yet, but another node may.
                 Err(error) => return Err(Status::unavailable(error.to_string())),
@@ -243,6 +254,7 @@ impl Sites for SitesService {
         }
         Ok(Response::new(ShareResponse {
             refused,
+            made,
             cluster_id,
             sites: Vec::from_iter(
                 self.parts

@@ -290,6 +290,28 @@ async fn a_keyspace_that_the_other_site_lacks_holds_up_no_other_and_follows_once
     two.until_even().await;
     make(1).await;
     until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 1).await;
+
+    // Deleted and made again so quickly that the other site never finds it missing.
+    two.until_even().await;
+    let deleted = two.clusters[1].send(0, "DELETE", ORDERS, "").await;
+    assert_eq!(deleted.status, 204, "{deleted:?}");
+    make(1).await;
+    until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_same_cluster_is_refused_as_a_site() {
+    let two = Two::start(1, |_, _| ()).await;
+    let client = SitesClient::connect(format!("http://{}", two.wires[0].address));
+    let request = MergeRequest {
+        from: "ams".to_owned(),
+        to: "fra".to_owned(),
+        cluster_id: Uuid::from_u128(1).to_string(),
+        ..MergeRequest::default()
+    };
+    let refused = client.await.unwrap().merge(request).await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+    assert!(refused.message().contains("copies"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -431,11 +431,13 @@ impl Driver {
         .await;
     }
 
-    /// Shows the end of a node's log, after the node failed to start.
+    /// Shows the end of what a node has logged in this run, after it failed to start.
     fn show_log(&self, node: NodeOrdinal) {
         let log_file = self.layout.log_file(node);
         let log = std::fs::read(&log_file).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
+        let before = self.processes.get(&node).map_or(0, |it| it.log_before);
+        let own = usize::try_from(before).ok().and_then(|at| log.get(at..));
+        let log = String::from_utf8_lossy(own.unwrap_or(&log));
         let lines: Vec<&str> = log.lines().collect();
         say(format_args!("{}:", log_file.display()));
         for line in &lines[lines.len().saturating_sub(LOG_LINES)..] {

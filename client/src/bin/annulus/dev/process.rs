@@ -37,6 +37,8 @@ const MAX_SIGNALS: usize = 4;
 /// A running node: a handle to the task that watches its process.
 pub(super) struct Process {
     signals: mpsc::Sender<Signal>,
+    /// Bytes that earlier runs have left in the node's log.
+    pub(super) log_before: u64,
 }
 
 impl Process {
@@ -48,6 +50,7 @@ impl Process {
         events: mpsc::Sender<Event>,
         tasks: &TaskTracker,
     ) -> anyhow::Result<Self> {
+        let log_before = fs::metadata(layout.log_file(node)).map_or(0, |log| log.len());
         let child = start(program, layout, node)?;
         let pid_file = layout.pid_file(node);
         let id = child.id().expect("nobody has waited for it yet");
@@ -62,7 +65,10 @@ impl Process {
             // Sending fails only when the whole ring has ended.
             let _ = events.send(Event::Exited { node, how }).await;
         });
-        Ok(Self { signals })
+        Ok(Self {
+            signals,
+            log_before,
+        })
     }
 
     /// Sends a signal to the process.
