@@ -8,7 +8,7 @@ export ANNULUS_CACHE
 # Leave out the tests that need a cluster: make test E2E=no
 E2E ?= yes
 
-.PHONY: help dev up down test soak verify advisories fix bench faults deps env
+.PHONY: help dev up down test soak verify advisories fix bench faults release deps env
 
 help: ## List the targets
 	@grep -E '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z]+):.*## /  \1\t/' | expand -t 12
@@ -51,6 +51,9 @@ bench: deps ## Run the benchmarks and print their figures
 
 faults: deps ## Run five real nodes under faults for ten minutes and judge what they did
 	cargo xtask faults
+
+release: deps ## Build programs, images, charts, bills of materials and checksums into target/release-files; half an hour
+	cargo xtask release
 
 deps: ## Install what a Debian machine with Rust and Go lacks, and fetch a prebuilt RocksDB once
 	@xtask/install-packages

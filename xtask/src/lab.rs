@@ -1,5 +1,6 @@
 //! The Kubernetes cluster for tests, controlled by the `annulus-e2e` program and the scripts in `e2e/lab`.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -24,6 +25,19 @@ pub(crate) fn kubernetes() -> Command {
 pub(crate) fn build_images() -> Result<()> {
     execute(&mut kubernetes())?;
     execute(&mut script("image", &["--profile", "debug"]))
+}
+
+/// Builds images of the release build, under this tag.
+pub(crate) fn build_release_images(tag: &str) -> Result<()> {
+    execute(&mut script(
+        "image",
+        &["--profile", "release", "--tag", tag],
+    ))
+}
+
+/// Writes the charts into a folder as packages.
+pub(crate) fn package_charts(folder: &Path) -> Result<()> {
+    execute(script("charts", &["--package"]).arg(folder))
 }
 
 /// Starts a cluster of three nodes in three zones, unless it is already running.
@@ -164,7 +178,8 @@ impl Scenarios {
             "--test-threads=1",
             "--nocapture",
         ]);
-        command.current_dir(root());
+        // The backtrace of an error shows only the runtime, and pushes the reason out of sight.
+        command.current_dir(root()).env("RUST_LIB_BACKTRACE", "0");
         command
     }
 }

@@ -19,6 +19,7 @@ mod lab;
 mod redis_bench;
 mod redis_clients;
 mod redis_tests;
+mod release;
 mod rocksdb;
 mod secured;
 mod simulate;
@@ -66,6 +67,13 @@ enum Task {
     },
     /// Write what each shipped program is made of, as CycloneDX, into `target/sbom`.
     Sbom,
+    /// Build the files of a release into `target/release-files`: programs, images, charts, bills of materials,
+    /// checksums.
+    Release {
+        /// Link the RocksDB that tests use, to try the other steps sooner. The programs then run only on this machine.
+        #[arg(long)]
+        prebuilt_rocksdb: bool,
+    },
     /// Check the tree against the rules that no other tool knows.
     Tidy,
     /// Run every test: `verify`, the workspace's tests, and those on a real Kubernetes.
@@ -153,6 +161,7 @@ fn main() -> ExitCode {
         Task::Verify => verify::run(),
         Task::Advisories { offline } => supply::advisories(offline),
         Task::Sbom => supply::bill_of_materials(),
+        Task::Release { prebuilt_rocksdb } => release::run(prebuilt_rocksdb),
         Task::Tidy => tidy::run(),
         Task::Test { without_cluster } => test::run(without_cluster),
         Task::Pictures => console::take_pictures(),

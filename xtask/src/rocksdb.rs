@@ -27,7 +27,7 @@ const TRIES: u32 = 4;
 const LIBRARY: &str = "librocksdb.so";
 
 /// Environment variable in which `librocksdb-sys` looks for a prebuilt library.
-const LIB_DIR: &str = "ROCKSDB_LIB_DIR";
+pub(crate) const LIB_DIR: &str = "ROCKSDB_LIB_DIR";
 
 /// The library for one processor architecture, as the package names it, with its SHA-256.
 struct Build {

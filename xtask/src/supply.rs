@@ -10,7 +10,7 @@ use crate::steps::execute;
 use crate::tools;
 
 /// Folders of the packages that are released, with the packages' names.
-const SHIPPED: [(&str, &str); 3] = [
+pub(crate) const SHIPPED: [(&str, &str); 3] = [
     ("storage-node", "annulus-node"),
     ("operator", "annulus-operator"),
     ("client", "annulus-client"),

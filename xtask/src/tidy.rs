@@ -4,6 +4,7 @@ mod layers;
 mod markdown_links;
 mod metrics;
 mod module_docs;
+mod own_version;
 mod pinned_versions;
 mod waiting;
 mod wording;
@@ -56,6 +57,7 @@ pub(crate) fn run() -> Result<()> {
                 waiting::check,
                 wording::check,
                 markdown_links::check,
+                own_version::check,
             ];
             checks.into_iter().flat_map(|check| check(source))
         })

@@ -292,6 +292,7 @@ mod tests {
     #[test]
     fn the_version_is_the_program_s() {
         let said = Args::try_parse_from(["annulus", "-V"]).unwrap_err();
-        assert_eq!(said.to_string().trim(), "annulus 0.1.0");
+        let own = concat!("annulus ", env!("CARGO_PKG_VERSION"));
+        assert_eq!(said.to_string().trim(), own);
     }
 }
