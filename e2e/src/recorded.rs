@@ -111,6 +111,19 @@ impl Told {
         took.get(place).copied().unwrap_or_default()
     }
 
+    /// Returns a percentile of the response times in a typical second: the median over the seconds of this time.
+    ///
+    /// One pause of the machine decides a percentile of a few thousand requests, but not this figure.
+    pub fn typical_percentile(&self, percent: usize, from: Duration, to: Duration) -> Duration {
+        let second = Duration::from_secs(1);
+        let starts = (0..to.saturating_sub(from).as_secs()).map(|n| from + Duration::from_secs(n));
+        let of_second = |start| self.percentile(percent, start, start + second);
+        let mut seconds: Vec<_> = starts.map(of_second).collect();
+        seconds.sort_unstable();
+        let median = seconds.get(seconds.len() / 2).copied();
+        median.unwrap_or_else(|| self.percentile(percent, from, to))
+    }
+
     /// Checks this recording and that of another site as one.
     ///
     /// A key has six owners then, so that a quorum at one site need not see a write. Reads of all owners must: they have
@@ -479,5 +492,19 @@ mod tests {
         assert_eq!(told.percentile(99, ms(0), ms(100)), ms(99));
         assert_eq!(told.percentile(50, ms(100), ms(200)), ms(150));
         assert_eq!(told.percentile(99, ms(300), ms(400)), ms(0));
+    }
+
+    #[test]
+    fn one_pause_is_not_typical_and_a_pause_in_each_second_is() {
+        let ms = Duration::from_millis;
+        for (slow_every, typical) in [(1000, ms(3)), (100, ms(300))] {
+            let took = |n: u64| ms(if n % slow_every < 20 { 300 } else { 3 });
+            let told = Told {
+                times: (0..1000).map(|n| (ms(n * 10), took(n))).collect(),
+                ..Told::default()
+            };
+            assert_eq!(told.percentile(99, ms(0), ms(10_000)), ms(300));
+            assert_eq!(told.typical_percentile(99, ms(0), ms(10_000)), typical);
+        }
     }
 }

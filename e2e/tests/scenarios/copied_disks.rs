@@ -84,10 +84,13 @@ async fn has_its_own(
     keys: &[&str],
 ) -> Result<()> {
     for node in cluster.all_endpoints(3).await? {
-        let before = http.get(&node, "before").await?;
+        // A node that has served alone stops for a moment when it meets the others. Wrong values get no second try.
+        let node = &node;
+        let get = |key| eventually("the node answers", NOTICE, move || http.get(node, key));
+        let before = get("before").await?;
         ensure!(before == Some(json!("before")), "{node:?}: {before:?}");
         for key in keys {
-            let read = http.get(&node, key).await?;
+            let read = get(key).await?;
             let wanted = (*key == own).then(|| json!(key));
             ensure!(read == wanted, "{key} at {node:?}: {read:?}");
         }

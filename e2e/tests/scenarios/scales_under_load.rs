@@ -30,16 +30,18 @@ const LONGEST_LIFE: Duration = Duration::from_secs(4);
 /// Largest number of failed attempts, in a thousand.
 const MOST_REFUSALS: usize = 1;
 const COPIES: usize = 3;
-/// Largest 99th percentile of response times while vnodes move, as a multiple of that without moves.
+/// Largest 99th percentile of response times in a typical second of moves, as a multiple of that without moves.
 const MOST_SLOWER: u32 = 2;
 /// Response time below which the ratio is ignored: with Kubernetes, five nodes and the load on two processors, it is
 /// then random.
 const FAST_ENOUGH: Duration = Duration::from_millis(50);
+/// Largest 99th percentile of all response times while vnodes move. Pauses of a shared machine stay below it.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
 async fn no_write_is_lost_while_nodes_join_and_leave() -> Result<()> {
-    // One pause of a third of a second decides a p99 of so few requests. Only the time gets a second try.
+    // Other programs may use the machine. Only the time gets a second try.
     if !scale_out_and_in().await? {
         eprintln!("THAT WAS TOO SLOW; it is measured once more");
         ensure!(scale_out_and_in().await?, "that was too slow twice");
@@ -168,5 +170,8 @@ fn is_noticed_little(
         during.as_secs_f64() / without.as_secs_f64()
     );
     eprintln!("of these {of_moves:.1?} in the last {alone:.0?}, in which no operator was started");
-    Ok(during <= (without * MOST_SLOWER).max(FAST_ENOUGH))
+    let moves = told.typical_percentile(99, moving, moved);
+    let rest = told.typical_percentile(99, moved, rested);
+    eprintln!("p99 of a typical second: {moves:.1?} with moves, {rest:.1?} without");
+    Ok(moves <= (rest * MOST_SLOWER).max(FAST_ENOUGH) && during <= LONGEST_PAUSE)
 }
