@@ -143,6 +143,10 @@ pub enum Mistake {
     NoPauseBetweenSites,
     /// A site that joins serves before it has the data of the others.
     JoiningSiteServes,
+    /// A node of a site keeps its vnode ids although no node has heard its run before.
+    UnwitnessedKeepsIds,
+    /// A node does not compare its copies again with a site that has started anew.
+    UnwitnessedStartIgnored,
     /// A partition counts as sent to a joining site as soon as one of its owners has sent its copy.
     FilledByOneOwner,
     /// The vnodes of a new cluster, into which a backup is restored, have the ids of those of the old one.

@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn a_node_vouches_for_its_disk_only_once_it_knows_whom_to_ask() {
         assert!(concludes_among(&[OWN, OTHER]).is_empty(), "it asks first");
-        let is_only = [Verdict::Latest, Verdict::Sole].map(Notice::Recognised);
+        let is_only = [Verdict::Unwitnessed, Verdict::Sole].map(Notice::Recognised);
         assert_eq!(concludes_among(&[OWN]), is_only);
     }
 }

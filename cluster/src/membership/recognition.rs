@@ -35,8 +35,11 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// What follows from other nodes' knowledge about this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// This is the latest run: nobody knows of a later one, or nobody is heard.
+    /// This is the latest run: a node that has heard the run before knows of nothing that this disk lacks.
     Latest,
+    /// Nobody knows of a later run, but no node that answered has heard the run before. So the whole ring may have
+    /// been restored from older disks.
+    Unwitnessed,
     /// Other nodes are heard again. They may know of a later run, so this node must ask before it answers.
     Met,
     /// The disk is an older copy: a later run has written data that it lacks.
@@ -114,7 +117,7 @@ impl Recognition {
         let among_others = self.met.map(|met| now.saturating_sub(met));
         self.judged |= among_others >= Some(PROBATION);
         (is_alone || among_others >= Some(PATIENCE))
-            .then(|| self.vouch())
+            .then(|| self.vouch(Verdict::Unwitnessed))
             .flatten()
     }
 
@@ -141,7 +144,7 @@ impl Recognition {
             return None;
         }
         self.judged = true;
-        self.vouch()
+        self.vouch(Verdict::Unwitnessed)
     }
 
     /// Handles an answer that tells of another run of this node. Returns whether that run is over, and the verdict.
@@ -171,7 +174,7 @@ impl Recognition {
             self.vouched = true;
             return (true, Some(Verdict::OlderDisk));
         }
-        (true, self.vouch())
+        (true, self.vouch(Verdict::Latest))
     }
 
     /// Notes for how long an answering node has not heard another process of this node (`silent`; `None`: it knows of
@@ -207,10 +210,10 @@ impl Recognition {
         is_new.then_some(Verdict::Sole)
     }
 
-    /// Returns `Verdict::Latest` on the first call only.
-    fn vouch(&mut self) -> Option<Verdict> {
+    /// Returns the verdict, unless this node vouches for its disk already.
+    fn vouch(&mut self, verdict: Verdict) -> Option<Verdict> {
         let is_new = !std::mem::replace(&mut self.vouched, true);
-        is_new.then_some(Verdict::Latest)
+        is_new.then_some(verdict)
     }
 }
 
@@ -345,7 +348,7 @@ mod tests {
         let mut recognition = began(4, 0);
         assert_eq!(recognition.met(false, Duration::ZERO), None);
         let hour = Duration::from_secs(3600);
-        assert_eq!(recognition.tick(false, hour), Some(Verdict::Latest));
+        assert_eq!(recognition.tick(false, hour), Some(Verdict::Unwitnessed));
         let said = recognition.heard_of(FROM, &other(9, 0), seen(20, false), hour);
         assert_eq!(said, (true, None), "a copy of it has come and gone");
     }
@@ -355,20 +358,20 @@ mod tests {
         let id = |number| NodeId(Uuid::from_u128(number));
         let mut recognition = began(4, 0);
         assert_eq!(recognition.answered(id(1), 2), None);
-        assert_eq!(recognition.answered(id(2), 2), Some(Verdict::Latest));
+        assert_eq!(recognition.answered(id(2), 2), Some(Verdict::Unwitnessed));
         let mut heard = began(4, 0);
         assert_eq!(heard.met(false, Duration::ZERO), None);
-        assert_eq!(heard.tick(false, PATIENCE), Some(Verdict::Latest));
+        assert_eq!(heard.tick(false, PATIENCE), Some(Verdict::Unwitnessed));
         let mut alone = began(4, 0);
         assert_eq!(alone.tick(false, PATIENCE), None, "others may be heard yet");
-        assert_eq!(alone.tick(true, PATIENCE), Some(Verdict::Latest));
+        assert_eq!(alone.tick(true, PATIENCE), Some(Verdict::Unwitnessed));
     }
 
     #[test]
     fn who_was_alone_asks_again_before_it_answers_others() {
         let at = Duration::from_secs;
         let mut recognition = began(4, 0);
-        assert_eq!(recognition.tick(true, at(100)), Some(Verdict::Latest));
+        assert_eq!(recognition.tick(true, at(100)), Some(Verdict::Unwitnessed));
         assert_eq!(recognition.met(true, at(101)), Some(Verdict::Met));
         assert_eq!(recognition.met(false, at(102)), None, "said once");
         assert_eq!(recognition.tick(false, at(102)), None);

@@ -183,7 +183,7 @@ mod tests {
             ask(&mut victim, &mut witness, facts(3, 900));
         }
         let record = witness.take_memory(Duration::ZERO).unwrap();
-        for (written, verdict) in [(300, Verdict::OlderDisk), (900, Verdict::Latest)] {
+        for (written, verdict) in [(300, Verdict::OlderDisk), (900, Verdict::Unwitnessed)] {
             let mut witness = starts(WITNESS, facts(8, 0), &record);
             let mut victim = starts(VICTIM, facts(4, written), b"");
             let learns = ask(&mut victim, &mut witness, facts(4, 0));
@@ -243,7 +243,7 @@ mod tests {
         let mut victim = starts(VICTIM, facts(4, 300), b"");
         let learns = ask(&mut victim, &mut witness, facts(4, 0));
         assert_eq!(learns, [Notice::Recognised(Verdict::OlderDisk)]);
-        for forgets in [false, true] {
+        for (forgets, verdict) in [(false, Verdict::Latest), (true, Verdict::Unwitnessed)] {
             if forgets {
                 let record = witness.take_memory(Duration::ZERO).unwrap();
                 witness = starts(WITNESS, facts(8, 0), &record);
@@ -251,7 +251,7 @@ mod tests {
             let mut victim = starts(VICTIM, facts(5 + u64::from(forgets), 400), b"");
             victim.settled(4);
             let learns = ask(&mut victim, &mut witness, facts(5, 0));
-            assert_eq!(learns, [Notice::Recognised(Verdict::Latest)]);
+            assert_eq!(learns, [Notice::Recognised(verdict)]);
         }
     }
 }

@@ -398,13 +398,13 @@ impl SiteLacks {
         let mut known = self.refused.lock();
         let lacking = known.replace(refused);
         for partition in &lacking {
-            self.lacks_keyspace(*partition, now);
+            self.may_lack_all(*partition, now);
         }
         lacking
     }
 
-    /// Notes that the site lacks a whole keyspace of a partition, whatever it was sent before.
-    pub fn lacks_keyspace(&self, partition: PartitionId, now: Instant) {
+    /// Notes that the site may lack any key of a partition, whatever it was sent before.
+    pub fn may_lack_all(&self, partition: PartitionId, now: Instant) {
         self.filled.lock().remove(partition);
         self.mark(partition, now);
     }

@@ -67,6 +67,8 @@ pub(super) struct Comparer {
     /// The keyspaces that it accepts, each with the number that grows when it is created again there.
     taken: BTreeMap<KeyspaceName, u64>,
     cluster: String,
+    /// The latest start of a node there whose disk may be an older copy, in milliseconds since 1970.
+    unwitnessed_start_ms: Option<u64>,
     /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
     logged: Option<Obstacle>,
     sending: Allowance,
@@ -86,6 +88,7 @@ impl Comparer {
             asked: None,
             taken: BTreeMap::new(),
             cluster: String::new(),
+            unwitnessed_start_ms: None,
             logged: None,
             sending: Allowance::new(rate, SAVES, now),
         }
@@ -188,7 +191,9 @@ impl Comparer {
         let own = placement.map_or_else(String::new, |it| it.cluster_id().to_string());
         let (places, answer) = self.way.share(asked.collect(), own).await?;
         let made = answer.made.clone().into_iter().chain(repeat(0));
+        let started_ms = answer.unwitnessed_start_ms;
         self.note_who_answers(answer);
+        self.note_start(started_ms, now);
         let refused = places.into_iter().map(|place| &named[place].name);
         let refused: BTreeSet<_> = refused.cloned().collect();
         for keyspace in refused.iter().filter(|name| !self.site.refuses(name)) {
@@ -225,10 +230,28 @@ impl Comparer {
         }
         self.taken = taken;
         if is_new {
-            for partition in self.copies().into_keys() {
-                self.site.lacks_keyspace(partition, now);
-                self.due.begin_anew(partition);
-            }
+            self.compare_all_anew(now);
+        }
+    }
+
+    /// Notes when a node there last started on a disk that may be older. If that is news, all partitions are compared
+    /// anew.
+    fn note_start(&mut self, started_ms: u64, now: Instant) {
+        let before = self.unwitnessed_start_ms.unwrap_or(started_ms);
+        self.unwitnessed_start_ms = Some(before.max(started_ms));
+        if before < started_ms && !mistake::is_made(Mistake::UnwitnessedStartIgnored) {
+            tracing::info!(
+                site = self.site.name(),
+                "another site has started anew, perhaps on older disks: all data is compared with it"
+            );
+            self.compare_all_anew(now);
+        }
+    }
+
+    fn compare_all_anew(&mut self, now: Instant) {
+        for partition in self.copies().into_keys() {
+            self.site.may_lack_all(partition, now);
+            self.due.begin_anew(partition);
         }
     }
 
@@ -237,6 +260,7 @@ impl Comparer {
         if !self.cluster.is_empty() && self.cluster != answer.cluster_id {
             self.due = Due::default(); // it is a new one, and has nothing
             self.taken.clear();
+            self.unwitnessed_start_ms = None;
         }
         self.cluster = answer.cluster_id;
         self.site.met(&self.cluster);

@@ -3,6 +3,7 @@
 //! | when | which | what of it |
 //! |---|---|---|
 //! | at once | marked ones: new here, of an owner that went down or left, or with more changes than could be noted | all |
+//! | at once | all, if the site may have lost data: it has started anew, or created a keyspace again | all |
 //! | after a pause | those of which the site refused something when all was compared | all |
 //! | once an interval, in turns | the others | what has changed |
 //! | once a week | the others | all |

@@ -382,7 +382,7 @@ impl Committer {
     }
 
     fn change(
-        &self,
+        &mut self,
         change: StageChange,
         incarnation: u64,
         vnode: &Vnode,
@@ -390,6 +390,14 @@ impl Committer {
         if vnode.incarnation() != incarnation {
             let partition = vnode.partition();
             return Err(ReplicaError::Rebuilding { partition });
+        }
+        // A change must not bring back the records of a vnode that was erased meanwhile.
+        let is_erased = vnode.is_erased.lock();
+        if *is_erased {
+            return Ok(());
+        }
+        if matches!(change, StageChange::Rename(_)) {
+            self.votes.forget(vnode.partition());
         }
         stage::make(self.engine.as_ref(), vnode, change).map_err(|error| {
             self.fatal.raise_for(&error);

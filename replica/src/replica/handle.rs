@@ -10,6 +10,7 @@ mod joined;
 mod listing;
 mod mistaken;
 mod rebuild;
+mod renaming;
 mod scrub;
 mod slices;
 mod stopping;
@@ -29,6 +30,8 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{Semaphore, oneshot};
 
 pub use self::listing::HeadsWanted;
+use self::renaming::Renaming;
+pub use self::renaming::VnodeIds;
 pub use self::slices::SlicesWanted;
 pub use self::types::{MemberKnown, MembersPage, MembersWanted};
 use super::address::KeyAddress;
@@ -87,6 +90,8 @@ pub struct ReplicaOptions {
     pub io: IoPoolOptions,
     /// Rules for when tombstones and expired values may be removed.
     pub tombstones: TombstoneRule,
+    /// Whether other sites get the states of this replica, and so may remember more than its own ring.
+    pub has_sites: bool,
 }
 
 impl Default for ReplicaOptions {
@@ -99,6 +104,7 @@ impl Default for ReplicaOptions {
             group_bytes: 256 * 1024,
             io: IoPoolOptions::default(),
             tombstones: TombstoneRule::default(),
+            has_sites: false,
         }
     }
 }
@@ -132,6 +138,7 @@ pub(super) struct Shared {
     meter: DiskMeter,
     pub(super) fatal: Fatal,
     generation: AtomicU64,
+    renaming: Renaming,
     is_sole: AtomicBool,
     log_was_cut: bool,
 }
@@ -236,6 +243,11 @@ impl Replica {
             io: workers.io_pool(options.io).map_err(thread_failed)?,
             listings: Semaphore::new(listing::AT_ONCE),
             workers,
+            renaming: Renaming::begin(
+                engine.as_ref(),
+                options.has_sites,
+                recovered.generation > 1,
+            )?,
             engine,
             vnodes,
             erased: Mutex::default(),

@@ -94,6 +94,14 @@ impl Committer {
         let received = leased(&self.fatal, self.engine.as_ref(), vnode, 1, |clock| {
             transition::receive(clock, now_ms, local.as_deref(), merge)
         })?;
+        // An older disk must not name events under its old id, or be given up as damaged, before it is known for one.
+        let has_forgotten = match &received {
+            Ok(received) => received.amnesia,
+            Err(error) => matches!(error, ReplicaError::VnodeUnsound { .. }),
+        };
+        if has_forgotten {
+            vnode.check_vouched()?;
+        }
         let Received {
             mut state,
             mut changed,

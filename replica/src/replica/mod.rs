@@ -92,7 +92,7 @@ pub use crowds::Crowd;
 pub use deleted::Amount;
 pub use error::ReplicaError;
 pub use handle::SlicesWanted;
-pub use handle::{HeadsWanted, Replica, ReplicaOptions};
+pub use handle::{HeadsWanted, Replica, ReplicaOptions, VnodeIds};
 pub use handle::{MemberKnown, MembersPage, MembersWanted};
 pub use operation::{
     DigestPage, Durable, Held, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage, StoredState,

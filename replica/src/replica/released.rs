@@ -117,18 +117,24 @@ impl Replica {
         let committers = u16::try_from(self.shared.committers()).unwrap_or(u16::MAX);
         for number in 0..committers {
             let partition = PartitionId(number); // the first that this committer writes
-            let settled = loop {
-                let (reply, settled) = oneshot::channel();
-                match self.shared.enqueue(partition, Operation::Settle { reply }) {
-                    Ok(()) => break settled,
-                    // paced: the queue is full, of work that is worked off
-                    Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
-                    Err(error) => return Err(error),
-                }
-            };
-            let stopped = Err(ReplicaError::Stopped { applied: true });
-            settled.await.unwrap_or(stopped)?;
+            let settle = |reply| Operation::Settle { reply };
+            self.in_turn_patiently(partition, settle).await?;
         }
         Ok(())
+    }
+
+    /// Runs an operation like [`Self::in_turn`], but waits while the committer's queue is full.
+    pub(super) async fn in_turn_patiently<T>(
+        &self,
+        partition: PartitionId,
+        operation: impl Fn(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
+    ) -> Result<T, ReplicaError> {
+        loop {
+            match self.in_turn(partition, &operation).await {
+                // paced: the queue is full, of work that is worked off
+                Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
+                done => return done,
+            }
+        }
     }
 }

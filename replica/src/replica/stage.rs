@@ -39,7 +39,7 @@ const ALL_RECORDS: ScanLimit = ScanLimit {
 };
 
 /// A change of a vnode's stage.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum StageChange {
     /// The vnode drops its data and starts again, empty, under this id.
     GiveUp {
@@ -51,6 +51,8 @@ pub(super) enum StageChange {
         vnode_id: VnodeId,
         rebuilding: Rebuilding,
     },
+    /// The vnode continues under this id, and nothing else changes. It is on disk with the next synced write.
+    Rename(VnodeId),
     /// The vnode has been filled up to this point, with states that are in the log.
     Fill(Rebuilding),
     /// The vnode is complete and serves.
@@ -150,7 +152,7 @@ pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), E
     engine.write(&emptied, Persistence::Synced)
 }
 
-/// Makes a change; on disk and in effect when this returns. Only the partition's committer may call it. After an
+/// Makes a change; in the log and in effect when this returns. Only the partition's committer may call it. After an
 /// error the node must stop, as after any failed log write.
 pub(super) fn make(
     engine: &dyn Engine,
@@ -167,6 +169,7 @@ pub(super) fn make(
             vnode_id,
             rebuilding,
         } => begin_again(engine, vnode, Batch::new(), (vnode_id, rebuilding)),
+        StageChange::Rename(vnode_id) => rename(engine, vnode, vnode_id),
         StageChange::Fill(rebuilding) => {
             let mut batch = Batch::new();
             put(&mut batch, partition, &rebuilding);
@@ -232,22 +235,40 @@ fn begin_again(
 ) -> Result<(), EngineError> {
     // This comes before anything is deleted: reads in progress check afterwards whether the vnode still serves.
     vnode.suspend();
-    let mut clock = VnodeClock::create(vnode_id);
-    let lease = clock.needs_lease().expect("a new vnode has no lease yet");
     let is_emptied = !batch.is_empty();
     // Caches are not compared with other replicas, so nothing doubtful may stay in them.
     caches::forget(&mut batch, vnode.partition());
-    put_record(&mut batch, vnode.partition(), &lease);
+    let clock = new_clock(&mut batch, vnode.partition(), vnode_id);
     put(&mut batch, vnode.partition(), &rebuilding);
     engine.write(&batch, Persistence::Synced)?;
-    clock.lease_granted(&lease);
-    leave_out_rule(&mut clock);
     if is_emptied {
         vnode.set_root(SumBlock::default());
         *vnode.deleted() = DeletedKeys::none();
     }
     vnode.begin_again(clock, rebuilding);
     Ok(())
+}
+
+/// Gives a vnode a new id. It keeps its data, and its promises to ballots.
+///
+/// This needs no fsync: if the record is lost, so is the random id, and none of its dots is used again.
+fn rename(engine: &dyn Engine, vnode: &Vnode, vnode_id: VnodeId) -> Result<(), EngineError> {
+    let (partition, mut batch) = (vnode.partition(), Batch::new());
+    voting::hand_over_lease(engine, &mut batch, partition, (vnode.vnode_id(), vnode_id))?;
+    let clock = new_clock(&mut batch, partition, vnode_id);
+    engine.write(&batch, Persistence::Buffered)?;
+    vnode.rename(clock);
+    Ok(())
+}
+
+/// Returns the clock for a new id. It may be used once the batch, which gets its first lease, is written.
+fn new_clock(batch: &mut Batch, partition: PartitionId, vnode_id: VnodeId) -> VnodeClock {
+    let mut clock = VnodeClock::create(vnode_id);
+    let lease = clock.needs_lease().expect("a new vnode has no lease yet");
+    put_record(batch, partition, &lease);
+    clock.lease_granted(&lease);
+    leave_out_rule(&mut clock);
+    clock
 }
 
 fn delete_range(batch: &mut Batch, space: Space, range: &KeyRange) {

@@ -170,6 +170,11 @@ impl Votes {
         self.group += 1;
     }
 
+    /// Forgets a vnode's promises, so that only their lease on disk counts, as after a crash.
+    pub(super) fn forget(&mut self, partition: PartitionId) {
+        self.of_vnodes.remove(&partition);
+    }
+
     fn of(&mut self, engine: &dyn Engine, vnode: &Vnode) -> Result<&mut OfVnode, EngineError> {
         let (partition, id) = (vnode.partition(), vnode.vnode_id());
         let known = self.of_vnodes.get(&partition);
@@ -515,6 +520,20 @@ fn put(
 /// Returns the key under which the lease of a vnode's rounds is stored.
 pub(super) fn key_of(partition: PartitionId) -> Bytes {
     [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
+}
+
+/// Adds to a batch that the lease of a vnode's rounds holds under its new id, too.
+pub(super) fn hand_over_lease(
+    engine: &dyn Engine,
+    batch: &mut Batch,
+    partition: PartitionId,
+    (old, new): (VnodeId, VnodeId),
+) -> Result<(), EngineError> {
+    let end = read_lease(engine, partition, old)?;
+    if end > 0 {
+        batch.put(Space::Meta, key_of(partition), record_of(new, end));
+    }
+    Ok(())
 }
 
 fn record_of(vnode: VnodeId, end: u64) -> Bytes {

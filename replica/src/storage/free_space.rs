@@ -128,8 +128,10 @@ impl FreeSpace {
         let reserve = Reserve::in_directory(path, steps.reserve_bytes);
         let path = path.to_owned();
         let probe = move || {
-            let found = statvfs(&path).ok()?;
-            (found.blocks_available() * 100).checked_div(found.blocks())
+            let disk = disk_space(&path).ok()?;
+            disk.free_bytes
+                .saturating_mul(100)
+                .checked_div(disk.total_bytes)
         };
         let space = Self {
             reserve: Some(reserve),
@@ -190,6 +192,35 @@ impl FreeSpace {
         }
         self.steps.room(percent)
     }
+}
+
+/// Size and free space of a file system in bytes, without the space that it keeps from ordinary users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+impl DiskSpace {
+    /// Counts as `df` does for its percentage: blocks that are free but not available belong to nobody.
+    fn of_blocks([all, free, available]: [u64; 3], block_bytes: u64) -> Self {
+        let usable = all.saturating_sub(free).saturating_add(available);
+        Self {
+            free_bytes: available.saturating_mul(block_bytes),
+            total_bytes: usable.saturating_mul(block_bytes),
+        }
+    }
+}
+
+/// Returns the space of the file system that holds `path`. Asks only the kernel, so it does not wait for the disk.
+pub fn disk_space(path: &Path) -> std::io::Result<DiskSpace> {
+    let found = statvfs(path)?;
+    let blocks = [
+        found.blocks(),
+        found.blocks_free(),
+        found.blocks_available(),
+    ];
+    Ok(DiskSpace::of_blocks(blocks, found.fragment_size()))
 }
 
 #[cfg(test)]
@@ -264,6 +295,12 @@ mod tests {
         assert!(!held_at(2));
         assert!(!held_at(19), "not made again where it would fill the disk");
         assert!(held_at(20));
+    }
+
+    #[test]
+    fn space_that_is_kept_from_users_is_neither_free_nor_used() {
+        let disk = DiskSpace::of_blocks([250, 220, 45], 1000);
+        assert_eq!((disk.free_bytes, disk.total_bytes), (45_000, 75_000));
     }
 
     #[test]

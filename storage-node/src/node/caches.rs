@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::Replica;
+use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use tokio::time::sleep;
-
-use crate::telemetry::{DiskSpace, disk_space};
 
 /// Interval at which the free disk space is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(10);

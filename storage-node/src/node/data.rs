@@ -11,6 +11,7 @@ use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{Replica, ReplicaOptions};
+use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{DataDir, EngineError, Store, lost_database};
 use annulus_ring::{NodeId, RingEpoch};
 use prometheus_client::registry::Registry;
@@ -18,7 +19,6 @@ use tokio_util::task::TaskTracker;
 
 use super::StartError;
 use crate::config::{Config, EngineKind};
-use crate::telemetry::disk_space;
 
 /// The node's opened data.
 #[derive(Debug)]
@@ -121,6 +121,7 @@ pub(super) async fn open(
 pub(super) fn replica_options(config: &Config) -> ReplicaOptions {
     ReplicaOptions {
         tombstones: config.reaping.rule(),
+        has_sites: !config.sites.others.is_empty(),
         ..ReplicaOptions::default()
     }
 }

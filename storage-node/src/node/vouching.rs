@@ -4,23 +4,67 @@
 //! node answers. A node with an older disk (a restored snapshot) keeps its data, under new vnode ids, until its copies
 //! are complete again. A second process with the same identity ends. Until it is certain that there is no such process,
 //! this node has no vote in agreements between the owners of a key, because the votes of both would count as one.
+//!
+//! If all disks of a ring are restored, none of its nodes can tell, but other sites still have the dots that they have
+//! forgotten. So a node that shares keyspaces with other sites takes new vnode ids whenever no node has heard its run
+//! before.
 
 use std::sync::Arc;
 
 use annulus_cluster::membership::Verdict;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{Replica, ReplicaError};
+use annulus_replica::replica::{Replica, ReplicaError, VnodeIds};
 use annulus_replica::watched::Watched;
 use annulus_ring::Placement;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 /// Most verdicts of other nodes that wait to be acted on. There is one per start, and few later.
 const WAITING: usize = 16;
 
+/// Lets the replica answer only while nothing speaks against it.
+#[derive(Debug, Clone)]
+struct Switch {
+    replica: Replica,
+    reasons: Arc<Mutex<Reasons>>,
+}
+
+/// What decides whether the node vouches for its disk.
+#[derive(Debug)]
+struct Reasons {
+    /// Whether other nodes know, or may yet know, that this disk is an older copy.
+    is_in_doubt: bool,
+    ids: VnodeIds,
+}
+
+impl Switch {
+    fn change(&self, change: impl FnOnce(&mut Reasons)) {
+        let mut reasons = self.reasons.lock();
+        change(&mut reasons);
+        let vouches = !reasons.is_in_doubt && reasons.ids != VnodeIds::Suspect;
+        self.replica.set_vouches(vouches);
+    }
+}
+
+impl Reasons {
+    fn take(&mut self, verdict: Verdict) {
+        match verdict {
+            Verdict::Latest | Verdict::Unwitnessed => self.is_in_doubt = false,
+            Verdict::Met | Verdict::OlderDisk => self.is_in_doubt = true,
+            Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
+        }
+        // If this disk is known to be older, those of the nodes that say so may be, too.
+        let may_be_older = matches!(verdict, Verdict::Unwitnessed | Verdict::OlderDisk);
+        if may_be_older && self.ids == VnodeIds::NeedWitness {
+            self.ids = VnodeIds::Suspect;
+        }
+    }
+}
+
 /// Takes the verdicts that follow from what other nodes know of this node's disk.
 #[derive(Debug)]
 pub(crate) struct Verdicts {
-    replica: Replica,
+    switch: Switch,
     sender: mpsc::Sender<Verdict>,
 }
 
@@ -28,11 +72,7 @@ impl Verdicts {
     /// Lets the node answer, or not answer, at once: the next request may already be there. The rest is left to the
     /// task, because it goes to disk.
     pub(crate) fn take(&self, verdict: Verdict) {
-        match verdict {
-            Verdict::Latest => self.replica.set_vouches(true),
-            Verdict::Met | Verdict::OlderDisk => self.replica.set_vouches(false),
-            Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
-        }
+        self.switch.change(|reasons| reasons.take(verdict));
         // There is room for many more verdicts than others send. Without one of them the node may answer nothing until
         // it starts again, but it never answers wrongly.
         if self.sender.try_send(verdict).is_err() {
@@ -44,7 +84,7 @@ impl Verdicts {
 /// Task that acts on what other nodes know of this node's disk.
 #[derive(Debug)]
 struct Vouching {
-    replica: Replica,
+    switch: Switch,
     verdicts: mpsc::Receiver<Verdict>,
 }
 
@@ -61,20 +101,25 @@ pub(crate) fn begin(
     Arc<Watched<bool>>,
     impl Future<Output = ()> + Send + use<>,
 ) {
-    let replica = replica.clone();
     // Without a placement, nobody knows whether there are others.
     let has_others = placement.is_none_or(|placement| placement.nodes().len() > 1);
     // A disk that was never used before holds nothing that could be outdated.
-    let is_known = replica.generation() <= 1 || !has_others;
-    replica.set_vouches(is_known);
-    replica.set_sole(is_known);
-    let vouches = Arc::new(Watched::new(is_known));
+    let is_used = replica.generation() > 1;
+    replica.set_sole(!is_used || !has_others);
+    let ids = replica.ids_at_start();
+    let is_in_doubt = is_used && (has_others || ids != VnodeIds::Safe);
+    replica.set_vouches(!is_in_doubt);
+    let switch = Switch {
+        replica: replica.clone(),
+        reasons: Arc::new(Mutex::new(Reasons { is_in_doubt, ids })),
+    };
+    let vouches = Arc::new(Watched::new(!is_in_doubt));
     let (sender, verdicts) = mpsc::channel(WAITING);
     let taking = Verdicts {
-        replica: replica.clone(),
+        switch: switch.clone(),
         sender,
     };
-    let vouching = Vouching { replica, verdicts };
+    let vouching = Vouching { switch, verdicts };
     let acting = vouching.run(vouches.clone());
     (taking, vouches, acting)
 }
@@ -86,36 +131,93 @@ impl Vouching {
             if let Err(error) = self.act(verdict).await {
                 // The verdict must be on disk, or the next start would not know of it.
                 let reason = format!("this node can't note what the others know of it: {error}");
-                self.replica.end(&reason);
+                self.switch.replica.end(&reason);
                 return;
             }
-            vouches.set(self.replica.vouches());
+            vouches.set(self.switch.replica.vouches());
         }
     }
 
     async fn act(&self, verdict: Verdict) -> Result<(), ReplicaError> {
+        let replica = &self.switch.replica;
         match verdict {
-            Verdict::Latest | Verdict::Met => {}
-            Verdict::Sole => self.replica.set_sole(true),
+            Verdict::Latest | Verdict::Unwitnessed => self.settle_ids().await?,
+            Verdict::Met => {}
+            Verdict::Sole => replica.set_sole(true),
             Verdict::OlderDisk if mistake::is_made(Mistake::OlderDiskServes) => {
-                self.replica.set_vouches(true);
+                self.switch.change(|reasons| reasons.is_in_doubt = false);
             }
             Verdict::OlderDisk => {
                 tracing::error!(
                     "this disk is an older copy of this node's: its copies get new ids and are made whole from the others"
                 );
-                self.replica.doubt_disk().await?;
-                self.replica.set_vouches(true);
+                replica.doubt_disk().await?;
+                self.settle_ids().await?;
+                self.switch.change(|reasons| reasons.is_in_doubt = false);
             }
             // This comes after the notes about an older disk: once the generation is raised, the next start would not
             // hear of the older disk again.
-            Verdict::Outbids(generation) => self.replica.raise_generation(generation).await?,
+            Verdict::Outbids(generation) => replica.raise_generation(generation).await?,
             Verdict::Twin if mistake::is_made(Mistake::TwinStays) => {}
-            Verdict::Twin => self.replica.end(
+            Verdict::Twin => replica.end(
                 "another process runs as this node, with a copy of its data directory, and was there first: one \
                  directory is one node; give this one an empty directory to make it a node of its own",
             ),
         }
         Ok(())
+    }
+
+    /// Gives the vnodes new ids if they are suspect, and stores that they are safe.
+    async fn settle_ids(&self) -> Result<(), ReplicaError> {
+        let ids = self.switch.reasons.lock().ids;
+        match ids {
+            VnodeIds::Safe => return Ok(()),
+            VnodeIds::NeedWitness => self.switch.replica.confirm_ids().await?,
+            VnodeIds::Suspect => {
+                tracing::info!(
+                    "no node confirms that this disk is the latest: its copies get new ids, and other sites compare all data"
+                );
+                self.switch.replica.rename_vnodes().await?;
+            }
+        }
+        self.switch.change(|reasons| reasons.ids = VnodeIds::Safe);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(ids: VnodeIds, verdicts: &[Verdict]) -> (bool, VnodeIds) {
+        let is_in_doubt = true;
+        let mut reasons = Reasons { is_in_doubt, ids };
+        for verdict in verdicts {
+            reasons.take(*verdict);
+        }
+        (reasons.is_in_doubt, reasons.ids)
+    }
+
+    #[test]
+    fn ids_are_replaced_only_beside_other_sites_and_without_a_witness() {
+        let (latest, alone) = ([Verdict::Latest], [Verdict::Unwitnessed]);
+        assert_eq!(
+            after(VnodeIds::NeedWitness, &latest),
+            (false, VnodeIds::NeedWitness)
+        );
+        assert_eq!(
+            after(VnodeIds::NeedWitness, &alone),
+            (false, VnodeIds::Suspect)
+        );
+        assert_eq!(
+            after(VnodeIds::Suspect, &latest),
+            (false, VnodeIds::Suspect)
+        );
+        assert_eq!(after(VnodeIds::Safe, &alone), (false, VnodeIds::Safe));
+        let met = [Verdict::Unwitnessed, Verdict::Met];
+        assert_eq!(
+            after(VnodeIds::NeedWitness, &met),
+            (true, VnodeIds::Suspect)
+        );
     }
 }

@@ -255,6 +255,7 @@ impl Sites for SitesService {
         Ok(Response::new(ShareResponse {
             refused,
             made,
+            unwitnessed_start_ms: self.parts.sites.replica.renamed_at_ms(),
             cluster_id,
             sites: Vec::from_iter(
                 self.parts

@@ -3,27 +3,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::statvfs::statvfs;
+use annulus_replica::storage::free_space::disk_space;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
-
-/// Size and free space of a file system in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DiskSpace {
-    pub(crate) free_bytes: u64,
-    pub(crate) total_bytes: u64,
-}
-
-/// Returns the space of the file system that holds `path`. Asks only the kernel, so it does not wait for the disk.
-pub(crate) fn disk_space(path: &Path) -> Result<DiskSpace, nix::Error> {
-    let found = statvfs(path)?;
-    let unit: u64 = found.fragment_size();
-    Ok(DiskSpace {
-        free_bytes: found.blocks_available().saturating_mul(unit),
-        total_bytes: found.blocks().saturating_mul(unit),
-    })
-}
 
 /// Metrics of disk space, determined at every scrape.
 #[derive(Debug)]
@@ -53,7 +36,7 @@ impl Collector for DiskCollector {
             ),
             (
                 "disk_total_bytes",
-                "Size of the data directory's file system",
+                "Used and free bytes of the data directory's file system",
                 space.total_bytes,
             ),
         ] {

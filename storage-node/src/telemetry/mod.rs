@@ -18,7 +18,6 @@ mod traces;
 mod tracing;
 
 pub(crate) use certificates::CertificateCollector;
-pub(crate) use disk::{DiskSpace, disk_space};
 pub(crate) use lately::{Lately, ROW_TIME, Row};
 pub(crate) use registry::{Metrics, OPENMETRICS};
 pub(crate) use request_metrics::{Counted, Operation, RequestMetrics};

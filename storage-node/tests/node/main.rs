@@ -35,6 +35,7 @@ mod quorum;
 mod reaping;
 mod redis;
 mod refusals;
+mod restored_sites;
 mod siblings;
 mod site_doors;
 mod sites;

@@ -106,7 +106,7 @@ impl Sites for PlayedSite {
             refused: refused.collect(),
             cluster_id: format!("played-{}", played.cluster),
             sites: played.sites.clone(),
-            made: Vec::new(),
+            ..ShareResponse::default()
         }))
     }
 

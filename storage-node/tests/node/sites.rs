@@ -118,7 +118,7 @@ impl Two {
         figure(&self.clusters[cluster], node, name).await
     }
 
-    async fn until_even(&self) {
+    pub(crate) async fn until_even(&self) {
         for (cluster, ring) in self.clusters.iter().enumerate() {
             for node in 0..ring.len() {
                 until(async || self.figure(cluster, node, "lag_seconds").await == 0.0).await;

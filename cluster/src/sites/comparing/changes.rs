@@ -1,7 +1,7 @@
 //! Compares the keys that have changed here since their partition was compared, whoever wrote them.
 //!
-//! That finds what a note of another node has not delivered, and carries writes between sites that don't reach each
-//! other.
+//! This comparison finds what a note of another node has not delivered, and carries writes between sites that don't
+//! reach each other.
 //!
 //! Invariant: a changed leaf is put back unless the site has all its keys.
 

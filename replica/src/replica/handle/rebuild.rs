@@ -1,6 +1,7 @@
 //! Operations of a replica for rebuilding vnodes, on this node and on others.
 
 use std::convert::identity;
+use std::sync::Arc;
 
 use annulus_causality::VnodeId;
 use annulus_ring::PartitionId;
@@ -113,7 +114,6 @@ impl Replica {
         let noted = self.on_disk(move || recovery::note_cut(engine.as_ref()));
         noted.await??;
         for vnode in vnodes {
-            let (partition, incarnation) = (vnode.partition(), vnode.incarnation());
             let vnode_id = VnodeId(self.shared.randomness.u64());
             let joins = vnode
                 .rebuilding()
@@ -132,21 +132,15 @@ impl Replica {
                     rebuilding,
                 }
             };
-            let change = |reply| Operation::Change {
-                change,
-                incarnation,
-                vnode,
-                reply,
-            };
-            self.in_turn(partition, change).await?;
+            self.change_patiently(&vnode, change).await?;
         }
         let shared = self.shared.clone();
         let forgotten = self.on_disk(move || recovery::forget_cut(shared.engine.as_ref()));
         Ok(forgotten.await??)
     }
 
-    /// Sets whether this node vouches for its disk. While it does not, its vnodes accept merges but answer no
-    /// requests.
+    /// Sets whether this node vouches for its disk. While it does not, its vnodes answer no requests. They accept
+    /// merges, except those with events of their own that they don't know.
     pub fn set_vouches(&self, vouches: bool) {
         self.shared.vnodes.set_vouches(vouches);
     }
@@ -225,6 +219,22 @@ impl Replica {
             reply,
         };
         self.in_turn(partition, change).await
+    }
+
+    /// Changes a vnode, owned or not. Waits while its committer's queue is full.
+    pub(super) async fn change_patiently(
+        &self,
+        vnode: &Arc<Vnode>,
+        change: StageChange,
+    ) -> Result<(), ReplicaError> {
+        let incarnation = vnode.incarnation();
+        self.in_turn_patiently(vnode.partition(), |reply| Operation::Change {
+            change: change.clone(),
+            incarnation,
+            vnode: vnode.clone(),
+            reply,
+        })
+        .await
     }
 
     /// Returns whether the reason of [`Self::fatal`] is damage that the engine would find again after every start.

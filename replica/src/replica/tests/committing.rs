@@ -30,6 +30,7 @@ const ONE_COMMITTER: ReplicaOptions = ReplicaOptions {
         age: Duration::from_secs(60),
         max_clock_skew: Duration::ZERO,
     },
+    has_sites: false,
 };
 
 /// Polls a future once, so that its operation is queued.

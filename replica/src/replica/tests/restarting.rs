@@ -7,7 +7,7 @@ use annulus_causality::VnodeRecord;
 use annulus_ring::PartitionId;
 
 use super::fixture::{Fixture, merge, partitions, write};
-use crate::replica::ReplicaError;
+use crate::replica::{ReplicaError, ReplicaOptions, VnodeIds};
 use crate::storage::{Batch, Engine as _, Persistence, Space};
 
 #[tokio::test]
@@ -160,4 +160,68 @@ async fn a_vnode_whose_record_was_rolled_back_is_to_be_rebuilt() {
         "{refused}"
     );
     assert!(is_to_be_rebuilt(&fixture, key.partition()));
+}
+
+#[tokio::test]
+async fn an_older_disk_waits_with_events_that_it_has_forgotten_until_it_has_new_ids() {
+    let fixture = Fixture::new().await;
+    let key = fixture.kv("k");
+    fixture.put(&key, "v").await;
+    let state = fixture.replica.read(&key).await.unwrap().unwrap();
+    let mut batch = Batch::new();
+    batch.delete(Space::Data, key.stored().clone());
+    fixture.engine.write(&batch, Persistence::Synced).unwrap();
+    let fixture = with_record(fixture, key.partition(), 1).await;
+    fixture.replica.set_vouches(false);
+    let refused = fixture.replica.merge(merge(&key, &state)).await;
+    let is_unrecognised = matches!(refused, Err(ReplicaError::Unrecognised { .. }));
+    assert!(is_unrecognised, "{refused:?}");
+    fixture.replica.rename_vnodes().await.unwrap();
+    fixture.replica.merge(merge(&key, &state)).await.unwrap();
+    assert!(fixture.replica.unsound().is_empty());
+}
+
+#[tokio::test]
+async fn renamed_vnodes_keep_their_data_and_their_new_ids() {
+    let ids = |fixture: &Fixture| -> HashSet<_> {
+        let vnodes = fixture.replica.vnodes();
+        vnodes.iter().map(|vnode| vnode.vnode_id).collect()
+    };
+    let fixture = Fixture::new().await;
+    let (key, before) = (fixture.kv("k"), ids(&fixture));
+    fixture.put(&key, "v").await;
+    assert_eq!(fixture.replica.renamed_at_ms(), 0);
+    fixture.replica.rename_vnodes().await.unwrap();
+    let first = fixture.replica.renamed_at_ms();
+    fixture.replica.rename_vnodes().await.unwrap();
+    let after = ids(&fixture);
+    assert!(after.is_disjoint(&before));
+    let fixture = fixture.restart().await;
+    assert_eq!(ids(&fixture), after);
+    assert_eq!(fixture.values(&key).await, ["v"]);
+    let last = fixture.replica.renamed_at_ms();
+    assert!(last > first, "it grows although the clock stands still");
+}
+
+#[tokio::test]
+async fn ids_stay_in_question_until_a_run_has_settled_them_also_without_sites() {
+    let alone = Fixture::new().await.restart().await;
+    assert_eq!(alone.replica.ids_at_start(), VnodeIds::Safe);
+    let options = ReplicaOptions {
+        has_sites: true,
+        ..ReplicaOptions::default()
+    };
+    let fixture = Fixture::with(options).await;
+    assert_eq!(fixture.replica.ids_at_start(), VnodeIds::Safe);
+    // No later start is told of sites.
+    let fixture = fixture.restart().await;
+    assert_eq!(fixture.replica.ids_at_start(), VnodeIds::NeedWitness);
+    fixture.replica.confirm_ids().await.unwrap();
+    let fixture = fixture.restart().await;
+    assert_eq!(fixture.replica.ids_at_start(), VnodeIds::NeedWitness);
+    let fixture = fixture.restart().await;
+    assert_eq!(fixture.replica.ids_at_start(), VnodeIds::Suspect);
+    fixture.replica.rename_vnodes().await.unwrap();
+    let fixture = fixture.restart().await;
+    assert_eq!(fixture.replica.ids_at_start(), VnodeIds::NeedWitness);
 }

@@ -124,6 +124,8 @@ enum Between {
     Repair,
     /// The process is killed, and starts again.
     Restart,
+    /// The vnodes get new ids and keep their data; then the process stops in order, and starts again.
+    Renaming,
     /// The data is lost.
     Loss,
     /// There may be a second process of the node, which has made other promises.
@@ -156,6 +158,11 @@ async fn breaks_its_word(between: Between, made: Option<Mistake>) -> bool {
             return fixture.replica.merge(late).await.is_ok();
         }
         Between::Restart => fixture = fixture.restart().await,
+        Between::Renaming => {
+            fixture.replica.rename_vnodes().await.unwrap();
+            fixture.replica.stop().await.unwrap();
+            fixture = fixture.restart().await;
+        }
         Between::Loss => fixture.replica.give_up(key.partition(), 1).await.unwrap(),
         Between::Twin => {
             fixture.replica.set_sole(false);
@@ -191,6 +198,7 @@ async fn an_owner_keeps_its_word_but_for_mistakes_made_on_purpose() {
     for (between, made) in [
         (Between::Repair, Mistake::RepairIgnoresPromises),
         (Between::Restart, Mistake::PromisesForgotten),
+        (Between::Renaming, Mistake::PromisesForgotten),
         (Between::Loss, Mistake::VotesWithoutData),
         (Between::Twin, Mistake::TwinVotes),
         (Between::Reaping, Mistake::PromisesAreReaped),

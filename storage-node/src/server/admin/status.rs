@@ -22,6 +22,7 @@ use annulus_proto::admin::v1::{
 use annulus_replica::clock::{Clock as _, ClockDoubt, ClockStanding, ComparedClock, milliseconds};
 use annulus_replica::disk_meter::micros;
 use annulus_replica::replica::{Amount, Replica};
+use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use annulus_replica::versions::{self, Versions};
 use annulus_ring::{NodeId, NodeIndex, Placement};
 use annulus_tls::{Certificates, ClientCertificate};
@@ -31,7 +32,6 @@ use tokio::time::Instant;
 
 use crate::config::DefaultConsistency;
 use crate::server::phase::Phase;
-use crate::telemetry::{DiskSpace, disk_space};
 
 /// Time after which a node counts as ready even if it has compared its clock with too few others, provided that it
 /// holds data: the others are down by then, and it can still be read from.

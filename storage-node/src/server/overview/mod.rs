@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use annulus_proto::model::RequestError;
 use annulus_replica::clock::{Clock as _, milliseconds};
+use annulus_replica::storage::free_space::disk_space;
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use futures::Stream;
 use parking_lot::Mutex;
@@ -47,7 +48,6 @@ pub(crate) use self::viewer::News;
 use self::viewer::Viewer;
 use super::admin::StatusSource;
 use super::phase::Phase;
-use crate::telemetry::disk_space;
 
 /// How long an edition of the document is reused for all readers.
 const GOOD_FOR: Duration = Duration::from_millis(500);

@@ -10,12 +10,12 @@ pub struct DiskSnapshot(MemoryEngine);
 
 impl SimDisk {
     /// Returns a snapshot of the durable data.
-    pub(in crate::simulation) fn snapshot(&self) -> DiskSnapshot {
+    pub fn snapshot(&self) -> DiskSnapshot {
         DiskSnapshot(self.0.medium.lock().durable.copy())
     }
 
     /// Restores the disk from a snapshot.
-    pub(in crate::simulation) fn restore(&self, snapshot: DiskSnapshot) {
+    pub fn restore(&self, snapshot: DiskSnapshot) {
         let mut medium = self.0.medium.lock();
         *medium = Medium {
             run: medium.run + 1,

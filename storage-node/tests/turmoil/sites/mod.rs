@@ -10,11 +10,13 @@
 //! | [`scenarios`] | fixed sequences, each with the mistakes that it must find |
 //! | [`deletes`] | the same for the removal of tombstones |
 //! | [`joining`] | the same for a site that joins |
+//! | [`restored`] | the same for a site whose disks are all set back |
 
 mod deletes;
 pub(crate) mod group;
 mod joining;
 mod promises;
+mod restored;
 mod scenarios;
 pub(crate) mod site;
 mod storms;

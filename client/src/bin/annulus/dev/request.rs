@@ -72,8 +72,9 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
 fn check_space(dir: &Path) -> anyhow::Result<()> {
     let disk =
         statvfs(dir).with_context(|| format!("ask how full the disk of {} is", dir.display()))?;
+    let usable = disk.blocks().saturating_sub(disk.blocks_free()) + disk.blocks_available();
     let free = (disk.blocks_available() * 100)
-        .checked_div(disk.blocks())
+        .checked_div(usable)
         .unwrap_or(100);
     if free < ENOUGH_SPACE_PERCENT {
         bail!(
