@@ -1,7 +1,7 @@
-//! Gathers the frames that HTTP/2 writes in one go into one TLS record.
+//! Gathers the frames that HTTP/2 writes in one go into one write, and so into one TLS record.
 //!
 //! HTTP/2 writes and flushes each message of more than 256 bytes by itself, and the trailers that follow it again. Each
-//! of these becomes a record that is encrypted, sent, received and decrypted alone, which costs more than its bytes do.
+//! of these is encrypted, sent, received and decrypted alone, which costs more than its bytes do.
 //!
 //! Invariant: bytes that were flushed are sent before the connection's task sleeps.
 
@@ -32,7 +32,8 @@ pub struct Gathering<S> {
 }
 
 impl<S> Gathering<S> {
-    pub(crate) fn new(stream: S, is_http2: bool) -> Self {
+    /// Wraps a stream. One that does not carry HTTP/2 is flushed whenever that is asked for.
+    pub fn new(stream: S, is_http2: bool) -> Self {
         Self {
             stream,
             is_on: is_http2,

@@ -250,7 +250,9 @@ impl Server {
         };
         let is_plain = matches!(stream, Connection::System(_));
         let patience = SharedPatience::new(self.waits);
-        let socket = TokioIo::new(Socket::new(stream, patience.clone()));
+        // Encrypted connections gather by themselves.
+        let gathers = is_plain && self.protocol == Protocol::Grpc;
+        let socket = TokioIo::new(Socket::new(stream, patience.clone(), gathers));
         let identity = caller.as_ref().map(|caller| caller.identity.clone());
         let answering = Answering::new(self.served.clone(), patience.clone(), identity);
         let mut connection = pin!(self.http.serve_connection(socket, answering));
@@ -376,7 +378,7 @@ async fn tell(stream: Connection, waits: Waits, answer: &str) {
     const WITHIN: Duration = Duration::from_secs(2);
     let patience = SharedPatience::new(waits);
     patience.lock().leave_body();
-    let mut socket = Socket::new(stream, patience);
+    let mut socket = Socket::new(stream, patience, false);
     let telling = async {
         socket.write_all(answer.as_bytes()).await?;
         socket.shutdown().await

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use annulus_cluster::net::Connection;
+use annulus_tls::Gathering;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep};
@@ -60,7 +61,7 @@ impl SharedPatience {
 
 /// A connection's byte stream, which reports its reads and writes to the connection's timeouts.
 pub(super) struct Socket {
-    stream: Connection,
+    stream: Gathering<Connection>,
     patience: SharedPatience,
     is_blocked: bool,
     end: End,
@@ -76,9 +77,10 @@ enum End {
 }
 
 impl Socket {
-    pub(super) fn new(stream: Connection, patience: SharedPatience) -> Self {
+    /// Wraps a connection. `gathers`: it carries HTTP/2, whose frames are not gathered yet.
+    pub(super) fn new(stream: Connection, patience: SharedPatience, gathers: bool) -> Self {
         Self {
-            stream,
+            stream: Gathering::new(stream, gathers),
             patience,
             is_blocked: false,
             end: End::NotYet,
