@@ -3,20 +3,24 @@
 use std::error::Error;
 use std::time::Duration;
 
+use annulus_proto::kv::v1::batch_response::Response as Answer;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_proto::read_status;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
-use tonic::{ConnectError, Request, Response, Status};
+use prost::Message as _;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{ConnectError, Request, Status};
 use tracing::debug;
 
+use crate::batch::{Ticket, Unanswered};
 use crate::budget::Budget;
 use crate::clock;
 use crate::error::ClientError;
 use crate::login::Login;
 use crate::operation::Operation;
-use crate::pool::Pool;
+use crate::pool::{Connection, Pool};
 use crate::retry::{Failure, Node, RetryPolicy, Standing, Verdict, decide};
+use crate::ring_view::epoch_in;
 use crate::route::Address;
 
 /// State that all requests of a client share: connections, retry policy, credentials and retry budget.
@@ -24,8 +28,16 @@ pub(crate) struct Attempts {
     pub(crate) pool: Pool,
     pub(crate) policy: RetryPolicy,
     pub(crate) attempt_timeout: Duration,
+    pub(crate) batching: bool,
     pub(crate) login: Option<Login>,
     pub(crate) budget: Mutex<Budget>,
+}
+
+/// The answer of a node.
+pub(crate) struct Answered<T> {
+    pub(crate) answer: T,
+    /// Epoch of the node's placement, if it has said so.
+    pub(crate) epoch: Option<u64>,
 }
 
 /// A failed attempt.
@@ -42,7 +54,7 @@ impl Attempts {
         route: &[Address],
         operation: &O,
         whole_time: Duration,
-    ) -> Result<Response<O::Answer>, ClientError> {
+    ) -> Result<Answered<O::Answer>, ClientError> {
         self.run_by(&self.policy, route, operation, whole_time)
             .await
     }
@@ -54,7 +66,7 @@ impl Attempts {
         route: &[Address],
         operation: &O,
         whole_time: Duration,
-    ) -> Result<Response<O::Answer>, ClientError> {
+    ) -> Result<Answered<O::Answer>, ClientError> {
         let began = clock::now();
         let deadline = began + whole_time;
         self.budget.lock().pay_in();
@@ -137,39 +149,85 @@ impl Attempts {
         address: &Address,
         message: O,
         deadline: Instant,
-    ) -> Result<Result<Response<O::Answer>, Failed>, ClientError> {
+    ) -> Result<Result<Answered<O::Answer>, Failed>, ClientError> {
         let now = clock::now();
-        let channel = self.pool.channel(address, now)?;
+        let connection = self.pool.connection(address, now)?;
         let left = deadline.saturating_duration_since(now);
         let time = if message.may_repeat() {
             self.attempt_timeout.min(left)
         } else {
             left // no other attempt could follow a silent one
         };
+        let sent = self.send((address, &connection), message, now + time);
+        let result = timeout_at(now + time, sent).await;
+        let result = result.unwrap_or_else(|_| Err(silent(address)));
+        if let Some(answered) = result.as_ref().ok().filter(|_| O::FITS_BATCHES) {
+            let bytes = answered.answer.encoded_len();
+            connection.batching.answered(bytes, clock::now());
+        }
+        match result.as_ref().map_err(|failed| failed.failure) {
+            Ok(_) | Err(Failure::Answered { .. }) => self.pool.welcome(address),
+            Err(_) => self.pool.avoid(address, clock::now()),
+        }
+        Ok(result)
+    }
+
+    /// Sends a request in the connection's batch, or else in a call of its own, and tells the node the deadline.
+    async fn send<O: Operation>(
+        &self,
+        (address, connection): (&Address, &Connection),
+        message: O,
+        deadline: Instant,
+    ) -> Result<Answered<O::Answer>, Failed> {
+        let Connection { channel, batching } = connection;
+        let (login, now) = (self.login.as_ref(), clock::now());
+        let may_batch = self.batching && O::FITS_BATCHES;
+        let _under_way = may_batch.then(|| batching.begin(channel, login, now));
+        let time = deadline.saturating_duration_since(now);
+        if let Some(ticket) = batching.send(|| message.for_batch(), time, now)
+            && let Some(result) = from_batch::<O>(address, ticket).await
+        {
+            return result;
+        }
         let mut request = Request::new(message);
-        request.set_timeout(time);
-        if let Some(login) = &self.login {
+        request.set_timeout(deadline.saturating_duration_since(clock::now()));
+        if let Some(login) = login {
             login.put_on(request.metadata_mut());
         }
-        let Ok(result) = timeout(time, O::send(channel, request)).await else {
-            self.pool.avoid(address, clock::now());
-            return Ok(Err(silent(address)));
-        };
-        Ok(match result {
-            Ok(answer) => {
-                self.pool.welcome(address);
-                Ok(answer)
-            }
-            Err(status) => {
-                let failed = failed(address, &status);
-                match failed.failure {
-                    Failure::Answered { .. } => self.pool.welcome(address),
-                    _ => self.pool.avoid(address, clock::now()),
-                }
-                Err(failed)
-            }
+        let response = O::send(channel.clone(), request).await;
+        let response = response.map_err(|status| failed(address, &status))?;
+        Ok(Answered {
+            epoch: epoch_in(response.metadata()),
+            answer: response.into_inner(),
         })
     }
+}
+
+/// Waits for the answer from a batch; `None`: the request has had no effect, and needs a call of its own.
+async fn from_batch<O: Operation>(
+    address: &Address,
+    ticket: Ticket,
+) -> Option<Result<Answered<O::Answer>, Failed>> {
+    let epoch = ticket.epoch;
+    Some(match ticket.answer().await {
+        Ok(Answer::Error(error)) => {
+            let error = RequestError::from(error);
+            // Answers in batches have a limit that calls don't have.
+            if error.code == ErrorCode::TooLarge && !O::IS_WRITE {
+                return None;
+            }
+            Err(answered(error))
+        }
+        Ok(answer) => match O::from_batch(answer) {
+            Some(answer) => Ok(Answered { answer, epoch }),
+            None => Err(broken(address, "an answer was of the wrong kind")),
+        },
+        Err(Unanswered::NotRead) => return None,
+        Err(Unanswered::Broken(status)) => Err(match status.source() {
+            Some(source) => broken(address, &root_cause(source)),
+            None => broken(address, status.message()),
+        }),
+    })
 }
 
 /// Converts a duration to milliseconds, at least 1.
@@ -209,13 +267,9 @@ fn failed(address: &Address, status: &Status) -> Failed {
         if error.message.is_empty() {
             error.message = format!("{address} refused the request: {}", status.code());
         }
-        let failure = Failure::Answered {
-            code: error.code,
-            retry_after: error.retry_after,
-        };
-        return Failed { failure, error };
+        return answered(error);
     };
-    if is_caused_by::<ConnectError>(source) {
+    if is_caused_by::<ConnectError>(source) || was_not_sent(source) {
         let message = format!("{address} can't be reached: {}", root_cause(source));
         let error = RequestError::rejected(ErrorCode::Unavailable, message);
         return Failed {
@@ -226,7 +280,19 @@ fn failed(address: &Address, status: &Status) -> Failed {
     if is_caused_by::<tonic::TimeoutExpired>(source) {
         return silent(address);
     }
-    let message = format!("the connection to {address} broke: {}", root_cause(source));
+    broken(address, &root_cause(source))
+}
+
+fn answered(error: RequestError) -> Failed {
+    let failure = Failure::Answered {
+        code: error.code,
+        retry_after: error.retry_after,
+    };
+    Failed { failure, error }
+}
+
+fn broken(address: &Address, why: &str) -> Failed {
+    let message = format!("the connection to {address} broke: {why}");
     Failed {
         failure: Failure::Broken,
         error: RequestError::unknown(ErrorCode::Unavailable, message),
@@ -241,6 +307,12 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
 
 fn is_caused_by<E: Error + 'static>(error: &(dyn Error + 'static)) -> bool {
     chain(error).any(<dyn Error>::is::<E>)
+}
+
+/// Whether the request still waited for its turn when the connection closed, as one to a node that stops does.
+fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
+    let mut of_http = chain(error).filter_map(<dyn Error>::downcast_ref::<hyper::Error>);
+    of_http.any(hyper::Error::is_canceled)
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {

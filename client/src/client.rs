@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::Response;
 use tracing::{debug, warn};
 
 use crate::answer::{Cursor, KeyPage, Reading, Removal, Writing};
@@ -35,9 +34,6 @@ use crate::retry::RetryPolicy;
 use crate::ring_view::RingView;
 use crate::route::{Address, Candidates, order};
 use crate::session::Session;
-
-/// Header of an answer that carries the epoch of the node's placement.
-const EPOCH_HEADER: &str = "x-annulus-epoch";
 
 /// Shortest time between two refreshes of the placement.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -92,6 +88,7 @@ impl Client {
             pool: Pool::new(&options),
             policy: options.retry.clone(),
             attempt_timeout: options.attempt_timeout,
+            batching: options.batching,
             login: options.login.clone(),
             budget: Mutex::new(Budget::default()),
         };
@@ -208,7 +205,7 @@ impl Client {
         let route = shared.route(&[], &shared.coordinators(), false);
         let time = options.timeout.unwrap_or(shared.options.timeout);
         let response = shared.attempts.run(&route, &request, time).await?;
-        Ok(response.into_inner().try_into()?)
+        Ok(response.answer.try_into()?)
     }
 
     /// Streams all pages of a listing in order; the first error ends the stream.
@@ -264,20 +261,17 @@ impl Client {
         let route = shared.route(&owners, &others, O::IS_WRITE);
         let time = time.unwrap_or(shared.options.timeout);
         let result = shared.attempts.run(&route, operation, time).await;
-        self.notice(&result, &route);
-        result.map(Response::into_inner)
+        self.notice(result.as_ref().ok().and_then(|it| it.epoch), &route);
+        result.map(|it| it.answer)
     }
 
-    /// Checks an answer for signs that the placement has changed, and if so refreshes it in the background.
-    fn notice<T>(&self, result: &Result<Response<T>, ClientError>, route: &[Address]) {
+    /// Refreshes the placement in the background if an answer's epoch is newer, or the first owner seems gone.
+    fn notice(&self, epoch: Option<u64>, route: &[Address]) {
         let shared = &self.shared;
         if shared.options.routing == Routing::Endpoint {
             return;
         }
-        if let Ok(response) = result
-            && let Some(epoch) = response.metadata().get(EPOCH_HEADER)
-            && let Some(epoch) = epoch.to_str().ok().and_then(|text| text.parse().ok())
-        {
+        if let Some(epoch) = epoch {
             shared.ring.see_epoch(epoch);
         }
         let owner_gone = route
@@ -355,7 +349,7 @@ impl Shared {
             .await?;
         let GetRingResponse {
             epoch, placement, ..
-        } = response.into_inner();
+        } = response.answer;
         if let Some(placement) = placement {
             let placement = Placement::try_from(placement).map_err(|refused| {
                 ClientError::invalid(format!("the node's placement is refused: {refused}"))

@@ -2,8 +2,8 @@
 //! siblings.
 //!
 //! Owns: the routing of a request ([`Routing`]), its attempts, deadline and retry budget
-//! ([`RetryPolicy`]), the pool of connections, the ids that make a write's retries safe,
-//! [`Session`]s (read your writes, monotonic reads), and [`Lock`]s that are renewed.
+//! ([`RetryPolicy`]), the pool of connections, batches of concurrent requests, the ids that make a
+//! write's retries safe, [`Session`]s (read your writes, monotonic reads), and [`Lock`]s that are renewed.
 //!
 //! Invariants: all attempts of one write carry the same request id, so it takes effect at most once. Changes of typed
 //! values ([`Types`]) have no such id: those that would do harm twice are not retried. An error says `rejected` only if
@@ -27,6 +27,7 @@
 
 mod answer;
 mod attempts;
+mod batch;
 mod budget;
 mod client;
 mod clock;

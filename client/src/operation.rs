@@ -4,6 +4,8 @@ use std::future::Future;
 
 use annulus_proto::cluster::v1::cluster_client::ClusterClient;
 use annulus_proto::cluster::v1::{GetStateRequest, GetStateResponse};
+use annulus_proto::kv::v1::batch_request::Request as Asked;
+use annulus_proto::kv::v1::batch_response::Response as Answer;
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::keyspaces_client::KeyspacesClient;
 use annulus_proto::kv::v1::ring_client::RingClient;
@@ -30,9 +32,11 @@ const MAX_REQUEST_BYTES: usize = 64 << 20;
 /// A kind of request. It is cloned for every attempt, which is cheap: its fields are shared, not copied.
 pub(crate) trait Operation: Clone + Send + Sync {
     /// Type of the answer.
-    type Answer: Send;
+    type Answer: prost::Message;
     /// Whether the request changes data.
     const IS_WRITE: bool;
+    /// Whether batches take requests of this kind.
+    const FITS_BATCHES: bool = false;
 
     /// Whether the request may be sent again although it may already have taken effect.
     fn may_repeat(&self) -> bool {
@@ -46,7 +50,17 @@ pub(crate) trait Operation: Clone + Send + Sync {
         self
     }
 
-    /// Sends the request.
+    /// Returns the request as a batch takes it; `None`: batches take no requests of this kind.
+    fn for_batch(&self) -> Option<Asked> {
+        None
+    }
+
+    /// Returns the answer that a batch has brought; `None`: it is of another kind.
+    fn from_batch(_: Answer) -> Option<Self::Answer> {
+        None
+    }
+
+    /// Sends the request in a call of its own.
     fn send(
         channel: Channel,
         request: Request<Self>,
@@ -56,7 +70,7 @@ pub(crate) trait Operation: Clone + Send + Sync {
 macro_rules! operation {
     (
         $request:ty => $answer:ty, $client:ident.$method:ident, writes: $is_write:literal
-        $(, repeats: $repeats:ident)? $(, age: $age:ident)?
+        $(, repeats: $repeats:ident)? $(, age: $age:ident)? $(, batch: $kind:ident)?
     ) => {
         impl Operation for $request {
             type Answer = $answer;
@@ -70,6 +84,19 @@ macro_rules! operation {
                 Self {
                     $age: tried_ms,
                     ..self
+                }
+            })?
+
+            $(const FITS_BATCHES: bool = true;
+
+            fn for_batch(&self) -> Option<Asked> {
+                Some(Asked::$kind(self.clone()))
+            }
+
+            fn from_batch(answer: Answer) -> Option<Self::Answer> {
+                match answer {
+                    Answer::$kind(answer) => Some(answer),
+                    _ => None,
                 }
             })?
 
@@ -87,9 +114,9 @@ macro_rules! operation {
     };
 }
 
-operation!(GetRequest => GetResponse, KeyValueClient.get, writes: false);
-operation!(PutRequest => PutResponse, KeyValueClient.put, writes: true, age: tried_ms);
-operation!(DeleteRequest => DeleteResponse, KeyValueClient.delete, writes: true, age: tried_ms);
+operation!(GetRequest => GetResponse, KeyValueClient.get, writes: false, batch: Get);
+operation!(PutRequest => PutResponse, KeyValueClient.put, writes: true, age: tried_ms, batch: Put);
+operation!(DeleteRequest => DeleteResponse, KeyValueClient.delete, writes: true, age: tried_ms, batch: Delete);
 operation!(ListKeysRequest => ListKeysResponse, KeyValueClient.list_keys, writes: false);
 operation!(UpdateRequest => UpdateResponse, TypesClient.update, writes: true, repeats: may_repeat);
 operation!(ReadRequest => ReadResponse, TypesClient.read, writes: false);

@@ -35,6 +35,9 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// Number of connections to each node, shared by all requests. Default 1, at most 64.
     pub connections_per_node: usize,
+    /// Whether small gets, puts and deletes share a stream while many are under way to one node. That takes less CPU
+    /// time on both sides. None is held back to fill a batch. Default `true`.
+    pub batching: bool,
     /// Policy for retrying failed attempts.
     pub retry: RetryPolicy,
     /// TLS configuration. Default `None`: connections are not encrypted.
@@ -51,6 +54,7 @@ impl Default for ClientOptions {
             attempt_timeout: Duration::from_secs(2),
             connect_timeout: Duration::from_secs(1),
             connections_per_node: 1,
+            batching: true,
             retry: RetryPolicy::default(),
             tls: None,
             login: None,

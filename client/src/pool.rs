@@ -2,12 +2,14 @@
 //! which nodes to avoid for a while because they could not be reached.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::batch::Batching;
 use crate::error::ClientError;
 use crate::options::ClientOptions;
 use crate::route::Address;
@@ -39,8 +41,15 @@ pub(crate) struct Pool {
     nodes: Mutex<HashMap<Address, Pooled>>,
 }
 
+/// A connection to a node.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) channel: Channel,
+    pub(crate) batching: Batching,
+}
+
 struct Pooled {
-    channels: Vec<Channel>,
+    connections: Vec<Arc<Connection>>,
     turn: usize,
     last_used: Instant,
     avoid_until: Option<Instant>,
@@ -58,7 +67,11 @@ impl Pool {
     }
 
     /// Returns a connection to the node; its first request sets it up.
-    pub(crate) fn channel(&self, address: &Address, now: Instant) -> Result<Channel, ClientError> {
+    pub(crate) fn connection(
+        &self,
+        address: &Address,
+        now: Instant,
+    ) -> Result<Arc<Connection>, ClientError> {
         let mut nodes = self.nodes.lock();
         if !nodes.contains_key(address) {
             make_room(&mut nodes);
@@ -68,8 +81,8 @@ impl Pool {
             .get_mut(address)
             .expect("inserted above if it was missing");
         node.last_used = now;
-        node.turn = (node.turn + 1) % node.channels.len();
-        Ok(node.channels[node.turn].clone())
+        node.turn = (node.turn + 1) % node.connections.len();
+        Ok(node.connections[node.turn].clone())
     }
 
     /// Marks a node that could not be reached or did not answer, so that it is tried last for a while.
@@ -108,14 +121,18 @@ impl Pool {
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let channels = (0..self.connections_per_node)
+        let connections = (0..self.connections_per_node)
             .map(|_| match &self.tls {
                 Some(tls) => tls.channel(&endpoint, address),
                 None => endpoint.connect_lazy(),
             })
+            .map(|channel| {
+                let batching = Batching::default();
+                Arc::new(Connection { channel, batching })
+            })
             .collect();
         Ok(Pooled {
-            channels,
+            connections,
             turn: 0,
             last_used: now,
             avoid_until: None,
@@ -149,7 +166,7 @@ mod tests {
     async fn the_number_of_nodes_with_connections_is_bounded() {
         let pool = pool();
         for number in 0..MAX_POOLED_NODES + 10 {
-            pool.channel(&format!("host-{number}:1").into(), clock::now())
+            pool.connection(&format!("host-{number}:1").into(), clock::now())
                 .unwrap();
         }
         assert_eq!(pool.nodes.lock().len(), MAX_POOLED_NODES);
@@ -158,7 +175,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_is_avoided_until_its_time_is_over_or_it_answers() {
         let (pool, node, now) = (pool(), Address::from("host:1"), clock::now());
-        pool.channel(&node, now).unwrap();
+        pool.connection(&node, now).unwrap();
         pool.avoid(&node, now);
         assert!(pool.is_avoided(&node, now));
         assert!(!pool.is_avoided(&node, now + AVOID_FOR));
@@ -169,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_no_address_is_refused() {
         let error = pool()
-            .channel(&"not an address".into(), clock::now())
+            .connection(&"not an address".into(), clock::now())
             .unwrap_err();
         assert_eq!(error.code, annulus_proto::model::ErrorCode::InvalidArgument);
     }

@@ -6,11 +6,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use annulus_ring::Placement;
 use arc_swap::ArcSwapOption;
+use tonic::metadata::MetadataMap;
 
 use crate::route::Address;
 
 /// Number of nodes of the placement that are kept as fallbacks, besides the owners and the given endpoints.
 const FALLBACK_NODES: usize = 16;
+
+/// Header of an answer that carries the epoch of the node's placement.
+const EPOCH_HEADER: &str = "x-annulus-epoch";
+
+/// Returns the epoch that the headers of an answer name.
+pub(crate) fn epoch_in(headers: &MetadataMap) -> Option<u64> {
+    headers.get(EPOCH_HEADER)?.to_str().ok()?.parse().ok()
+}
 
 /// The known placement with the addresses that routing needs, computed once per epoch.
 pub(crate) struct RingView {

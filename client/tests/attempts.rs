@@ -19,7 +19,7 @@ use futures::TryStreamExt as _;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use self::scripted_node::{ELEMENT_BYTES, Node, Reply};
+use self::scripted_node::{ELEMENT_BYTES, Node, Reply, Running};
 
 async fn client(endpoints: &[&str]) -> Client {
     let options = ClientOptions {
@@ -381,4 +381,109 @@ async fn requests_are_encrypted_where_somebody_is_to_be_believed() {
         "{error}"
     );
     assert_eq!(running.node.puts.lock().len(), 1);
+}
+
+/// Returns a client that makes one attempt, and whose next requests go into a batch: others never get their answers.
+async fn busy_client(running: &Running) -> Client {
+    let options = ClientOptions {
+        routing: Routing::Endpoint,
+        timeout: Duration::from_secs(60),
+        attempt_timeout: Duration::from_secs(60),
+        retry: RetryPolicy {
+            max_attempts: 1,
+            ..RetryPolicy::default()
+        },
+        ..ClientOptions::default()
+    };
+    let client = Client::connect([&running.address], options).await.unwrap();
+    for stuck in 1..=8 {
+        running.node.then(Reply::KeepSilent);
+        let client = client.clone();
+        tokio::spawn(async move { put(&client).await });
+        while running.node.puts.lock().len() < stuck {
+            tokio::task::yield_now().await;
+        }
+    }
+    let are_alone = || running.node.batched.lock().is_empty();
+    assert!(are_alone(), "so few requests need no batch");
+    while are_alone() {
+        put(&client).await.unwrap();
+    }
+    client
+}
+
+#[tokio::test]
+async fn requests_of_a_busy_client_share_a_stream_and_keep_their_timeouts_and_errors() {
+    let running = Node::start([]).await;
+    let (client, node) = (busy_client(&running).await, &running.node);
+    let error = RequestError {
+        retry_after: Some(Duration::from_millis(7)),
+        current: Some(3),
+        ..RequestError::rejected(ErrorCode::Conflict, "as told")
+    };
+    node.then(Reply::Fail(error.clone()));
+    let refused = put(&client).await.unwrap_err();
+    assert_eq!(
+        (refused.code, refused.outcome, refused.message),
+        (error.code, error.outcome, error.message)
+    );
+    assert_eq!(
+        (refused.retry_after, refused.current),
+        (error.retry_after, error.current)
+    );
+    node.then(Reply::KeepSilent);
+    let options = PutOptions {
+        timeout: Some(Duration::from_millis(200)),
+        ..PutOptions::default()
+    };
+    let silent = client.put(&key(), "v", &options).await.unwrap_err();
+    assert_eq!(
+        (silent.code, silent.outcome),
+        (ErrorCode::Timeout, Outcome::Unknown)
+    );
+    let batched = node.batched.lock();
+    assert!(batched.len() == 3 && (1..=200).contains(&batched[2].timeout_ms));
+}
+
+#[tokio::test]
+async fn what_a_batch_can_not_carry_goes_alone() {
+    let running = Node::start([]).await;
+    let (client, node) = (busy_client(&running).await, &running.node);
+    let options = PutOptions::default();
+    client
+        .put(&key(), vec![0; 1 << 20], &options)
+        .await
+        .unwrap();
+    assert_eq!(node.batched.lock().len(), 1);
+    node.then(rejected(ErrorCode::TooLarge));
+    client.get(&key(), &GetOptions::default()).await.unwrap();
+    assert_eq!((node.batched.lock().len(), node.gets.lock().len()), (2, 2));
+    // It is no further attempt if a node that stops has not read the request.
+    node.then(Reply::EndBatch);
+    let before = node.puts.lock().len();
+    put(&client).await.unwrap();
+    assert_eq!(node.puts.lock().len(), before + 1);
+}
+
+#[tokio::test]
+async fn the_failure_of_a_whole_batch_rejects_none_of_its_writes() {
+    let running = Node::start([]).await;
+    let client = busy_client(&running).await;
+    let error = RequestError::rejected(ErrorCode::TooLarge, "of another request");
+    running.node.then(Reply::FailBatch(error));
+    assert_eq!(put(&client).await.unwrap_err().outcome, Outcome::Unknown);
+    put(&client).await.unwrap();
+}
+
+#[tokio::test]
+async fn requests_go_alone_after_a_large_answer() {
+    let running = Node::start([]).await;
+    let client = busy_client(&running).await;
+    let large = Key::new("large").unwrap();
+    client.get(&large, &GetOptions::default()).await.unwrap();
+    let before = running.node.batched.lock().len();
+    for _ in 0..10 {
+        put(&client).await.unwrap();
+    }
+    assert_eq!(running.node.batched.lock().len(), before);
 }

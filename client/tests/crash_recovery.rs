@@ -1,4 +1,5 @@
-//! No acknowledged write is lost when all nodes are killed at once, round after round.
+//! No acknowledged write is lost when all nodes are killed at once, round after round. Clients notice nothing of a node
+//! that stops in good order.
 //!
 //! `ANNULUS_CRASH_ROUNDS` sets the number of rounds, 20 by default.
 #![allow(
@@ -13,9 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use annulus_client::{Client, ClientOptions, Context, GetOptions, Key, PutOptions};
-use dev_process::{DevRing, PATIENCE, eventually, free_base_port};
+use annulus_client::{Client, ClientOptions, Context, GetOptions, Key, PutOptions, Routing};
+use dev_process::{DevRing, PATIENCE, eventually, free_base_port, is_alive};
 use futures::{StreamExt, stream};
+use nix::sys::signal::{Signal, kill};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -53,6 +55,31 @@ async fn no_acknowledged_write_is_lost_when_all_nodes_are_killed_at_once() {
     let ring = DevRing::start_at(dir.path(), base_port, NODES, &[]);
     check(&connect(&ring).await, &ledger, rounds() + 1).await;
     assert_eq!(ring.stop(), 0);
+}
+
+/// More requests wait in the node's stream than a client may retry.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_request_of_a_busy_client_fails_when_a_node_stops() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), NODES, &[]);
+    let options = ClientOptions {
+        routing: Routing::Endpoint,
+        timeout: Duration::from_secs(30),
+        attempt_timeout: Duration::from_secs(10),
+        ..ClientOptions::default()
+    };
+    let endpoints = [ring.endpoint(1), ring.endpoint(2)];
+    let client = Client::connect(endpoints, options).await.unwrap();
+    let (pid, options) = (ring.pid(1).unwrap(), PutOptions::default());
+    let numbers = (0..).take_while(|_| is_alive(pid));
+    let written = stream::iter(numbers).map(async |number: u32| {
+        if number == 1_000 {
+            kill(pid, Signal::SIGTERM).unwrap();
+        }
+        let key = Key::new(number.to_string()).unwrap();
+        client.put(&key, "v", &options).await.unwrap();
+    });
+    assert!(written.buffer_unordered(128).count().await > 1_000);
 }
 
 fn rounds() -> u32 {

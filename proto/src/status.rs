@@ -1,4 +1,4 @@
-//! Conversion of [`RequestError`] to a gRPC status with details, and back.
+//! Conversion of [`RequestError`] to a gRPC status with details or to the error of a batch, and back.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
+use crate::kv::v1::Error as BatchError;
 use crate::model::{ErrorCode, Outcome, RequestError};
 
 const DOMAIN: &str = "annulus.dev";
@@ -61,6 +62,41 @@ pub fn read_status(status: &Status) -> RequestError {
             .metadata
             .get("current")
             .and_then(|text| text.parse().ok()),
+    }
+}
+
+impl From<RequestError> for BatchError {
+    fn from(error: RequestError) -> Self {
+        let retry_after = error.retry_after.unwrap_or_default().as_millis();
+        Self {
+            code: error.code.as_str().to_owned(),
+            retryable: error.is_retryable(),
+            outcome: error.outcome.as_str().to_owned(),
+            retry_after_ms: u64::try_from(retry_after).unwrap_or(u64::MAX),
+            context: error.context.unwrap_or_default(),
+            current_version: error.current,
+            message: error.message,
+        }
+    }
+}
+
+impl From<BatchError> for RequestError {
+    fn from(error: BatchError) -> Self {
+        // A code of a later version is taken for one that is retried in the same way.
+        let alike = if error.retryable {
+            ErrorCode::Unavailable
+        } else {
+            ErrorCode::InvalidArgument
+        };
+        Self {
+            code: error.code.parse().unwrap_or(alike),
+            message: error.message,
+            outcome: Outcome::from_wire(&error.outcome),
+            retry_after: (error.retry_after_ms > 0)
+                .then(|| Duration::from_millis(error.retry_after_ms)),
+            context: (!error.context.is_empty()).then_some(error.context),
+            current: error.current_version,
+        }
     }
 }
 
@@ -133,6 +169,7 @@ mod tests {
                 ..RequestError::unknown(*code, "what failed")
             };
             assert_eq!(read_status(&write_status(&error)), error);
+            assert_eq!(RequestError::from(BatchError::from(error.clone())), error);
         }
     }
 

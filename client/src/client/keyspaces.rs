@@ -67,7 +67,7 @@ impl Client {
         let route = shared.route(&[], &shared.coordinators(), false);
         let time = shared.options.timeout;
         let response = shared.attempts.run(&route, request, time).await?;
-        Ok(response.into_inner())
+        Ok(response.answer)
     }
 }
 

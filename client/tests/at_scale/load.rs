@@ -113,7 +113,11 @@ pub(crate) async fn batch(
         let requests = requests.then(move |(number, room)| async move {
             room.acquire().await.unwrap().forget();
             let (id, request) = (number.into(), Some(ask(number)));
-            BatchRequest { id, request }
+            BatchRequest {
+                id,
+                request,
+                timeout_ms: 0,
+            }
         });
         let mut answers = door.batch(requests).await.unwrap().into_inner();
         for _ in 0..count {

@@ -1,7 +1,7 @@
 //! A node whose answers a test controls.
 
 use std::collections::VecDeque;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use annulus_proto::kv::v1::types_server::{Types, TypesServer};
 use annulus_proto::kv::v1::{
     BatchRequest, BatchResponse, DeleteRequest, DeleteResponse, GetRequest, GetResponse,
     ListKeysRequest, ListKeysResponse, MemberAnswer, PutRequest, PutResponse, ReadRequest,
-    ReadResponse, RequestId, Scalar, StepAnswer, UpdateRequest, UpdateResponse, Value, scalar,
-    step,
+    ReadResponse, RequestId, Scalar, StepAnswer, UpdateRequest, UpdateResponse, Value,
+    batch_request, batch_response, scalar, step,
 };
 use annulus_proto::model::RequestError;
-use annulus_proto::write_status;
-use futures::stream::BoxStream;
+use annulus_proto::{read_status, write_status};
+use futures::stream::{BoxStream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::AbortHandle;
@@ -36,6 +36,10 @@ pub(crate) enum Reply {
     SucceedLate,
     Fail(RequestError),
     KeepSilent,
+    /// Ends the batch in good order, without reading the request.
+    EndBatch,
+    /// Fails the whole batch.
+    FailBatch(RequestError),
 }
 
 /// A node that answers as the test has set, and with success by default.
@@ -44,6 +48,7 @@ pub(crate) struct Node {
     script: Arc<Mutex<VecDeque<Reply>>>,
     pub(crate) puts: Arc<Mutex<Vec<PutRequest>>>,
     pub(crate) gets: Arc<Mutex<Vec<GetRequest>>>,
+    pub(crate) batched: Arc<Mutex<Vec<BatchRequest>>>,
 }
 
 pub(crate) struct Running {
@@ -88,7 +93,45 @@ impl Node {
             }
             Some(Reply::Fail(error)) => Err(write_status(&error)),
             Some(Reply::KeepSilent) => pending().await,
+            Some(Reply::EndBatch | Reply::FailBatch(_)) => panic!("the request came alone"),
         }
+    }
+
+    /// Adds an answer to the script.
+    pub(crate) fn then(&self, reply: Reply) {
+        self.script.lock().push_back(reply);
+    }
+
+    /// Answers a request of a batch; `None` ends the batch.
+    async fn play_in_batch(self, request: BatchRequest) -> Option<Result<BatchResponse, Status>> {
+        let is_of_batch = matches!(
+            self.script.lock().front(),
+            Some(Reply::EndBatch | Reply::FailBatch(_))
+        );
+        match is_of_batch
+            .then(|| self.script.lock().pop_front())
+            .flatten()
+        {
+            Some(Reply::FailBatch(error)) => return Some(Err(write_status(&error))),
+            Some(_) => return None,
+            None => self.batched.lock().push(request.clone()),
+        }
+        let answer = match request.request? {
+            batch_request::Request::Get(get) => {
+                let answer = self.get(Request::new(get)).await;
+                answer.map(|it| batch_response::Response::Get(it.into_inner()))
+            }
+            batch_request::Request::Put(put) => {
+                let answer = self.put(Request::new(put)).await;
+                answer.map(|it| batch_response::Response::Put(it.into_inner()))
+            }
+            batch_request::Request::Delete(_) => return None,
+        };
+        let failed = |status| batch_response::Response::Error(read_status(&status).into());
+        Some(Ok(BatchResponse {
+            id: request.id,
+            response: Some(answer.unwrap_or_else(failed)),
+        }))
     }
 
     pub(crate) fn request_ids(&self) -> Vec<RequestId> {
@@ -103,10 +146,11 @@ impl Node {
 #[tonic::async_trait]
 impl KeyValue for Node {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let is_large = request.get_ref().key == "large";
         self.gets.lock().push(request.into_inner());
         self.play().await?;
         let value = Value {
-            value: "v".into(),
+            value: "v".repeat(if is_large { 1 << 20 } else { 1 }).into(),
             context: "one".into(),
             ttl: None,
         };
@@ -157,9 +201,13 @@ impl KeyValue for Node {
 
     async fn batch(
         &self,
-        _: Request<Streaming<BatchRequest>>,
+        requests: Request<Streaming<BatchRequest>>,
     ) -> Result<Response<Self::BatchStream>, Status> {
-        Err(Status::unimplemented("these nodes have no batches"))
+        let (node, requests) = (self.clone(), requests.into_inner());
+        let requests = requests.filter_map(|request| ready(request.ok()));
+        let answers = requests.map(move |request| node.clone().play_in_batch(request));
+        let answers = answers.buffer_unordered(1000).scan((), |(), it| ready(it));
+        Ok(Response::new(answers.boxed()))
     }
 }
 

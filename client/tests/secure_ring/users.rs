@@ -119,6 +119,7 @@ async fn in_a_batch(
     let requests = (0..).zip(requests).map(|(id, asked)| BatchRequest {
         id,
         request: Some(asked),
+        timeout_ms: 0,
     });
     let mut client = KeyValueClient::new(channel.clone());
     let answers = client.batch(request(login, stream::iter(requests))).await;

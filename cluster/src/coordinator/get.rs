@@ -50,7 +50,7 @@ impl Coordinator {
         let keyspace = self.0.keyspaces.of_bytes(&get.keyspace)?;
         self.0.heat.count(Use::Read, &get.keyspace, &get.key);
         if keyspace.is_strong() && !may_be_old(&get) {
-            return self.look(&keyspace, get).await;
+            return Box::pin(self.look(&keyspace, get)).await;
         }
         // A cache may have dropped what the client has seen, and does not get it back: it can't be asked for.
         let min_context = get.min_context.filter(|_| !keyspace.is_cache());

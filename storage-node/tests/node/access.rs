@@ -228,6 +228,7 @@ async fn users_may_do_what_they_are_granted_whichever_way_they_ask() {
     let requests = [(1, get), (2, put)].map(|(id, request)| pb::BatchRequest {
         id,
         request: Some(request),
+        timeout_ms: 0,
     });
     let mut key_value = KeyValueClient::new(grpc);
     let answers = key_value.batch(asked(stream::iter(requests))).await;

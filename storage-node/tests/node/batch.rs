@@ -91,6 +91,7 @@ async fn a_batch_answers_each_request_by_its_id() {
         let requests = (0..500).map(move |id| pb::BatchRequest {
             id,
             request: Some(kind(&format!("k{id}"))),
+            timeout_ms: 0,
         });
         futures::stream::iter(requests)
     };
@@ -147,9 +148,11 @@ async fn a_bad_request_of_a_batch_spoils_no_other() {
         Some(Request::Put(put("", "v"))),
         Some(Request::Put(put("k", "v"))),
     ];
-    let requests = (0..)
-        .zip(requests)
-        .map(|(id, request)| pb::BatchRequest { id, request });
+    let requests = (0..).zip(requests).map(|(id, request)| pb::BatchRequest {
+        id,
+        request,
+        timeout_ms: 0,
+    });
     let requests: Vec<_> = requests.collect();
     let mut client = ring.grpc(0).await;
     let answers = client.batch(futures::stream::iter(requests)).await.unwrap();
@@ -186,6 +189,7 @@ async fn what_writes_can_build_up_on_a_key_can_be_read_by_standard_clients() {
         .map(|(id, key)| pb::BatchRequest {
             id,
             request: Some(Request::Get(get(key))),
+            timeout_ms: 0,
         })
         .collect();
     let answers = client.batch(futures::stream::iter(requests)).await.unwrap();
@@ -194,4 +198,25 @@ async fn what_writes_can_build_up_on_a_key_can_be_read_by_standard_clients() {
         let answer = answers.message().await.unwrap().unwrap();
         assert!(matches!(answer.response, Some(Response::Get(_))));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_of_a_batch_keep_their_timeouts() {
+    let ring = Cluster::start(3, EngineKind::Rocksdb).await;
+    let requests = (0..200).map(|id| pb::BatchRequest {
+        id,
+        request: Some(Request::Put(put(&format!("k{id}"), "v"))),
+        timeout_ms: 1,
+    });
+    let mut client = ring.grpc(0).await;
+    let answers = client.batch(futures::stream::iter(requests)).await.unwrap();
+    let (mut answers, mut late) = (answers.into_inner(), 0);
+    while let Some(answer) = answers.message().await.unwrap() {
+        late +=
+            u32::from(matches!(answer.response, Some(Response::Error(it)) if it.code == "timeout"));
+    }
+    assert!(
+        late > 0,
+        "200 writes on two disks take more than a millisecond"
+    );
 }

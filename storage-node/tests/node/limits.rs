@@ -207,6 +207,24 @@ async fn bodies_that_fill_the_memory_are_told_to_come_back() {
     assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
     assert_eq!(refused.outcome, Outcome::Rejected);
     assert!(refused.retry_after.is_some());
+    // In a batch, a request with a timeout does not wait for room either.
+    let request = pb::BatchRequest {
+        id: 1,
+        request: Some(pb::batch_request::Request::Put(put.clone())),
+        timeout_ms: 30_000,
+    };
+    let refused = loop {
+        let answers = grpc.batch(futures::stream::iter([request.clone()])).await;
+        let answer = answers.unwrap().into_inner().message().await.unwrap();
+        match answer.unwrap().response {
+            Some(pb::batch_response::Response::Error(refused)) => break refused,
+            _ => stuck.push(begin().await),
+        }
+    };
+    assert_eq!(
+        (&*refused.code, &*refused.outcome),
+        ("overloaded", "rejected")
+    );
     drop(stuck);
     crate::cluster::until(async || grpc.put(put.clone()).await.is_ok()).await;
     assert_eq!(ring.get(0, "/kv/x").await.status, 404);
@@ -236,6 +254,7 @@ async fn batches_whose_answers_are_not_taken_hold_only_so_many_bytes() {
     let request = pb::BatchRequest {
         id: 1,
         request: Some(pb::batch_request::Request::Get(get)),
+        timeout_ms: 0,
     };
     let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
     let message = [&[0][..], &length, &request.encode_to_vec()].concat();

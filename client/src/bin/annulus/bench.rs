@@ -136,6 +136,11 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=64))]
     connections: u8,
 
+    /// Sends each request in a call of its own, as plain gRPC clients do. By default, requests to a busy node share a
+    /// stream.
+    #[arg(long)]
+    no_batching: bool,
+
     /// Deletes the keys that were written, when all is measured; `--cleanup=false` keeps them.
     #[arg(
         long,
@@ -258,6 +263,7 @@ async fn connect(connection: &Connection, command: &Bench) -> anyhow::Result<Cli
     };
     options.attempt_timeout = options.timeout;
     options.connections_per_node = usize::from(command.connections);
+    options.batching = !command.no_batching;
     Ok(Client::connect([endpoint], options).await?)
 }
 

@@ -2,14 +2,19 @@
 //!
 //! Flow control: `max_batch_requests_in_flight` requests of a stream are worked on at once. The stream is not read
 //! further until the client has taken one of their answers, nor until there is room for the bytes of the next request.
+//! A request that has a timeout does not wait for room: it is refused, as a call would be.
+
+use std::time::Duration;
 
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
+use futures::future::join;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use prost::Message as _;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -23,9 +28,12 @@ use crate::server::request_bytes::{RequestBytes, Room};
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// Bytes reserved for the id and the fields around the answer.
 const BESIDE_ANSWER_BYTES: usize = 32;
+/// Age up to which a stream is read although the node drains. The client library ends its streams before that, so it
+/// leaves no request unread.
+const YOUNG: Duration = Duration::from_millis(1500);
 
-/// Returns the answers to a stream of requests. After `drain` no further request is read, and the stream ends once
-/// those already read are answered. The memory of each answer goes to `rooms`.
+/// Returns the answers to a stream of requests. After `drain`, a stream that is not [`YOUNG`] is read no further, and
+/// ends once the requests already read are answered. The memory of each answer goes to `rooms`.
 pub(super) fn answers(
     edge: ClientEdge,
     requests: impl Stream<Item = Result<pb::BatchRequest, Status>> + Send + 'static,
@@ -35,7 +43,7 @@ pub(super) fn answers(
     let at_once = edge.limits().max_batch_requests_in_flight;
     let bytes = edge.request_bytes().clone();
     requests
-        .take_until(drain.cancelled_owned())
+        .take_until(join(drain.cancelled_owned(), sleep(YOUNG)))
         .then(move |request| find_room(bytes.clone(), request))
         .map(move |request| begin(edge.clone(), request))
         .buffer_unordered(at_once)
@@ -47,13 +55,21 @@ pub(super) fn answers(
         .boxed()
 }
 
-/// Waits until there is room for a request's bytes; the stream is not read further until then.
+/// A request, and the memory reserved for its bytes or the reason why there is none.
+type Taken = (pb::BatchRequest, Result<Option<Room>, RequestError>);
+
+/// Reserves room for a request's bytes. The stream is not read further while this waits.
 async fn find_room(
     bytes: RequestBytes,
     request: Result<pb::BatchRequest, Status>,
-) -> Result<(pb::BatchRequest, Option<Room>), Status> {
+) -> Result<Taken, Status> {
     let request = request?;
-    let room = bytes.wait_for(request.encoded_len()).await;
+    let room = if request.timeout_ms == 0 {
+        Ok(bytes.wait_for(request.encoded_len()).await)
+    } else {
+        let taken = bytes.take(request.encoded_len());
+        taken.map(Some).map_err(|body| body.refused)
+    };
     Ok((request, room))
 }
 
@@ -63,14 +79,15 @@ type Answered = (pb::BatchResponse, Option<AnswerRoom>);
 /// Starts a request in a task of its own, which continues while its client is slow to take answers.
 fn begin(
     edge: ClientEdge,
-    request: Result<(pb::BatchRequest, Option<Room>), Status>,
+    request: Result<Taken, Status>,
 ) -> impl Future<Output = Result<Answered, Status>> {
     let tasks = edge.requests().clone();
     let task = request.map(|(request, room)| {
         tasks.spawn(async move {
-            let response = answer(edge, request).await;
-            drop(room);
-            response
+            match room {
+                Ok(_room) => answer(edge, request).await,
+                Err(refused) => (respond(request.id, Err(refused)), None),
+            }
         })
     });
     async move {
@@ -82,22 +99,31 @@ fn begin(
 }
 
 async fn answer(edge: ClientEdge, message: pb::BatchRequest) -> Answered {
+    let timeout =
+        (message.timeout_ms > 0).then(|| Duration::from_millis(message.timeout_ms.into()));
     let mut room = None;
     let response = match message.request {
-        Some(Request::Get(message)) => get(&edge, message, None).await.and_then(|(answer, its)| {
-            room = Some(its);
-            found(answer)
-        }),
-        Some(Request::Put(message)) => put(&edge, message, None).await.map(Response::Put),
-        Some(Request::Delete(message)) => delete(&edge, message, None).await.map(Response::Delete),
+        Some(Request::Get(message)) => {
+            get(&edge, message, timeout)
+                .await
+                .and_then(|(answer, its)| {
+                    room = Some(its);
+                    found(answer)
+                })
+        }
+        Some(Request::Put(message)) => put(&edge, message, timeout).await.map(Response::Put),
+        Some(Request::Delete(message)) => {
+            delete(&edge, message, timeout).await.map(Response::Delete)
+        }
         None => Err(FieldRefused::invalid("request", "is missing or of a newer kind").into()),
     };
-    let response = response.unwrap_or_else(|error| Response::Error(write_error(error)));
-    let response = pb::BatchResponse {
-        id: message.id,
-        response: Some(response),
-    };
-    (response, room)
+    (respond(message.id, response), room)
+}
+
+fn respond(id: u64, result: Result<Response, RequestError>) -> pb::BatchResponse {
+    let response = result.unwrap_or_else(|error| Response::Error(error.into()));
+    let response = Some(response);
+    pb::BatchResponse { id, response }
 }
 
 /// Returns the answer to a read, or an error if it is too large for a batch. That happens when owners wrote many
@@ -112,19 +138,6 @@ fn found(answer: pb::GetResponse) -> Result<Response, RequestError> {
          read it with a call of its own, by a client that takes as much"
     );
     Err(RequestError::rejected(ErrorCode::TooLarge, message))
-}
-
-fn write_error(error: RequestError) -> pb::Error {
-    let retry_after = error.retry_after.unwrap_or_default().as_millis();
-    pb::Error {
-        code: error.code.as_str().to_owned(),
-        retryable: error.is_retryable(),
-        outcome: error.outcome.as_str().to_owned(),
-        retry_after_ms: u64::try_from(retry_after).unwrap_or(u64::MAX),
-        context: error.context.unwrap_or_default(),
-        current_version: error.current,
-        message: error.message,
-    }
 }
 
 #[cfg(test)]
