@@ -1,7 +1,7 @@
 //! The interface of the replica for all other modules: start and operations. [`beside`]: records next to the data.
 //! [`rebuild`]: rebuilding vnodes. [`listing`]: lists of keys. [`slices`]: backups. [`condition`]: the state of the
 //! disk and of the replicas on it. [`stopping`]: the clean end. [`types`]: typed values. [`changes`]: what was
-//! written lately.
+//! written lately. [`turns`]: how operations get to a committer.
 
 mod beside;
 mod changes;
@@ -15,6 +15,7 @@ mod scrub;
 mod slices;
 mod stopping;
 mod tree;
+mod turns;
 mod types;
 
 use std::convert::identity;
@@ -458,19 +459,6 @@ impl Replica {
             member: key.member,
             digest: state.digest(),
         })
-    }
-
-    /// Runs an operation on the partition's committer, and returns its answer.
-    pub(super) async fn in_turn<T>(
-        &self,
-        partition: PartitionId,
-        operation: impl FnOnce(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
-    ) -> Result<T, ReplicaError> {
-        let (reply, answer) = oneshot::channel();
-        self.shared.enqueue(partition, operation(reply))?;
-        answer
-            .await
-            .unwrap_or(Err(ReplicaError::Stopped { applied: true }))
     }
 
     /// Runs an operation on a key's record like [`Self::in_turn`]. The committer looks for the record only in memory.

@@ -6,11 +6,7 @@
 //!
 //! Not here: whether a replica may be deleted (`moves::ending`).
 
-use std::time::Duration;
-
 use annulus_ring::{PartitionId, RingEpoch};
-use tokio::sync::oneshot;
-use tokio::time::sleep;
 
 use super::committer::Operation;
 use super::error::ReplicaError;
@@ -19,9 +15,6 @@ use super::operation::VnodeStatus;
 use super::stage;
 use crate::hash_tree::tree_range;
 use crate::storage::{KeyRange, ScanLimit, Space, key_encoding};
-
-/// Pause before the next attempt to put an operation into a full committer's queue.
-const QUEUE_PAUSE: Duration = Duration::from_millis(10);
 
 impl Replica {
     /// Returns the status of a vnode that this node holds; `None`: it does not hold it.
@@ -121,20 +114,5 @@ impl Replica {
             self.in_turn_patiently(partition, settle).await?;
         }
         Ok(())
-    }
-
-    /// Runs an operation like [`Self::in_turn`], but waits while the committer's queue is full.
-    pub(super) async fn in_turn_patiently<T>(
-        &self,
-        partition: PartitionId,
-        operation: impl Fn(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
-    ) -> Result<T, ReplicaError> {
-        loop {
-            match self.in_turn(partition, &operation).await {
-                // paced: the queue is full, of work that is worked off
-                Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
-                done => return done,
-            }
-        }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::pin::pin;
 
-use annulus_causality::VnodeRecord;
+use annulus_causality::{KeyState, VnodeRecord};
 use annulus_ring::PartitionId;
 
 use super::fixture::{Fixture, merge, partitions, write};
-use crate::replica::{ReplicaError, ReplicaOptions, VnodeIds};
+use crate::replica::{KeyAddress, ReplicaError, ReplicaOptions, VnodeIds};
 use crate::storage::{Batch, Engine as _, Persistence, Space};
 
 #[tokio::test]
@@ -112,6 +112,19 @@ async fn with_record(fixture: Fixture, partition: PartitionId, next_key_epoch: u
     fixture.restart().await
 }
 
+/// Returns a replica whose disk has forgotten a key that it minted, and that key with its state.
+async fn rolled_back() -> (Fixture, KeyAddress, KeyState) {
+    let fixture = Fixture::new().await;
+    let key = fixture.kv("k");
+    fixture.put(&key, "v").await;
+    let state = fixture.replica.read(&key).await.unwrap().unwrap();
+    let mut batch = Batch::new();
+    batch.delete(Space::Data, key.stored().clone());
+    fixture.engine.write(&batch, Persistence::Synced).unwrap();
+    let fixture = with_record(fixture, key.partition(), 1).await;
+    (fixture, key, state)
+}
+
 fn is_to_be_rebuilt(fixture: &Fixture, partition: PartitionId) -> bool {
     let unsound = fixture.replica.unsound();
     unsound
@@ -142,14 +155,7 @@ async fn a_vnode_that_has_used_up_its_key_epochs_is_to_be_rebuilt() {
 
 #[tokio::test]
 async fn a_vnode_whose_record_was_rolled_back_is_to_be_rebuilt() {
-    let fixture = Fixture::new().await;
-    let key = fixture.kv("k");
-    fixture.put(&key, "v").await;
-    let state = fixture.replica.read(&key).await.unwrap().unwrap();
-    let mut batch = Batch::new();
-    batch.delete(Space::Data, key.stored().clone());
-    fixture.engine.write(&batch, Persistence::Synced).unwrap();
-    let fixture = with_record(fixture, key.partition(), 1).await;
+    let (fixture, key, state) = rolled_back().await;
     let refused = fixture
         .replica
         .merge(merge(&key, &state))
@@ -164,14 +170,7 @@ async fn a_vnode_whose_record_was_rolled_back_is_to_be_rebuilt() {
 
 #[tokio::test]
 async fn an_older_disk_waits_with_events_that_it_has_forgotten_until_it_has_new_ids() {
-    let fixture = Fixture::new().await;
-    let key = fixture.kv("k");
-    fixture.put(&key, "v").await;
-    let state = fixture.replica.read(&key).await.unwrap().unwrap();
-    let mut batch = Batch::new();
-    batch.delete(Space::Data, key.stored().clone());
-    fixture.engine.write(&batch, Persistence::Synced).unwrap();
-    let fixture = with_record(fixture, key.partition(), 1).await;
+    let (fixture, key, state) = rolled_back().await;
     fixture.replica.set_vouches(false);
     let refused = fixture.replica.merge(merge(&key, &state)).await;
     let is_unrecognised = matches!(refused, Err(ReplicaError::Unrecognised { .. }));

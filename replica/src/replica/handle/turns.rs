@@ -1,0 +1,44 @@
+//! Runs operations on the committer of their partition.
+
+use std::time::Duration;
+
+use annulus_ring::PartitionId;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::Replica;
+use crate::replica::committer::Operation;
+use crate::replica::error::ReplicaError;
+
+/// Pause before the next attempt to put an operation into a full committer's queue.
+const QUEUE_PAUSE: Duration = Duration::from_millis(10);
+
+impl Replica {
+    /// Runs an operation on the partition's committer, and returns its answer.
+    pub(in crate::replica) async fn in_turn<T>(
+        &self,
+        partition: PartitionId,
+        operation: impl FnOnce(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
+    ) -> Result<T, ReplicaError> {
+        let (reply, answer) = oneshot::channel();
+        self.shared.enqueue(partition, operation(reply))?;
+        answer
+            .await
+            .unwrap_or(Err(ReplicaError::Stopped { applied: true }))
+    }
+
+    /// Runs an operation like [`Self::in_turn`], but waits while the committer's queue is full.
+    pub(in crate::replica) async fn in_turn_patiently<T>(
+        &self,
+        partition: PartitionId,
+        operation: impl Fn(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
+    ) -> Result<T, ReplicaError> {
+        loop {
+            match self.in_turn(partition, &operation).await {
+                // paced: the queue is full, of work that is worked off
+                Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
+                done => return done,
+            }
+        }
+    }
+}
