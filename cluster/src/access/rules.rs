@@ -19,8 +19,9 @@ pub enum Right {
 
 /// Refusal of a client without a valid password or certificate. It is the same whatever is wrong, so that it does not
 /// reveal which users exist.
-const WHO_ARE_YOU: &str = "give the name and the password of a user (HTTP: basic authentication, Redis: AUTH); on \
-                           Kubernetes each KVUser's Secret has them, such as <cluster>-app";
+const WHO_ARE_YOU: &str = "the login is missing or wrong: give the name and the password of a user (HTTP: basic \
+                           authentication, Redis: AUTH); on Kubernetes each KVUser's Secret has them, such as \
+                           <cluster>-app";
 
 /// All users and their permissions.
 #[derive(Debug)]
