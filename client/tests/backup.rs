@@ -191,6 +191,7 @@ async fn a_lost_ring_comes_back_in_another_size_and_a_damaged_object_does_not() 
     assert!(names(&verified, &damaged), "{verified:?}");
     let restored = ring.annulus(1, &["backup", "restore", place]);
     assert!(names(&restored, &damaged), "{restored:?}");
+    assert!(restored.stdout.contains("not all of them"), "{restored:?}");
     let lost = missing(&client).await;
     assert!((1..KEYS as usize / 4).contains(&lost), "{lost}");
     let half = ring.annulus(1, &create);

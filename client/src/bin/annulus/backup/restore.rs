@@ -53,6 +53,7 @@ struct Answer {
     id: String,
     /// Time of the backup; all writes acknowledged by then are restored.
     as_of: String,
+    /// Number of keys in the backup, including those of damaged files.
     keys: u64,
     damaged: Vec<Damage>,
 }
@@ -110,7 +111,12 @@ pub(super) async fn run(
     };
     output::print_done(format, &answer, |answer| {
         let keys = text::show_count(answer.keys, true);
-        format!("{keys} keys restored, as of {}", answer.as_of)
+        let how = if answer.damaged.is_empty() {
+            "restored"
+        } else {
+            "in the backup, not all of them restored"
+        };
+        format!("{keys} keys {how}, as of {}", answer.as_of)
     });
     let exit = report(&answer.damaged, "are damaged and were not restored");
     if !answer.damaged.is_empty() {
