@@ -1,5 +1,6 @@
 //! Clients of a ring: many keys at once over `Batch`, and single writes at a steady pace.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -156,10 +157,10 @@ pub(crate) async fn fill(door: Door, numbers: impl IntoIterator<Item = u32>) {
     change(door, numbers, |it| Request::Put(put("data", it, value(it)))).await;
 }
 
-/// Returns how many of the first keys of a keyspace have the values that are expected, in the order of their bytes.
+/// Returns how many of these keys of a keyspace have the values that are expected, in the order of their bytes.
 pub(crate) async fn count(
     door: Door,
-    (keyspace, keys): (&'static str, u32),
+    (keyspace, keys): (&'static str, Range<u32>),
     expected: impl Fn(u32) -> Vec<Bytes>,
 ) -> u32 {
     let is_right = |number, answer: &Response| match answer {
@@ -173,7 +174,7 @@ pub(crate) async fn count(
     };
     let right = batch(
         door,
-        0..keys,
+        keys,
         move |it| Request::Get(get(keyspace, it)),
         is_right,
     );
@@ -182,7 +183,7 @@ pub(crate) async fn count(
 
 /// Returns whether the first keys of `data` all have their usual values.
 pub(crate) async fn has_all(door: Door, keys: u32) -> bool {
-    count(door, ("data", keys), |it| vec![value(it)]).await == keys
+    count(door, ("data", 0..keys), |it| vec![value(it)]).await == keys
 }
 
 /// Returns how many records all copies of a ring have together, deleted keys included.
@@ -218,7 +219,10 @@ pub(crate) async fn steadily<T: Send + 'static, F: Future<Output = T> + Send + '
     (results.await.unwrap(), done)
 }
 
-/// Writes at a steady pace while `work` runs, over keys that nothing else uses. Returns how long each write took from
+/// Number of the first key that [`times_beside`] writes. Nothing else uses the keys from here on.
+pub(crate) const FIRST_STEADY: u32 = 4_000_000_000;
+
+/// Writes the usual values at a steady pace while `work` runs, over 10,000 keys. Returns how long each write took from
 /// when it was due.
 pub(crate) async fn times_beside<W>(
     (door, rate): (&Door, u32),
@@ -226,9 +230,9 @@ pub(crate) async fn times_beside<W>(
 ) -> (Vec<Duration>, W) {
     let door = door.clone();
     let write = move |number, due: Instant| {
-        let (mut door, own) = (door.clone(), u32::MAX - number % 10_000);
+        let (mut door, own) = (door.clone(), FIRST_STEADY + number % 10_000);
         async move {
-            door.put(put("data", own, value(number))).await.unwrap();
+            door.put(put("data", own, value(own))).await.unwrap();
             due.elapsed()
         }
     };

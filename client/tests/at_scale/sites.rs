@@ -103,7 +103,8 @@ async fn after_a_cut_of_two_minutes_both_sites_have_what_both_wrote_and_rest() {
             .map(Bytes::from)
             .collect()
     };
-    let is_right = async |site| count(group.door(site).await, ("kv", KEYS), expected).await == KEYS;
+    let is_right =
+        async |site| count(group.door(site).await, ("kv", 0..KEYS), expected).await == KEYS;
     let took = within(seconds(60), "equal", async || {
         is_right(0).await && is_right(1).await
     })
@@ -220,7 +221,7 @@ async fn deleted_keys_outlast_a_cut_and_go_everywhere_and_a_backup_brings_them_b
     group.set_cut(LINK, false);
     let are_gone = async || {
         assert_eq!(
-            count(group.door(0).await, ("data", KEYS), |_| Vec::new()).await,
+            count(group.door(0).await, ("data", 0..KEYS), |_| Vec::new()).await,
             KEYS
         );
         sleep(seconds(2)).await;
@@ -292,8 +293,13 @@ async fn a_third_site_joins_under_load_and_losses_and_never_says_that_a_key_is_n
     );
     assert!(has_all(group.door(2).await, MANY).await);
     let load = ("kv", u32::try_from(answers.len()).unwrap());
-    let has_load =
-        async || count(group.door(2).await, load, |_| vec!["load".into()]).await == load.1;
+    let has_load = async || {
+        count(group.door(2).await, (load.0, 0..load.1), |_| {
+            vec!["load".into()]
+        })
+        .await
+            == load.1
+    };
     within(seconds(120), "what was written meanwhile arrives", has_load).await;
     let sent = sent_by_killed + group.figure(0, SENT).await + group.figure(1, SENT).await;
     let once = state_bytes * f64::from(MANY) + load_bytes * f64::from(load.1);

@@ -1,18 +1,30 @@
 //! What a site refuses: other sites where they don't belong, and clients while it joins or where it is not the home.
 
+use std::net::SocketAddr;
+
 use annulus_cluster::site_notes::Home;
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::copies_client::CopiesClient;
 use annulus_proto::admin::v1::{InstallPlacementRequest, ReadSumsRequest};
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{CompareRequest, Record, RecordDigest, ShareRequest, SharedKeyspace};
-use annulus_tls::{Authority, Identity, SITE_HOST, Subject};
+use annulus_tls::{Authority, Dialer, Identity, SITE_HOST, Subject};
 use serde_json::json;
 use tonic::Code;
 
 use crate::cluster::{SOON, until, until_within};
 use crate::encrypted::{ALWAYS, dial, dialer, is_let_in, write};
 use crate::sites::Two;
+
+/// Returns whether the admin port looks at a placement from this caller, and finds that it is empty.
+async fn may_install(dialer: &Dialer, address: SocketAddr) -> bool {
+    let Ok(admin) = dial(dialer, address).await else {
+        return false;
+    };
+    let placement = InstallPlacementRequest::default();
+    let refused = AdminClient::new(admin).install_placement(placement).await;
+    refused.unwrap_err().code() == Code::InvalidArgument
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_of_a_site_opens_shared_keyspaces_and_nothing_else() {
@@ -50,11 +62,10 @@ async fn the_certificate_of_a_site_opens_shared_keyspaces_and_nothing_else() {
         two.clusters[0].addresses(0),
     );
     assert!(!is_let_in(&ams, at.peer).await);
-    if let Ok(admin) = dial(&ams, at.admin).await {
-        let placement = InstallPlacementRequest::default();
-        let refused = AdminClient::new(admin).install_placement(placement).await;
-        assert_ne!(refused.unwrap_err().code(), Code::InvalidArgument);
-    }
+    assert!(!may_install(&ams, at.admin).await);
+    let own = |identity| dialer(&signers[0].0, fra, identity);
+    assert!(is_let_in(&own("annulus://c-0/node/node-0"), at.peer).await);
+    assert!(may_install(&own("annulus://c-0/operator"), at.admin).await);
     let mut door = SitesClient::new(dial(&ams, two.wires[0].address).await.unwrap());
     let keyspaces = [("data", "lww"), ("kv", "siblings")].map(|(name, conflict)| SharedKeyspace {
         name: name.to_owned(),
