@@ -178,6 +178,11 @@ fn keys_are_listed_and_deleted_by_how_they_begin() {
     let few = ["--concurrency", "4", "--keys", "50"];
     let bench = [&short[..], &few].concat();
     ring.annulus(1, &bench).ok();
+    let in_turns = [&bench[..], &["--mix", "put,get,put", "-o", "json"]].concat();
+    let report = ring.annulus(1, &in_turns).ok().json();
+    let runs = report["runs"].as_array().unwrap().iter();
+    let operations: Vec<_> = runs.map(|run| &run["operation"]).collect();
+    assert_eq!(operations, ["put", "get", "put"]);
     assert_eq!(listed(&[]), ["a b", "other"], "it deleted its keys");
     let kept = ring.annulus(1, &[&bench[..], &["--cleanup=false"]].concat());
     assert_eq!(listed(&["bench-"]).len(), 50);

@@ -10,14 +10,20 @@ use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 
 use crate::cache::target;
+use crate::in_turns::{Side, compare};
 use crate::steps::{Steps, cargo, execute};
 use crate::test_programs::TestPrograms;
-use crate::{agreed, collections, hot, redis_bench, secured, viewers};
+use crate::{agreed, collections, growth, hot, redis_bench, secured, viewers};
 
 pub(crate) const PORT_OF_NODE_1: &str = "127.0.0.1:9700";
 /// Port of the first node for Redis clients.
 pub(crate) const REDIS_OF_NODE_1: &str = "9704";
 const HTTP_OF_NODE_1: &str = "127.0.0.1:9701";
+/// Ports of a second ring that is compared with the first.
+pub(crate) const OTHER_BASE_PORT: &str = "14600";
+pub(crate) const OTHER_PORT_OF_NODE_1: &str = "127.0.0.1:14700";
+/// Name of the first ring's directory.
+const DATA: &str = "bench-data";
 const MIXES: [&str; 3] = ["put", "get", "mixed"];
 
 /// What can be measured by itself.
@@ -27,6 +33,12 @@ pub(crate) enum Part {
     Libraries,
     /// Puts and gets on a local ring
     Requests,
+    /// Requests that share streams, and in a call each
+    Batching,
+    /// Where the nodes spend their time in puts and gets; needs `perf`, and runs only if it is named
+    Profile,
+    /// Cost of a request by keys, nodes, value size and connections; needs `gnuplot`, and runs only if it is named
+    Growth,
     /// Keys whose owners agree, beside others
     Agreed,
     /// Requests beside 20 viewers of the console, and without
@@ -48,11 +60,14 @@ pub(crate) enum Part {
 }
 
 /// Runs these parts, or all if the list is empty. With `test_build`, measures the programs that tests use, and not a
-/// release build.
-pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
+/// release build. With `against`, only compares them with that other build of `annulus`.
+pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> Result<()> {
     let mut steps = Steps::new("bench");
-    let all = Part::value_variants();
-    let parts = if parts.is_empty() { all } else { parts };
+    let mut parts = parts.to_vec();
+    if parts.is_empty() && against.is_none() {
+        parts.extend(Part::value_variants());
+        parts.retain(|part| ![Part::Profile, Part::Growth].contains(part));
+    }
     let (mut build, folder) = if test_build {
         (TestPrograms::programs(), "debug")
     } else {
@@ -65,6 +80,11 @@ pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
     };
     steps.command("build", &mut build)?;
     let annulus = target().join(folder).join("annulus");
+    if let Some(other) = against {
+        steps.run("this build against another", || {
+            on_a_ring(&annulus, || builds(&annulus, other))
+        })?;
+    }
     for part in parts {
         match part {
             Part::Libraries => steps.command(
@@ -74,6 +94,11 @@ pub(crate) fn run(parts: &[Part], test_build: bool) -> Result<()> {
             Part::Requests => steps.run("requests on three nodes", || {
                 on_a_ring(&annulus, || requests(&annulus))
             }),
+            Part::Batching => steps.run("requests that share streams", || {
+                on_a_ring(&annulus, || batching(&annulus))
+            }),
+            Part::Profile => steps.run("profiles", || on_a_ring(&annulus, || profile(&annulus))),
+            Part::Growth => steps.run("growth", || growth::run(&annulus)),
             Part::Agreed => steps.run("keys whose owners agree, beside others", || {
                 on_a_ring(&annulus, || agreed::run(&annulus, PORT_OF_NODE_1))
             }),
@@ -126,6 +151,60 @@ fn requests(annulus: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Returns the usual load on the first ring.
+fn usual<'a>(name: &'a str, annulus: &'a Path) -> Side<'a> {
+    Side {
+        name,
+        annulus,
+        endpoint: PORT_OF_NODE_1,
+        arguments: &[],
+        state: None,
+    }
+}
+
+/// Compares requests that share streams with those in calls of their own.
+fn batching(annulus: &Path) -> Result<()> {
+    let calls = Side {
+        arguments: &["--no-batching"],
+        ..usual("calls", annulus)
+    };
+    compare([calls, usual("batches", annulus)], "256").map(drop)
+}
+
+/// Compares this build with another one. Each has a ring, and uses its own client.
+fn builds(annulus: &Path, other: &Path) -> Result<()> {
+    let mut ring = dev(other);
+    ring.arg(empty("bench-other")?);
+    let mut ring = start(ring.args(["--base-port", OTHER_BASE_PORT]))?;
+    let other = Side {
+        endpoint: OTHER_PORT_OF_NODE_1,
+        ..usual("other", other)
+    };
+    let compared = compare([other, usual("this", annulus)], "256");
+    stop(&mut ring)?;
+    compared.map(drop)
+}
+
+/// Prints where the nodes spend their time, and keeps the samples for `perf report`.
+fn profile(annulus: &Path) -> Result<()> {
+    let pids = pids(&target().join(DATA), 3)?.join(",");
+    for mix in ["put", "get"] {
+        let samples = target().join(format!("{mix}.perf"));
+        let mut record = Command::new("perf");
+        record.args(["record", "--event", "cpu-clock", "--pid", &pids, "--output"]);
+        record.arg(&samples).arg("--").arg(annulus);
+        record.args(["--endpoint", PORT_OF_NODE_1, "bench", "--mix", mix]);
+        // Few keys, so that writing them first takes few of the samples of gets.
+        execute(record.args(["--concurrency", "256", "--keys", "2000", "--cleanup=false"]))?;
+        for order in ["comm,dso", "symbol"] {
+            let mut report = Command::new("perf");
+            report.args(["report", "--stdio", "--quiet", "--percent-limit", "0.5"]);
+            execute(report.args(["--sort", order, "--input"]).arg(&samples))?;
+        }
+    }
+    Ok(())
+}
+
 /// Measures how the nodes' background work slows down clients.
 fn beside_clients(steps: &mut Steps, faults: &Path) -> Result<()> {
     steps.command(
@@ -144,7 +223,7 @@ fn beside_clients(steps: &mut Steps, faults: &Path) -> Result<()> {
 
 /// Runs a measurement on a new ring of three nodes without data, then stops the ring.
 fn on_a_ring(annulus: &Path, measure: impl FnOnce() -> Result<()>) -> Result<()> {
-    let data = empty("bench-data")?;
+    let data = empty(DATA)?;
     let mut ring = start(dev(annulus).arg(data))?;
     let measured = measure();
     stop(&mut ring)?;
@@ -165,6 +244,13 @@ pub(crate) fn dev(annulus: &Path) -> Command {
     let mut ring = Command::new(annulus);
     ring.args(["dev", "--nodes", "3", "--data-dir"]);
     ring
+}
+
+/// Returns the process ids of the nodes of the local ring in this directory.
+pub(crate) fn pids(data: &Path, nodes: u32) -> Result<Vec<String>> {
+    let pid = |node| std::fs::read_to_string(data.join(format!("node-{node}/pid")));
+    let pids = (1..=nodes).map(|node| Ok(pid(node)?.trim().to_owned()));
+    pids.collect()
 }
 
 /// Starts a local ring and waits until it is ready.

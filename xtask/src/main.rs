@@ -14,7 +14,9 @@ mod console;
 mod dev;
 mod faults;
 mod generated;
+mod growth;
 mod hot;
+mod in_turns;
 mod lab;
 mod redis_bench;
 mod redis_clients;
@@ -143,6 +145,9 @@ enum Task {
         /// Measure the programs that tests use. They are slower than a release build, which takes long to compile.
         #[arg(long)]
         test_build: bool,
+        /// Compare with another build instead: the path of its `annulus`, which has its `annulus-node` beside it.
+        #[arg(long, value_name = "PROGRAM", conflicts_with = "parts")]
+        against: Option<std::path::PathBuf>,
     },
 }
 
@@ -180,7 +185,11 @@ fn main() -> ExitCode {
             increments,
         } => faults::run(seed, minutes, nodes, increments),
         Task::Outage { minutes } => faults::outage(minutes),
-        Task::Bench { parts, test_build } => bench::run(&parts, test_build),
+        Task::Bench {
+            parts,
+            test_build,
+            against,
+        } => bench::run(&parts, test_build, against.as_deref()),
         Task::RedisTests => redis_tests::run(),
         Task::RedisClients { seconds } => redis_clients::build_and_run(seconds),
     };

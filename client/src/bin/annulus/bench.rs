@@ -39,8 +39,11 @@ const MAX_RATE: i64 = 1_000_000;
 const MAX_DURATION: Duration = Duration::from_secs(3600);
 const MAX_VALUE_BYTES: usize = 16 << 20;
 
-/// Keys that are written at once while the benchmark is prepared.
-const PREPARE_AT_ONCE: usize = 64;
+/// Keys that are written at once while the benchmark is prepared. By default, a node takes so many however busy it is.
+const PREPARE_AT_ONCE: usize = 128;
+
+/// Keys that are written between two progress reports.
+const TELL_EVERY: u32 = 100_000;
 
 /// Sums that workers share, so that a thousand of them neither wait for one nor fill the memory.
 const TALLIES: usize = 16;
@@ -55,6 +58,7 @@ const TALLIES: usize = 16;
 /// Examples:
 ///   annulus bench
 ///   annulus bench --mix get --concurrency 1,64,256 --duration 10s
+///   annulus bench --mix get,put --keys 1000000 --concurrency 256
 ///   annulus bench --mix mixed --read-consistency one -o json
 ///   annulus bench --mix get --hot 50
 ///   annulus bench --mix put --hot-writes 100 --keyspace locks --concurrency 32
@@ -63,9 +67,15 @@ const TALLIES: usize = 16;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
-    /// What is measured.
-    #[arg(long, value_enum, default_value_t = Mix::Mixed)]
-    mix: Mix,
+    /// What is measured. Those of a list take turns on the same keys.
+    #[arg(
+        long,
+        value_name = "MIX,…",
+        value_enum,
+        value_delimiter = ',',
+        default_value = "mixed"
+    )]
+    mix: Vec<Mix>,
 
     /// Requests under way at the same time; one run for each number of the list.
     #[arg(
@@ -155,6 +165,10 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
+    fn reads(&self) -> bool {
+        self.mix.iter().any(|mix| *mix != Mix::Put)
+    }
+
     fn types(&self) -> TypesOptions {
         TypesOptions {
             keyspace: self.keyspace.clone(),
@@ -173,6 +187,15 @@ pub(crate) enum Mix {
     Get,
     /// Half of each.
     Mixed,
+}
+
+/// The requests of one run.
+#[derive(Clone, Copy)]
+struct Load {
+    mix: Mix,
+    concurrency: u16,
+    /// Requests a second; `None`: as many as are answered.
+    rate: Option<u32>,
 }
 
 /// Where requests go.
@@ -198,7 +221,7 @@ pub(crate) async fn run(
             text::show_bytes(MAX_VALUE_BYTES as u64)
         );
     }
-    if command.add && command.mix != Mix::Put {
+    if command.add && command.reads() {
         bail!("--add measures writes alone: give --mix put as well");
     }
     let client = connect(connection, &command).await?;
@@ -229,18 +252,23 @@ async fn measure_all(
     job: &Arc<Job>,
     cpu: &ServerCpu,
 ) -> anyhow::Result<Report> {
-    if command.mix != Mix::Put {
-        prepare(connection, job).await?;
+    if command.reads() {
+        prepare(connection, command, job).await?;
     }
     let mut report = Report::new(command);
-    for concurrency in &command.concurrency {
-        say(format_args!(
-            "measuring with {concurrency} at once for {:?}",
-            command.duration
-        ));
-        report
-            .runs
-            .extend(measure(command, job, cpu, *concurrency).await);
+    for &mix in &command.mix {
+        for &concurrency in &command.concurrency {
+            say(format_args!(
+                "measuring with {concurrency} at once for {:?}",
+                command.duration
+            ));
+            let load = Load {
+                mix,
+                concurrency,
+                rate: command.rate,
+            };
+            report.runs.extend(measure(command, job, cpu, load).await);
+        }
     }
     Ok(report)
 }
@@ -279,16 +307,22 @@ async fn reachable(connection: &Connection) -> anyhow::Result<Via> {
 }
 
 /// Writes every key once, so that there is something to read. Unlike what is measured, it tries again what fails.
-async fn prepare(connection: &Connection, job: &Arc<Job>) -> anyhow::Result<()> {
-    say(format_args!("writing {} keys", job.keys.len()));
-    let patient = connection.client().await?;
-    let writes = (0..job.keys.len()).map(|key| {
-        let (job, patient) = (Arc::clone(job), &patient);
-        async move { job.put_by(patient, key, key as usize).await }
-    });
+async fn prepare(connection: &Connection, command: &Bench, job: &Job) -> anyhow::Result<()> {
+    let all = job.keys.len();
+    say(format_args!("writing {all} keys"));
+    let patient = match command.via {
+        Some(Via::Endpoint) => connection.client().await?,
+        _ => connection.lasting_client().await?,
+    };
+    let writes = (0..all).map(|key| job.put_by(&patient, key, key as usize));
     let mut writes = stream::iter(writes).buffer_unordered(PREPARE_AT_ONCE);
+    let mut written = 0;
     while let Some(result) = writes.next().await {
         result.context("write the keys to be read")?;
+        written += 1;
+        if written % TELL_EVERY == 0 {
+            say(format_args!("{written} of {all} keys written"));
+        }
     }
     Ok(())
 }
@@ -341,37 +375,32 @@ async fn delete_keys(connection: &Connection, command: &Bench, keys: &Keys) -> a
 }
 
 /// One run: warms up, then measures.
-async fn measure(command: &Bench, job: &Arc<Job>, cpu: &ServerCpu, concurrency: u16) -> Vec<Run> {
-    let at_once = (concurrency, command.rate);
-    run_workers(job, at_once, command.warmup, None).await;
+async fn measure(command: &Bench, job: &Arc<Job>, cpu: &ServerCpu, load: Load) -> Vec<Run> {
+    run_workers(job, load, command.warmup, None).await;
     let (cpu_before, began) = (cpu.seconds().await, clock::now());
-    let tally = run_workers(job, at_once, command.duration, command.operations).await;
+    let tally = run_workers(job, load, command.duration, command.operations).await;
     let (took, cpu_after) = (began.elapsed(), cpu.seconds().await);
     let cpu_seconds = cpu_before
         .zip(cpu_after)
         .map(|(before, after)| after - before);
-    report::runs(concurrency, &tally, took, cpu_seconds)
+    report::runs(load.concurrency, &tally, took, cpu_seconds)
 }
 
 /// Lets so many workers run for a time, at their own pace or at a rate; sums up what they did.
-async fn run_workers(
-    job: &Arc<Job>,
-    (concurrency, rate): (u16, Option<u32>),
-    time: Duration,
-    operations: Option<u64>,
-) -> Tally {
+async fn run_workers(job: &Arc<Job>, load: Load, time: Duration, operations: Option<u64>) -> Tally {
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
     job.allow(operations);
-    let schedule = rate.map(|rate| Arc::new(Schedule::new(rate)));
+    let schedule = load.rate.map(|rate| Arc::new(Schedule::new(rate)));
     let tallies: Vec<_> = (0..TALLIES)
         .map(|_| Arc::new(Mutex::new(Tally::new())))
         .collect();
-    for number in 0..concurrency {
+    for number in 0..load.concurrency {
         let worker = Worker {
             job: Arc::clone(job),
             number: number.into(),
-            workers: concurrency.into(),
+            workers: load.concurrency.into(),
+            mix: load.mix,
             random: clock::random(),
             schedule: schedule.clone(),
             tally: Arc::clone(&tallies[usize::from(number) % TALLIES]),

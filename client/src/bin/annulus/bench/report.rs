@@ -12,7 +12,8 @@ use crate::output;
 /// Results of all runs.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    mix: &'static str,
+    /// What was measured, separated by commas.
+    mix: String,
     value_bytes: usize,
     keys: u32,
     duration_seconds: f64,
@@ -85,12 +86,13 @@ fn run(
 impl Report {
     /// Creates a report without runs.
     pub(crate) fn new(command: &Bench) -> Self {
+        let mixes = command.mix.iter().map(|mix| match mix {
+            Mix::Put => "put",
+            Mix::Get => "get",
+            Mix::Mixed => "mixed",
+        });
         Self {
-            mix: match command.mix {
-                Mix::Put => "put",
-                Mix::Get => "get",
-                Mix::Mixed => "mixed",
-            },
+            mix: mixes.collect::<Vec<_>>().join(","),
             value_bytes: command.value_size,
             keys: command.keys,
             duration_seconds: command.duration.as_secs_f64(),

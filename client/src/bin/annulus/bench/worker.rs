@@ -29,7 +29,6 @@ const VALUE_PLACES: usize = 4096;
 pub(crate) struct Job {
     client: Client,
     pub(crate) keys: Keys,
-    mix: Mix,
     /// Percentage of reads that go to the first key.
     hot: u32,
     /// Percentage of writes that go to the first key.
@@ -65,7 +64,6 @@ impl Job {
         Self {
             client,
             keys,
-            mix: command.mix,
             hot: command.hot,
             hot_writes: command.hot_writes,
             value_size: command.value_size,
@@ -216,6 +214,7 @@ pub(crate) struct Worker {
     /// Index of this worker among `workers` workers.
     pub(crate) number: u32,
     pub(crate) workers: u32,
+    pub(crate) mix: Mix,
     pub(crate) random: StdRng,
     /// Schedule of requests; `None`: the next request is sent as soon as the last one is answered.
     pub(crate) schedule: Option<Arc<Schedule>>,
@@ -228,7 +227,7 @@ impl Worker {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let keys = self.job.keys.len();
         while !stop.is_cancelled() && self.job.take_one() {
-            let is_get = match self.job.mix {
+            let is_get = match self.mix {
                 Mix::Get => true,
                 Mix::Put => false,
                 Mix::Mixed => self.random.random(),
