@@ -38,18 +38,18 @@ pub(crate) async fn put_all(trio: &Trio, keys: usize, value: &str) {
     }
 }
 
-/// Returns the keys that do not have this value, read through each node.
+/// Returns the keys that do not have this value, read through each node, with the node and its answer.
 pub(crate) async fn wrong_values(
     trio: &Trio,
     keys: usize,
     value: &str,
-) -> Vec<(usize, usize, Value)> {
+) -> Vec<(usize, usize, u16, Value)> {
     let mut wrong = Vec::new();
     for key in 0..keys {
         for node in 0..3 {
-            let (_, found) = trio.get(node, &format!("k{key}"), "quorum").await.unwrap();
+            let (status, found) = trio.get(node, &format!("k{key}"), "quorum").await.unwrap();
             if found != value {
-                wrong.push((key, node, found));
+                wrong.push((key, node, status, found));
             }
         }
     }
@@ -134,6 +134,8 @@ async fn a_clock_that_is_days_ahead_ends_no_value_before_its_time() {
         trio.set_clock(node, Off::default());
         until(async || clock_problem(&trio, node).await.is_null()).await;
         assert_eq!(wrong_values(&trio, KEYS, "lives").await, []);
+        // A node that has not heard of the correction yet would believe this clock and the next wrong one.
+        sleep(Duration::from_secs(2)).await; // paced: nothing shows what others have heard
     }
 }
 

@@ -63,7 +63,11 @@ fn a_new_site_serves_once_it_has_everything_and_then_also_alone() {
     let scenario = |group: &mut Group| {
         let keys = keys(12, 1);
         write(group, 0, (&keys, "earlier"), Duration::ZERO)?;
+        // Without the cut, the keys may arrive before the first read.
+        group.cut_off(1);
         group.found_last()?;
+        assert!(!serves(group, &keys, 5 * READ_EVERY)?);
+        group.connect();
         group.world.kill(0);
         assert!(serves(group, &keys, 2 * LATER)?, "it never opens");
         group.cut_off(1);
