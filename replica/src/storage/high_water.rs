@@ -75,6 +75,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     reached: u64,
+    /// Whether the thread waits for news. Otherwise it looks again by itself, and need not be woken.
+    is_idle: bool,
     stopped: bool,
 }
 
@@ -145,8 +147,9 @@ impl HighWater {
         let mut state = self.shared.state.lock();
         if sequence > state.reached {
             state.reached = sequence;
-            drop(state);
-            self.shared.changed.notify_one();
+            if std::mem::take(&mut state.is_idle) {
+                self.shared.changed.notify_one();
+            }
         }
     }
 }
@@ -191,6 +194,7 @@ fn keep_mark(shared: &Shared, file: &File, mut written: u64) {
 fn wait_for_news(shared: &Shared, written: u64) -> (u64, bool) {
     let mut state = shared.state.lock();
     while state.reached <= written && !state.stopped {
+        state.is_idle = true;
         shared.changed.wait(&mut state);
     }
     if !state.stopped {
@@ -238,6 +242,22 @@ mod tests {
         ));
         drop(HighWater::open(&path, 9).unwrap());
         drop(HighWater::open(&path, 12).unwrap());
+    }
+
+    #[test]
+    fn the_mark_follows_again_after_each_rest() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("mark");
+        let mark = HighWater::open(&path, 0).unwrap();
+        for sequence in 1..=3 {
+            mark.reached(sequence);
+            let rests = (0..300).any(|_| {
+                std::thread::park_timeout(INTERVAL);
+                mark.shared.state.lock().is_idle
+            });
+            assert!(rests);
+            assert_eq!(decode(&std::fs::read(&path).unwrap()), Some(sequence));
+        }
     }
 
     #[test]
