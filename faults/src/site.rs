@@ -164,6 +164,7 @@ impl Site {
         if settings.small_buffers {
             config["storage"]["memtable_bytes"] = json!(1 << 20);
             config["storage"]["block_cache_bytes"] = json!(1 << 20);
+            config["storage"]["record_cache_bytes"] = json!(1 << 17);
         }
         if !settings.keeps_hints {
             config["hints"] = json!({"max_bytes": 0});

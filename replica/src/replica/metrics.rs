@@ -176,6 +176,11 @@ impl Collector for EngineCollector {
                 figures.block_cache_bytes,
             ),
             (
+                "storage_record_cache_bytes",
+                "Bytes in the record cache",
+                figures.record_cache_bytes,
+            ),
+            (
                 "storage_compaction_pending_bytes",
                 "Bytes that compaction has still to rewrite",
                 figures.compaction_pending_bytes,

@@ -217,6 +217,8 @@ pub struct EngineEstimates {
     pub memtable_bytes: u64,
     /// Size of the block cache's content, in bytes.
     pub block_cache_bytes: u64,
+    /// Size of the record cache's content, in bytes.
+    pub record_cache_bytes: u64,
     /// Number of bytes that compactions still have to rewrite.
     pub compaction_pending_bytes: u64,
     /// Number of running compactions.

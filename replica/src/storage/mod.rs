@@ -5,6 +5,7 @@
 //! | [`engine`] | the trait of a storage engine, and its guarantees |
 //! | [`rocks`], [`rocks_options`] | RocksDB behind that trait, and its options |
 //! | `rocks_error` | what RocksDB's errors mean |
+//! | `record_cache` | records that were used lately, which are found without RocksDB |
 //! | [`memory`] | an engine without a disk, for tests and trials |
 //! | `conformance` | the test suite that every engine passes |
 //! | [`key_encoding`] | the stored form of keys: ordered by partition, then by hash |
@@ -39,6 +40,7 @@ pub mod lost_database;
 pub mod memory;
 #[cfg(feature = "simulation")]
 pub mod pace;
+mod record_cache;
 pub mod recovery;
 mod reserve;
 pub mod rocks;

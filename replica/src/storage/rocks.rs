@@ -17,6 +17,7 @@ use super::engine::{
     Batch, Change, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, Persistence,
     ScanLimit, Space,
 };
+use super::record_cache::RecordCache;
 use super::rocks_error::{again_if_unreadable, failed};
 use super::rocks_options::{
     CACHE_FILES, CACHE_MEMTABLE_LEAST, COLLECT_ALL_BLOBS, COLLECT_OLD_BLOBS, LIMIT_CACHE,
@@ -29,6 +30,7 @@ const COLLECTING_AT_MOST: Duration = Duration::from_secs(600);
 /// A RocksDB database. It is closed when this is dropped.
 pub struct RocksEngine {
     db: DB,
+    records: RecordCache,
     /// Size of the largest memtable for caches, in bytes.
     cache_memtable_bytes: usize,
 }
@@ -58,6 +60,7 @@ impl RocksEngine {
         DB::open_cf_descriptors(database, directory, spaces)
             .map(|db| Self {
                 db,
+                records: RecordCache::new(options.record_cache_bytes),
                 cache_memtable_bytes: options.cache_memtable_bytes(),
             })
             .map_err(|error| failed("open the database", &error))
@@ -78,18 +81,25 @@ impl RocksEngine {
         found.ok().flatten().unwrap_or(0)
     }
 
+    /// Finds a key in the record cache, or else in RocksDB, which looks no further than `tier`.
     fn lookup(
         &self,
         space: Space,
         key: &[u8],
-        options: &ReadOptions,
+        tier: ReadTier,
     ) -> Result<Option<Bytes>, rocksdb::Error> {
         let read = || {
+            let mut options = ReadOptions::default();
+            options.set_read_tier(tier);
             self.db
-                .get_pinned_cf_opt(self.family(space), key, options)
+                .get_pinned_cf_opt(self.family(space), key, &options)
                 .map(|found| found.map(|value| Bytes::copy_from_slice(&value)))
         };
-        read().or_else(|error| again_if_unreadable(error, read))
+        let search = || read().or_else(|error| again_if_unreadable(error, read));
+        match space {
+            Space::Data => self.records.read(key, search),
+            _ => search(),
+        }
     }
 
     fn scan_once(
@@ -150,14 +160,12 @@ impl RocksEngine {
 
 impl Engine for RocksEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.lookup(space, key, &ReadOptions::default())
+        self.lookup(space, key, ReadTier::All)
             .map_err(|error| failed("read a key", &error))
     }
 
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
-        let mut options = ReadOptions::default();
-        options.set_read_tier(ReadTier::BlockCache);
-        match self.lookup(space, key, &options) {
+        match self.lookup(space, key, ReadTier::BlockCache) {
             Ok(found) => Ok(InMemory::Known(found)),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(InMemory::NeedsDisk),
             Err(error) => Err(failed("read a key", &error)),
@@ -181,8 +189,8 @@ impl Engine for RocksEngine {
         }
         let mut options = WriteOptions::default();
         options.set_sync(persistence == Persistence::Synced);
-        self.db
-            .write_opt(changes, &options)
+        self.records
+            .write(batch.changes(), || self.db.write_opt(changes, &options))
             .map_err(|error| failed("write a batch", &error))
     }
 
@@ -293,6 +301,7 @@ impl Engine for RocksEngine {
             cache_bytes: self.figure(Space::Cache, properties::LIVE_SST_FILES_SIZE),
             memtable_bytes: all(properties::SIZE_ALL_MEM_TABLES),
             block_cache_bytes: data(properties::BLOCK_CACHE_USAGE),
+            record_cache_bytes: self.records.bytes(),
             compaction_pending_bytes: all(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
             compactions_running: data(properties::NUM_RUNNING_COMPACTIONS),
             write_stalled: data(properties::IS_WRITE_STOPPED) != 0,
@@ -389,6 +398,49 @@ mod tests {
             ..small()
         };
         conformance::run(|| Temporary::open(&options));
+    }
+
+    #[test]
+    fn so_it_does_without_a_record_cache() {
+        let options = RocksOptions {
+            record_cache_bytes: 0,
+            ..small()
+        };
+        conformance::run(|| Temporary::open(&options));
+    }
+
+    #[test]
+    fn a_record_that_was_written_lately_needs_no_disk_after_a_flush() {
+        let engine = Temporary::open(&small());
+        let mut batch = Batch::new();
+        batch.put(Space::Data, &b"k"[..], &b"v"[..]);
+        engine.write(&batch, Persistence::Buffered).unwrap();
+        engine.flush().unwrap();
+        let found = engine.get_in_memory(Space::Data, b"k");
+        assert_eq!(found, Ok(InMemory::Known(Some("v".into()))));
+    }
+
+    #[test]
+    fn a_lookup_beside_a_writer_is_never_behind_an_earlier_scan() {
+        let engine = Temporary::open(&small());
+        let one = ScanLimit {
+            entries: 1,
+            bytes: 1,
+        };
+        std::thread::scope(|threads| {
+            let writer = threads.spawn(|| {
+                for count in 0..20_000_u32 {
+                    let mut batch = Batch::new();
+                    batch.put(Space::Data, &b"k"[..], count.to_be_bytes().to_vec());
+                    engine.write(&batch, Persistence::Buffered).unwrap();
+                }
+            });
+            while !writer.is_finished() {
+                let scanned = engine.scan(Space::Data, &KeyRange::default(), one);
+                let scanned = scanned.unwrap().pop().map(|entry| entry.value);
+                assert!(engine.get(Space::Data, b"k").unwrap() >= scanned);
+            }
+        });
     }
 
     #[test]

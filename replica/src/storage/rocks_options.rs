@@ -99,6 +99,8 @@ pub struct RocksOptions {
     pub memtables_max: u32,
     /// Size of the block cache, in bytes.
     pub block_cache_bytes: usize,
+    /// Size of the record cache, in bytes; with 0 it keeps nothing.
+    pub record_cache_bytes: usize,
     /// Records of at least this size, in bytes, are stored in blob files, outside of compaction. `None`: no record
     /// is.
     pub blob_min_bytes: Option<u64>,
@@ -117,6 +119,7 @@ impl Default for RocksOptions {
             memtable_bytes: 64 * 1024 * 1024,
             memtables_max: 4,
             block_cache_bytes: 256 * 1024 * 1024,
+            record_cache_bytes: 192 * 1024 * 1024,
             blob_min_bytes: Some(BLOB_MIN_BYTES),
             background_jobs: 2,
             log_bytes_max: 512 * 1024 * 1024,

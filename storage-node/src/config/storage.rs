@@ -25,6 +25,8 @@ pub struct Storage {
     pub memtable_bytes: usize,
     /// Size of RocksDB's block cache in bytes. Default 256 MiB.
     pub block_cache_bytes: usize,
+    /// Size of the cache of records that were read or written lately, in bytes. Default 192 MiB; 0 keeps none.
+    pub record_cache_bytes: usize,
     /// Smallest value, in bytes, that is kept in a blob file. Default 16 KiB; null keeps all values in the LSM tree.
     pub blob_min_bytes: Option<u64>,
     /// Steps of free disk space below which the node stops certain work.
@@ -129,6 +131,7 @@ impl Default for Storage {
             compaction: usual.compaction,
             memtable_bytes: usual.memtable_bytes,
             block_cache_bytes: usual.block_cache_bytes,
+            record_cache_bytes: usual.record_cache_bytes,
             blob_min_bytes: usual.blob_min_bytes,
             free_space: usual.free_space,
             rebuild: Rebuild::default(),
@@ -161,6 +164,7 @@ impl Storage {
             compaction: self.compaction,
             memtable_bytes: self.memtable_bytes,
             block_cache_bytes: self.block_cache_bytes,
+            record_cache_bytes: self.record_cache_bytes,
             blob_min_bytes: self.blob_min_bytes,
             free_space: self.free_space,
             ..RocksOptions::default()

@@ -23,6 +23,7 @@ pub(crate) const EPOCH: RingEpoch = RingEpoch::FIRST;
 pub(crate) fn options() -> RocksOptions {
     RocksOptions {
         block_cache_bytes: 1 << 20,
+        record_cache_bytes: 1 << 17,
         blob_min_bytes: None,
         free_space: FreeSpaceSteps {
             reserve_bytes: 0,

@@ -19,8 +19,7 @@ use crate::cluster::{self, SOON, until};
 use crate::process::{FREE_SPACE, free_addresses, listen, peak_memory, spawn_with};
 
 /// Settings with small buffers and short timeouts, so that little data fills files and tests wait briefly.
-const STORAGE: &str =
-    "memtable_bytes: 1048576, block_cache_bytes: 1048576, rebuild: {retry: 100ms}";
+const STORAGE: &str = "memtable_bytes: 1048576, block_cache_bytes: 1048576, record_cache_bytes: 131072, rebuild: {retry: 100ms}";
 const LIMITS: &str = "limits: {max_request_timeout: 2s, default_request_timeout: 1s}";
 
 struct Member {
