@@ -5,15 +5,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::BufMut as _;
 use prost::Message;
 use prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
     string,
 };
-use tonic::Status;
-use tonic::codec::{BufferSettings, EncodeBuf, Encoder};
-use tonic_prost::ProstEncoder;
 
 use crate::weight::{Weighed, message_in};
 
@@ -25,6 +21,11 @@ static IS_SPOKEN: AtomicBool = AtomicBool::new(false);
 /// Makes this process add the unknown field to all its messages from now on.
 pub fn speak() {
     IS_SPOKEN.store(true, Ordering::Relaxed);
+}
+
+/// Returns whether [`speak`] was called.
+pub(crate) fn is_spoken() -> bool {
+    IS_SPOKEN.load(Ordering::Relaxed)
 }
 
 /// Encodes a message as the next version might write it.
@@ -59,35 +60,6 @@ fn extended(mut bytes: &[u8], shape: usize) -> Vec<u8> {
         &mut written,
     );
     written
-}
-
-/// Encoder that writes messages of the next version after a call of `speak`, and of this version before.
-#[derive(Debug, Clone)]
-pub struct NextEncoder<T>(ProstEncoder<T>);
-
-impl<T> Default for NextEncoder<T> {
-    fn default() -> Self {
-        Self(ProstEncoder::default())
-    }
-}
-
-impl<T: Message + Weighed> Encoder for NextEncoder<T> {
-    type Item = T;
-    type Error = Status;
-
-    fn encode(&mut self, item: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        if !IS_SPOKEN.load(Ordering::Relaxed) {
-            return self.0.encode(item, buffer);
-        }
-        let bytes = encode(&item);
-        buffer.reserve(bytes.len());
-        buffer.put_slice(&bytes);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        self.0.buffer_settings()
-    }
 }
 
 #[cfg(test)]

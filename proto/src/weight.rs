@@ -8,13 +8,15 @@ use std::marker::PhantomData;
 
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-#[cfg(debug_assertions)]
-use crate::next_version::NextEncoder as WrittenBy;
-#[cfg(not(debug_assertions))]
-use tonic_prost::ProstEncoder as WrittenBy;
+/// Size with which the buffers of a call begin, in bytes; they grow with its messages. With tonic's 8 KiB, each small
+/// call would hold 16 KiB, and push other data out of the processor's caches.
+const FIRST_BUFFER_BYTES: usize = 64;
+
+/// Bytes of a stream's messages that are gathered before they are sent, as is usual in tonic.
+const GATHERED_BYTES: usize = 32 << 10;
 
 /// Most bytes of memory for the parts of a message, in addition to its length on the wire.
 pub const MOST_PARTS_BYTES: usize = 16 << 20;
@@ -127,15 +129,39 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = WrittenBy<T>;
+    type Encoder = ReservingEncoder<T>;
     type Decoder = WeighingDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        WrittenBy::default()
+        ReservingEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
         WeighingDecoder(ProstDecoder::default())
+    }
+}
+
+/// Encoder of [`WeighingCodec`]. It makes room for a whole message first, so that no part is copied twice.
+#[derive(Debug, Clone)]
+pub struct ReservingEncoder<T>(PhantomData<T>);
+
+impl<T: Message + Weighed> Encoder for ReservingEncoder<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        #[cfg(debug_assertions)]
+        if crate::next_version::is_spoken() {
+            bytes::BufMut::put_slice(buffer, &crate::next_version::encode(&message));
+            return Ok(());
+        }
+        buffer.reserve(message.encoded_len());
+        let written = message.encode(buffer);
+        written.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(FIRST_BUFFER_BYTES, GATHERED_BYTES)
     }
 }
 
@@ -160,7 +186,7 @@ impl<U: Message + Default + Weighed> Decoder for WeighingDecoder<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        self.0.buffer_settings()
+        BufferSettings::new(FIRST_BUFFER_BYTES, GATHERED_BYTES)
     }
 }
 
