@@ -7,7 +7,9 @@
 //! waiting time is proportional to the number of requests (Little's law).
 //!
 //! This is the rule of TCP Vegas (Brakmo & Peterson, 1995), applied to the minimum over an interval as in CoDel
-//! (Nichols & Jacobson, 2012): a burst, or a disk that stalls for a moment, does not count as a queue.
+//! (Nichols & Jacobson, 2012): a burst, or a disk that stalls for a moment, does not count as a queue. The
+//! requests that gather meanwhile may take several windows to work off, so a queue is left alone for a second while
+//! there is room for it.
 
 use std::time::Duration;
 
@@ -21,6 +23,9 @@ const LONGEST_LINE: Duration = Duration::from_millis(50);
 
 /// Shortest window of time that is evaluated.
 const WINDOW: Duration = Duration::from_millis(250);
+
+/// Number of windows in a row in which a queue may be too long before the limit is reduced, unless it is reached.
+const GRACE_WINDOWS: u32 = 4;
 
 /// The limit while there is no queue. It leaves room for the requests that gather during a short stall.
 const USUAL: f64 = 1024.0;
@@ -42,6 +47,8 @@ pub(super) struct ConcurrencyLimit {
     limit: f64,
     /// Latency of the quickest requests without a queue; `None`: no window has ended yet.
     unhindered: Option<Duration>,
+    /// Number of windows in a row in which the queue was too long.
+    long_for: u32,
     opened: Instant,
     window: Latencies,
     /// Most concurrent requests in this window, including a refused one.
@@ -55,6 +62,7 @@ impl ConcurrencyLimit {
             bounds,
             limit: 0.0,
             unhindered: None,
+            long_for: 0,
             opened: now,
             window: Latencies::new(),
             most_at_once: 0,
@@ -98,7 +106,12 @@ impl ConcurrencyLimit {
         let least = self.unhindered.unwrap_or(quickest).min(quickest);
         self.unhindered = Some(least);
         let (line, most) = (quickest.saturating_sub(least), self.most_at_once as f64);
+        let has_refused = self.most_at_once > self.get();
         if line > LONGEST_LINE {
+            self.long_for = self.long_for.saturating_add(1);
+            if self.long_for <= GRACE_WINDOWS && !has_refused {
+                return;
+            }
             if self.get() <= self.bounds.lowest {
                 // The limit is at its minimum and requests are no quicker, so this latency is what they take without a
                 // queue.
@@ -107,7 +120,8 @@ impl ConcurrencyLimit {
             let room = (least + LONGEST_LINE).as_secs_f64() / quickest.as_secs_f64();
             return self.set(self.limit.min(most) * room);
         }
-        let wanted = if self.most_at_once > self.get() {
+        self.long_for = 0;
+        let wanted = if has_refused {
             f64::INFINITY // somebody was turned away, and not for a line
         } else {
             USUAL.max(2.0 * most)

@@ -159,14 +159,13 @@ struct Seen {
 }
 
 /// Simulates an open loop of requests at `load` times the capacity, against a server with one processor whose speed
-/// varies by a quarter. With `stands_still`, it stalls for 200 ms in the middle.
-fn run(mut rule: impl Rule, load: f64, stands_still: bool) -> Seen {
+/// varies by a quarter. It stalls for 200 ms at `stalls_at`, in seconds.
+fn run(mut rule: impl Rule, load: f64, mut stalls_at: Option<f64>) -> Seen {
     let mut random = StdRng::seed_from_u64(1);
     let mut around_one = move || -(1.0 - random.random::<f64>()).ln();
     let (began, mut now, mut next) = (Instant::now(), 0.0_f64, 0.0_f64);
     let (mut line, mut at_once) = (VecDeque::new(), 0);
     let (mut took, mut refused) = (Vec::new(), 0);
-    let mut still_to_stand = stands_still;
     while now < LASTS {
         while next <= now {
             line.push_back(Waiting {
@@ -176,8 +175,7 @@ fn run(mut rule: impl Rule, load: f64, stands_still: bool) -> Seen {
             });
             next += around_one() / (load * CAPACITY);
         }
-        if still_to_stand && now > LASTS / 2.0 {
-            still_to_stand = false;
+        if stalls_at.take_if(|at| now > *at).is_some() {
             now += 0.2;
             continue;
         }
@@ -217,25 +215,34 @@ fn run(mut rule: impl Rule, load: f64, stands_still: bool) -> Seen {
     }
 }
 
-fn with_this_rule(load: f64, stands_still: bool) -> Seen {
+fn with_this_rule(load: f64, stalls_at: Option<f64>) -> Seen {
     let rule = ConcurrencyLimit::new(BOUNDS, Instant::now());
-    run(rule, load, stands_still)
+    run(rule, load, stalls_at)
 }
 
 #[test]
 fn below_saturation_all_are_answered_soon() {
     for load in [0.5, 0.8] {
-        let seen = with_this_rule(load, false);
+        let seen = with_this_rule(load, None);
         assert!(seen.refused == 0 && seen.p99 < 150 * MS, "{load}: {seen:?}");
     }
-    let seen = with_this_rule(0.5, true);
-    assert!(seen.refused == 0 && seen.p99 < 400 * MS, "{seen:?}");
+}
+
+#[test]
+fn the_line_after_a_stall_is_worked_off_without_a_refusal() {
+    for load in [0.5, 0.7] {
+        for at in (0..30).map(|step| 6.0 + 0.07 * f64::from(step)) {
+            let seen = with_this_rule(load, Some(at));
+            let is_well = seen.refused == 0 && seen.p99 < 400 * MS;
+            assert!(is_well, "load {load}, stall at {at} s: {seen:?}");
+        }
+    }
 }
 
 #[test]
 fn beyond_saturation_as_many_are_answered_as_can_be_and_soon() {
     for load in [1.25, 2.0] {
-        let seen = with_this_rule(load, false);
+        let seen = with_this_rule(load, None);
         let possible = CAPACITY * (1.0 - load * REFUSAL) / (1.0 - REFUSAL);
         assert!(
             seen.answered_per_second > 0.9 * possible,
@@ -256,6 +263,6 @@ fn the_rule_before_this_one_let_a_line_of_a_second_build_up() {
         window: Latencies::new(),
         most_at_once: 0,
     };
-    let seen = run(rule, 1.25, false);
+    let seen = run(rule, 1.25, None);
     assert!(seen.median > 500 * MS, "{seen:?}");
 }
