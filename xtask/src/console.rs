@@ -9,7 +9,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::cache::{root, target};
 use crate::steps::execute;
-use crate::{dev, tools};
+use crate::test_programs::TestPrograms;
+use crate::tools;
 
 /// Runs the tests that need no browser, unless Node.js is missing or too old.
 pub(crate) fn test() -> Result<()> {
@@ -65,7 +66,7 @@ pub(crate) fn ask_queries() -> Result<()> {
 
 /// Takes pictures of all pages into `target/pictures`, and updates those in the README.
 pub(crate) fn take_pictures() -> Result<()> {
-    execute(&mut dev::build())?;
+    execute(&mut TestPrograms::programs())?;
     let all = target().join("pictures");
     execute(
         node()
