@@ -17,14 +17,22 @@ const PEM: &str = "-----BEGIN ";
 
 /// TLS configuration of all connections to nodes, with the trusted certificate authorities. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Tls(Dialer);
+pub struct Tls {
+    dialer: Dialer,
+    /// Name that the certificates of nodes must have; `None`: that of the host that is connected to.
+    host: Option<String>,
+}
 
 impl Tls {
+    fn new(dialer: Dialer) -> Self {
+        Self { dialer, host: None }
+    }
+
     /// Trusts nodes whose certificate names the host that is connected to and is signed by one of these authorities,
     /// given as PEM certificates.
     pub fn trusting(authorities: &[u8]) -> Result<Self, ClientError> {
         let dialer = Dialer::trusting(authorities);
-        dialer.map(Self).map_err(|error| {
+        dialer.map(Self::new).map_err(|error| {
             ClientError::invalid(format!("these authorities can't be believed: {error}"))
         })
     }
@@ -44,7 +52,7 @@ impl Tls {
         let credentials = credentials.map_err(|error| {
             ClientError::invalid(format!("this certificate can't be used: {error}"))
         })?;
-        Ok(Self(credentials.dialer().clone()))
+        Ok(Self::new(credentials.dialer().clone()))
     }
 
     /// Reads the trusted authorities from `$ANNULUS_CA`, and a user's certificate, if any, from `$ANNULUS_CERTIFICATE`
@@ -76,15 +84,22 @@ impl Tls {
         tls.map(Some)
     }
 
+    /// Asks all nodes for a certificate with this DNS name, whatever their addresses are, as through a tunnel.
+    #[must_use]
+    pub fn for_host(self, host: impl Into<String>) -> Self {
+        let host = Some(host.into());
+        Self { host, ..self }
+    }
+
     /// Returns a channel to the node's port at `address` (`host:port`), which must be where `endpoint` leads. It
     /// connects at the first request.
     pub fn channel(&self, endpoint: &Endpoint, address: &str) -> Channel {
         let target = Target {
             address: address.to_owned(),
-            host: None,
+            host: self.host.clone(),
             identity: None,
         };
-        self.0.connect_lazy(endpoint, target)
+        self.dialer.connect_lazy(endpoint, target)
     }
 }
 

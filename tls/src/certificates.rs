@@ -20,10 +20,6 @@ pub type ClientCertificate = Followed<Shown>;
 /// change.
 pub type SiteCertificates = Followed<BetweenSites>;
 
-/// DNS name that each node's certificate has beside those of its addresses. Other sites check for it, because they may
-/// connect through load balancers, whose names say nothing.
-pub const SITE_HOST: &str = "node.annulus.internal";
-
 /// A node's certificate, the authorities that it trusts, and its connection terms.
 #[derive(Debug)]
 pub struct Held {

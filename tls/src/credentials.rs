@@ -11,7 +11,8 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{DEFAULT_VERSIONS, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
@@ -19,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::dialer::Dialer;
 use crate::gathering::Gathering;
-use crate::identity::{Identity, Role};
+use crate::identity::{Identity, Role, SITE_HOST};
 
 /// Protocols offered on accepted connections: HTTP/2, or HTTP/1 where that is served.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -108,11 +109,15 @@ impl Acceptor {
         Self::new(DEFAULT_VERSIONS, callers, chain, read_key(key)?)
     }
 
-    /// Returns an acceptor that checks callers as this one does, but presents the certificate of `other`.
+    /// Returns an acceptor that checks callers as this one does, but presents the certificate of `other`. Only those who
+    /// ask for [`SITE_HOST`], which any node of the cluster may answer for, are shown this one's.
     #[must_use]
     pub fn showing_that_of(&self, other: &Self) -> Self {
         let mut config = ServerConfig::clone(&self.0);
-        config.cert_resolver = other.0.cert_resolver.clone();
+        config.cert_resolver = Arc::new(ByHost {
+            own: self.0.cert_resolver.clone(),
+            usual: other.0.cert_resolver.clone(),
+        });
         Self(Arc::new(config))
     }
 
@@ -151,6 +156,22 @@ impl Acceptor {
         }
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
         Ok((Gathering::new(stream, is_http2), caller))
+    }
+}
+
+/// Chooses between a node's own certificate and the usual one by the host that a client asks for (SNI).
+#[derive(Debug)]
+struct ByHost {
+    own: Arc<dyn ResolvesServerCert>,
+    usual: Arc<dyn ResolvesServerCert>,
+}
+
+impl ResolvesServerCert for ByHost {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        match hello.server_name() {
+            Some(SITE_HOST) => self.own.resolve(hello),
+            _ => self.usual.resolve(hello),
+        }
     }
 }
 

@@ -11,6 +11,10 @@ use webpki::EndEntityCert;
 
 const SCHEME: &str = "annulus://";
 
+/// DNS name that each node's certificate has beside those of its addresses. Other sites check for it, because they may
+/// connect through load balancers, whose names say nothing.
+pub const SITE_HOST: &str = "node.annulus.internal";
+
 /// Identity of a node, an operator or a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {

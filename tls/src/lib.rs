@@ -30,11 +30,11 @@ mod tests;
 
 pub use authority::{Authority, IssueError, Issued, Lifetime, Subject};
 pub use certificates::{
-    BetweenSites, Certificates, ClientCertificate, Held, SITE_HOST, Shown, SiteCertificates,
+    BetweenSites, Certificates, ClientCertificate, Held, Shown, SiteCertificates,
 };
 pub use credentials::{Accepted, Acceptor, Caller, CertificateError, Credentials, Pem};
 pub use dialer::{Dialer, Target};
 pub use followed::{Files, Followed, InFiles};
 pub use gathering::Gathering;
-pub use identity::{Identity, Role};
+pub use identity::{Identity, Role, SITE_HOST};
 pub use terms::{Clients, Stage, Terms};

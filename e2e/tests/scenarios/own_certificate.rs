@@ -7,6 +7,7 @@ use annulus_e2e::{
     conditions::eventually,
     kvcluster::{FOUNDING, KvCluster, three_secure_nodes},
     namespace::{TestNamespace, with_namespace},
+    programs::call,
     user::User,
 };
 use anyhow::{Result, ensure};
@@ -32,6 +33,9 @@ async fn clients_see_the_users_certificate_and_its_renewal() -> Result<()> {
         cluster.await_condition("Encrypted", "True", NOTICE).await?;
         all_nodes_show(&cluster, "orders.example.com", &company).await?;
         an_application_needs_the_authority(&cluster, &company, "hello").await?;
+        let exec = ["exec", "-n", &namespace.name, "orders-default-0", "--"];
+        let state = call("kubectl", &[&exec[..], &["annulus", "status"]].concat()).await?;
+        ensure!(state.contains("orders-default-2"), "in a pod: {state}");
 
         let before = starts(&cluster).await?;
         let company = issue(&namespace, "renewed.example.com").await?;

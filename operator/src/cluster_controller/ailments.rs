@@ -37,6 +37,7 @@ fn own(report: &NodeReport) -> Vec<Ailment> {
     let all = [
         (health.room == Room::Full, Ailment::DiskFull),
         (health.clock_wrong, Ailment::ClockWrong),
+        (health.certificate_expired, Ailment::CertificateExpired),
         (report.mending > 0, Ailment::MendsCopies),
         (health.room == Room::Little, Ailment::DiskNearlyFull),
         (health.disk_slow, Ailment::DiskSlow),

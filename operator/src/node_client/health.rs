@@ -18,6 +18,8 @@ pub(crate) struct Health {
     pub(crate) disk_slow: bool,
     /// Whether it does not trust its clock, and therefore gives no timestamps to writes.
     pub(crate) clock_wrong: bool,
+    /// Whether a certificate that it presents has expired.
+    pub(crate) certificate_expired: bool,
     /// Number of its copies that lack some keys, because they are being repaired or filled by a move.
     pub(crate) unsound: u32,
     /// Other nodes whose disks hang, as those nodes reported last.
@@ -49,6 +51,7 @@ impl Health {
             },
             disk_slow: answer.disk_slow,
             clock_wrong: !answer.clock_problem.is_empty() && answer.uptime_ms >= CLOCK_COMPARED_MS,
+            certificate_expired: !answer.certificate_expired.is_empty(),
             unsound: answer.vnodes_unsound,
             hung: hung.filter_map(|peer| peer.node_id.parse().ok()).collect(),
             repairs: answer.repairs.iter().filter_map(needed).collect(),

@@ -16,6 +16,8 @@ pub(crate) enum Ailment {
     DiskFull,
     /// The node does not trust its clock.
     ClockWrong,
+    /// A certificate that the node presents has expired.
+    CertificateExpired,
     /// Some of the node's copies are being repaired or filled again.
     MendsCopies,
     /// The node was away for so long that not all the writes that it missed were kept for it.
@@ -33,6 +35,7 @@ impl Ailment {
             Self::DiskHangs => Reason::DiskHangs,
             Self::DiskFull => Reason::DiskFull,
             Self::ClockWrong => Reason::ClockWrong,
+            Self::CertificateExpired => Reason::CertificateExpired,
             Self::MendsCopies => Reason::CopiesMended,
             Self::LacksWrites => Reason::WritesMissed,
             Self::DiskNearlyFull => Reason::DiskNearlyFull,
@@ -45,6 +48,7 @@ impl Ailment {
             Self::DiskHangs => "its disk hangs",
             Self::DiskFull => "its disk is full, values are refused",
             Self::ClockWrong => "its clock is wrong, it stamps no writes",
+            Self::CertificateExpired => "a certificate of it has expired, new connections fail",
             Self::MendsCopies => "it mends copies, which answer nothing meanwhile",
             Self::LacksWrites => "it lacks writes that nobody kept for it, and is compared",
             Self::DiskNearlyFull => "its disk is nearly full, copies are not mended",

@@ -13,7 +13,7 @@ use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::peer::v1::RequestFrame;
 use annulus_proto::peer::v1::peer_client::PeerClient;
 use annulus_tls::{
-    Authority, Credentials, Dialer, Identity, Issued, Lifetime, Pem, Subject, Target,
+    Authority, Credentials, Dialer, Identity, Issued, Lifetime, Pem, SITE_HOST, Subject, Target,
 };
 use futures::stream;
 use tonic::Code;
@@ -29,11 +29,15 @@ pub(crate) const ALWAYS: Lifetime = Lifetime {
 };
 
 pub(crate) fn issue(authority: &Authority, identity: &str) -> Issued {
+    issue_for(authority, identity, ALWAYS)
+}
+
+fn issue_for(authority: &Authority, identity: &str, lifetime: Lifetime) -> Issued {
     let subject = Subject {
         identity: Identity::parse(identity).unwrap(),
-        hosts: vec!["127.0.0.1".to_owned()],
+        hosts: vec!["127.0.0.1".to_owned(), SITE_HOST.to_owned()],
     };
-    authority.issue(&subject, ALWAYS).unwrap()
+    authority.issue(&subject, lifetime).unwrap()
 }
 
 pub(crate) fn write(directory: &Path, issued: &Issued, authority: &str) {
@@ -228,4 +232,47 @@ async fn clients_are_told_to_encrypt_and_shown_the_certificate_for_them() {
     let renewed = issue(&company, "annulus://c/node/node-0");
     write(&clients, &renewed, &kept.certificate);
     until(async || believe(&kept.certificate, addresses.grpc).await.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_certificate_for_clients_is_told_and_the_nodes_own_can_be_asked_for() {
+    let [nodes, clients] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let give = |directory: &Path, until| {
+        let issued = issue_for(
+            &authority,
+            "annulus://c/node/node-0",
+            Lifetime { until, ..ALWAYS },
+        );
+        write(directory, &issued, &kept.certificate);
+    };
+    give(nodes.path(), ALWAYS.until);
+    give(clients.path(), Duration::from_secs(1));
+    let terms = r#"{"nodes": "accept", "clients": "accept"}"#;
+    std::fs::write(nodes.path().join("terms.json"), terms).unwrap();
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        nodes.path().clone_into(&mut config.tls_dir);
+        clients.path().clone_into(&mut config.client_tls_dir);
+    });
+    let ring = ring.await;
+    let expired = async || {
+        let status = ring.admin(0).await.get_status(GetStatusRequest {}).await;
+        status.unwrap().into_inner().certificate_expired
+    };
+    assert_eq!(expired().await, "the certificate for clients has expired");
+    let shown = ring.get(0, "/v1/cluster").await.body;
+    assert_eq!(shown["problems"][0]["id"], "AnnulusCertificateEnds");
+
+    let address = ring.addresses(0).grpc;
+    assert!(believe(&kept.certificate, address).await.is_err());
+    let own = Target {
+        address: address.to_string(),
+        host: Some(SITE_HOST.to_owned()),
+        identity: None,
+    };
+    let dialer = Dialer::trusting(kept.certificate.as_bytes()).unwrap();
+    dialer.dial(&own).await.unwrap();
+
+    give(clients.path(), ALWAYS.until);
+    until(async || expired().await.is_empty()).await;
 }

@@ -139,7 +139,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'A certificate of {{ $labels.namespace }}/{{ $labels.pod }} ends within 14 days'
-          description: 'A certificate ends within 14 days: whoever renews it has stopped. See whether the operator runs, and gets on. One of your own authority is yours to renew.'
+          description: 'A certificate has ended, or ends within 14 days: whoever renews it has stopped. See whether the operator runs, and gets on. One of your own authority is yours to renew.'
       - alert: AnnulusRequestsDenied
         expr: sum by (namespace, kvcluster) (rate(annulus_node_requests_denied_total[5m])) > 1
         for: 10m

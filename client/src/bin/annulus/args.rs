@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -96,6 +96,10 @@ pub(crate) struct Connection {
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "[NAMESPACE/]NAME")]
     from_secret: Option<String>,
 
+    // The file of `--ca` is read once, because it may be a pipe.
+    #[arg(skip)]
+    authorities: OnceLock<String>,
+
     // It is read once.
     #[arg(skip)]
     secret: OnceLock<Secret>,
@@ -187,7 +191,7 @@ impl Connection {
         let secret = self.secret()?;
         let variable = |name: &str| {
             let ca = self.ca.as_ref().filter(|_| name == "ANNULUS_CA");
-            let given = ca.map(|file| file.to_string_lossy().into_owned());
+            let given = ca.map(|file| self.authorities.get_or_init(|| pem_or_path(file)).clone());
             // The Secret of a cluster with a certificate of its own names no authority.
             given
                 .or_else(|| secret?.get(name).ok())
@@ -241,16 +245,26 @@ impl Connection {
     }
 }
 
+/// Returns the content of a file with certificates; otherwise its path, with which the library says what is wrong.
+fn pem_or_path(file: &Path) -> String {
+    let pem = std::fs::read_to_string(file).ok();
+    let pem = pem.filter(|text| text.contains("-----BEGIN CERTIFICATE"));
+    pem.unwrap_or_else(|| file.to_string_lossy().into_owned())
+}
+
 /// Returns the certificate of the node in whose pod the command runs, with which it sees the state of the cluster. `None`
-/// elsewhere, and if clients are shown a certificate whose authority the node does not know.
+/// elsewhere.
 fn of_this_node() -> Option<Tls> {
-    let directory = |name| std::env::var_os(name).map(PathBuf::from);
-    if directory("ANNULUS_NODE_CLIENT_TLS_DIR").is_some() {
-        return None;
-    }
-    let directory = directory("ANNULUS_NODE_TLS_DIR")?;
+    let directory = PathBuf::from(std::env::var_os("ANNULUS_NODE_TLS_DIR")?);
     let read = |name| std::fs::read(directory.join(name)).ok();
-    Tls::showing(&read("ca.crt")?, &read("tls.crt")?, &read("tls.key")?).ok()
+    let tls = Tls::showing(&read("ca.crt")?, &read("tls.crt")?, &read("tls.key")?).ok()?;
+    // Clients may be shown a certificate whose authority the node does not know, or that has expired.
+    let shows_another = std::env::var_os("ANNULUS_NODE_CLIENT_TLS_DIR").is_some();
+    Some(if shows_another {
+        tls.for_host(annulus_tls::SITE_HOST)
+    } else {
+        tls
+    })
 }
 
 /// Which key.
@@ -287,6 +301,18 @@ mod tests {
         let args = Args::parse_from(["annulus", "status", "--ca", "/dev/null"]);
         let UsageError(said) = args.connection.tls().unwrap_err();
         assert!(said.contains("--ca /dev/null"), "{said}");
+    }
+
+    #[test]
+    fn the_file_with_authorities_is_read_once() {
+        let (from, until) = (Duration::ZERO, Duration::from_secs(4_000_000_000));
+        let made = annulus_tls::Authority::make("test", annulus_tls::Lifetime { from, until });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, made.unwrap().1.certificate).unwrap();
+        let args = Args::parse_from(["annulus", "status", "--ca", file.path().to_str().unwrap()]);
+        args.connection.tls().unwrap();
+        drop(file);
+        args.connection.tls().unwrap();
     }
 
     #[test]

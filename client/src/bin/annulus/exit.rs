@@ -127,6 +127,12 @@ fn lacks_keyspace(error: &ClientError) -> bool {
 const NOT_BELIEVED: &str = "invalid peer certificate";
 
 fn hint(error: &ClientError) -> Option<&'static str> {
+    if error.message.contains(NOT_BELIEVED) && error.message.contains("expired") {
+        return Some(
+            "the node's certificate has expired, unless this machine's clock is wrong: renew it \
+             (docs/operations/alerts.md, AnnulusCertificateEnds)",
+        );
+    }
     if error.message.contains(NOT_BELIEVED) {
         return Some(
             "somebody answers there whom the authorities in --ca FILE (or ANNULUS_CA) do not stand for: take those of this \
@@ -184,6 +190,9 @@ mod tests {
         let refused = FieldRefused::invalid("node", "invalid peer certificate: UnknownIssuer");
         let error = ClientError::from(refused);
         assert!(hint(&error).expect("advice").contains("--ca"));
+        let expired =
+            FieldRefused::invalid("node", "invalid peer certificate: certificate expired");
+        assert!(hint(&expired.into()).expect("advice").contains("renew"));
     }
 
     #[test]

@@ -89,6 +89,12 @@ fn whole(figure: f64) -> u64 {
 }
 
 fn table(answer: &Answer) -> String {
+    if answer.hot_keys.is_empty() && !answer.silent.is_empty() {
+        return format!(
+            "No hot key is known, but nothing was heard of {}. Each node shows its own at /v1/hot-keys and in the console.",
+            answer.silent.join(", ")
+        );
+    }
     if answer.hot_keys.is_empty() {
         return "No key is hot.".to_owned();
     }
@@ -108,6 +114,18 @@ fn table(answer: &Answer) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn silence_does_not_mean_that_no_key_is_hot() {
+        let said = |silent| {
+            table(&Answer {
+                hot_keys: Vec::new(),
+                silent,
+            })
+        };
+        assert_eq!(said(Vec::new()), "No key is hot.");
+        assert!(said(vec!["a".to_owned()]).contains("nothing was heard of a."));
+    }
 
     #[test]
     fn what_nodes_say_of_a_key_is_added_up_and_the_hottest_comes_first() {

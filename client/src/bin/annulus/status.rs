@@ -341,6 +341,12 @@ fn disagreement(placement: &Placement, node: &Node, status: &GetStatusResponse) 
     if status.disk_room == "no_values" {
         return Some("disk is full, values are refused".to_owned());
     }
+    if !status.certificate_expired.is_empty() {
+        return Some(status.certificate_expired.clone());
+    }
+    if status.disk_room == "no_background" {
+        return Some("disk is nearly full, copies are not mended".to_owned());
+    }
     if status.vnodes_unsound > 0 {
         return Some(format!("rebuilds {} vnodes", status.vnodes_unsound));
     }
@@ -500,13 +506,7 @@ fn row(node: &NodeStatus) -> [String; 13] {
 fn disk(node: &NodeStatus) -> Option<String> {
     let report = node.report.as_ref()?;
     let free = report.disk_free_bytes * 100 / report.disk_total_bytes.max(1);
-    match report.disk_room.as_str() {
-        "low" => Some(format!("{free} % of the disk free: takes no more vnodes")),
-        "no_background" => Some(format!(
-            "{free} % of the disk free: its copies are not mended"
-        )),
-        _ => None,
-    }
+    (report.disk_room == "low").then(|| format!("{free} % of the disk free: takes no more vnodes"))
 }
 
 /// Describes the protocol and placement formats that the node supports; these matter while the ring runs two versions.

@@ -210,6 +210,19 @@ async fn slow_disks_and_wrong_clocks_are_told_the_gravest_first() {
 }
 
 #[tokio::test]
+async fn an_expired_certificate_degrades_the_cluster_until_it_is_renewed() {
+    let lab = Lab::ready(3).await;
+    for (is_expired, status, reason) in [
+        (true, "True", "CertificateExpired"),
+        (false, "False", "AsDesired"),
+    ] {
+        lab.every_node(|node| node.health.certificate_expired = is_expired);
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("Degraded"), (status.into(), reason.into()));
+    }
+}
+
+#[tokio::test]
 async fn others_tell_of_a_node_whose_disk_hangs() {
     let lab = Lab::ready(3).await;
     let nodes: Vec<FakeNode> = lab.nodes.0.lock().values().cloned().collect();

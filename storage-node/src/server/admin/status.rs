@@ -195,6 +195,17 @@ impl StatusSource {
         sends_clients_away(&doubt, uptime, keeps_data).then_some(doubt)
     }
 
+    /// Says which of the certificates that this node presents has expired; `None`: none has.
+    pub(crate) fn certificate_expired(&self) -> Option<&'static str> {
+        let now = Duration::from_millis(self.0.clock.wall_ms());
+        let is_over = |ends: Option<Duration>| ends.is_some_and(|ends| ends < now);
+        if is_over(self.certificates().and_then(Certificates::ends)) {
+            return Some("its own certificate has expired");
+        }
+        is_over(self.0.shown.as_ref().and_then(ClientCertificate::ends))
+            .then_some("the certificate for clients has expired")
+    }
+
     pub(super) fn certificates(&self) -> Option<&Certificates> {
         self.0.transport.certificates()
     }
@@ -318,6 +329,7 @@ impl StatusSource {
                 .as_ref()
                 .and_then(ClientCertificate::refusal)
                 .unwrap_or_default(),
+            certificate_expired: self.certificate_expired().unwrap_or_default().to_owned(),
             access: self.0.access.issue(),
             cluster_name: self.0.cluster_name.clone(),
         }

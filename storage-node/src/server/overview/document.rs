@@ -125,6 +125,9 @@ pub(super) struct Own {
     /// Doubt about the node's clock, because of which it puts no timestamps on writes; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_problem: Option<String>,
+    /// Which certificate has expired. It is only shown as a problem.
+    #[serde(skip)]
+    pub(super) certificate_expired: Option<&'static str>,
     /// What the node waits for while its site joins others. It is only shown as a problem.
     #[serde(skip)]
     pub(super) joining: Option<String>,
@@ -163,6 +166,7 @@ impl Document {
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
                 clock_problem: seen.own.clock_problem.as_deref(),
+                certificate_expired: seen.own.certificate_expired,
                 joining: seen.own.joining.as_deref(),
             })
         });

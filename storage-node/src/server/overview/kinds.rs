@@ -166,7 +166,7 @@ static KINDS: [Kind; 26] = [
     Kind {
         id: "AnnulusCertificateEnds",
         severity: Severity::Critical,
-        means: "A certificate ends within 14 days: whoever renews it has stopped.",
+        means: "A certificate has ended, or ends within 14 days: whoever renews it has stopped.",
         to_do: "See whether the operator runs, and gets on. One of your own authority is yours to renew.",
     },
     Kind {

@@ -241,6 +241,7 @@ impl Overview {
                 .then_some(compared_ms / COMPARED_STEP_MS * COMPARED_STEP_MS),
             compared_within_ms: milliseconds(lag.bound),
             clock_problem: clock_problem.map(|doubt| doubt.to_string()),
+            certificate_expired: self.0.status.certificate_expired(),
             joining: self.0.status.joining(),
             hints: placement.map_or_else(BTreeMap::new, |placement| self.hints(placement)),
         }

@@ -91,6 +91,7 @@ pub(super) struct Situation<'a> {
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
     pub(super) clock_problem: Option<&'a str>,
+    pub(super) certificate_expired: Option<&'a str>,
     /// What this node waits for while its site joins others.
     pub(super) joining: Option<&'a str>,
 }
@@ -121,6 +122,7 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
         situation.disks(DiskState::Hung, "AnnulusDiskSlow", "disk does not answer"),
         situation.disks(DiskState::Low, "AnnulusDiskFilling", "disk is filling up"),
         situation.clock(),
+        situation.certificate(),
         situation.joining(),
     ];
     let mut all: Vec<_> = all.into_iter().flatten().collect();
@@ -223,6 +225,13 @@ impl Situation<'_> {
         let title = format!("{}'s wall clock is in doubt", self.asked);
         let facts = format!("It says: {problem}. ");
         Some(self.problem("AnnulusClockWrong", title, &facts, &[]))
+    }
+
+    /// Returns the problem that a certificate of this node has expired, if one has.
+    fn certificate(&self) -> Option<Problem> {
+        let title = format!("{}: {}", self.asked, self.certificate_expired?);
+        let facts = "New connections fail. ";
+        Some(self.problem("AnnulusCertificateEnds", title, facts, &[]))
     }
 
     /// Returns the problem that this site is joining others, if it is.
