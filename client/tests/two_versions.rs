@@ -1,7 +1,7 @@
 //! Tests of rings that run two versions: they are upgraded node by node under load, and set back again.
 //!
 //! The next version is the current program with `ANNULUS_NODE_NEXT_VERSION` in its environment, which only builds with
-//! debug assertions obey.
+//! debug assertions obey. `cargo xtask upgrade` also tries the real program of an earlier commit.
 #![cfg(debug_assertions)]
 #![allow(
     clippy::unwrap_used,
@@ -11,6 +11,7 @@
 mod dev_process;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -18,8 +19,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use annulus_client::{Client, ClientError, ClientOptions, GetOptions, Key, PutOptions};
-use dev_process::{DevRing, dev_command, eventually, free_base_port, node_program};
+use dev_process::{
+    DevRing, PATIENCE, dev_command, eventually, free_base_port, node_program, program, within,
+};
 use nix::sys::signal::{Signal, kill};
+use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
@@ -50,10 +54,14 @@ fn dev(dir: &Path, base_port: u16, nodes: u16, more: &[&str]) -> Command {
 /// Sets the version that a node runs from its next start: the current one (`None`), or the next one (`messages`, or
 /// `data` to include the next data format).
 fn set_version(dir: &Path, node: u16, next: Option<&str>) {
+    let variable = next.map(|next| format!("ANNULUS_NODE_NEXT_VERSION={next}\n"));
+    set_environment(dir, node, &variable.unwrap_or_default());
+}
+
+fn set_environment(dir: &Path, node: u16, variables: &str) {
     let home = dir.join(format!("node-{node}"));
     std::fs::create_dir_all(&home).unwrap();
-    let variable = next.map(|next| format!("ANNULUS_NODE_NEXT_VERSION={next}\n"));
-    std::fs::write(home.join("environment"), variable.unwrap_or_default()).unwrap();
+    std::fs::write(home.join("environment"), variables).unwrap();
 }
 
 /// Restarts a node in order with this version, and waits until the cluster is healthy.
@@ -121,20 +129,50 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> (usize, 
     (writer, written)
 }
 
+/// Writers that work on a ring until they are stopped.
+struct Load {
+    client: Client,
+    stop: Arc<AtomicBool>,
+    writers: JoinSet<(usize, usize)>,
+}
+
+impl Load {
+    async fn start(ring: &DevRing) -> Self {
+        let endpoints: Vec<String> = (1..=NODES).map(|node| ring.endpoint(node)).collect();
+        let client = Client::connect(endpoints, ClientOptions::default());
+        let client = client.await.unwrap();
+        let stop = Arc::new(AtomicBool::new(false));
+        let writers = (0..WRITERS).map(|writer| write(client.clone(), writer, stop.clone()));
+        let writers = writers.collect();
+        Self {
+            client,
+            stop,
+            writers,
+        }
+    }
+
+    /// Stops the writers, and reads back all that they have written.
+    async fn stop_and_check(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        let mut all = 0;
+        for (writer, written) in self.writers.join_all().await {
+            all += written;
+            for number in 0..written {
+                check(&self.client, writer, number).await;
+            }
+        }
+        assert!(all >= 100, "only {all} writes");
+        eprintln!("all {all} acknowledged writes were read back");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ring_is_upgraded_and_set_back_node_by_node_while_it_is_written_to() {
     let dir = tempfile::tempdir().unwrap();
     let base_port = free_base_port(NODES);
     let started = dev(dir.path(), base_port, NODES, &["--respawn"]);
     let ring = DevRing::start_with(started, dir.path(), base_port, NODES);
-    let endpoints: Vec<String> = (1..=NODES).map(|node| ring.endpoint(node)).collect();
-    let client = Client::connect(endpoints, ClientOptions::default());
-    let client = client.await.unwrap();
-    let stop = Arc::new(AtomicBool::new(false));
-    let mut writers = JoinSet::new();
-    for writer in 0..WRITERS {
-        writers.spawn(write(client.clone(), writer, stop.clone()));
-    }
+    let load = Load::start(&ring).await;
 
     restart_as(&ring, 1, NEXT);
     let status = ring.annulus(2, &["status"]).ok().stdout;
@@ -152,15 +190,63 @@ async fn a_ring_is_upgraded_and_set_back_node_by_node_while_it_is_written_to() {
         restart_as(&ring, node, PRESENT);
     }
 
-    stop.store(true, Ordering::Relaxed);
-    let mut all = 0;
-    for (writer, written) in writers.join_all().await {
-        all += written;
-        for number in 0..written {
-            check(&client, writer, number).await;
-        }
+    load.stop_and_check().await;
+    assert_eq!(ring.stop(), 0);
+}
+
+/// Waits until these nodes form the ring, all of them serve, and nothing moves.
+fn await_members(ring: &DevRing, members: Range<u16>) {
+    let names: Vec<String> = members.clone().map(|node| format!("node-{node}")).collect();
+    within(4 * PATIENCE, &format!("the ring is {names:?}"), || {
+        let status = ring.annulus(members.start, &["status", "-o", "json"]);
+        let status: Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+        let nodes = || status["nodes"].as_array().into_iter().flatten();
+        nodes().map(|node| &node["name"]).eq(&names)
+            && nodes().all(|node| node["seen"]["alive"] == names.len() - 1)
+            && status["ready_nodes"] == names.len()
+            && status["moves"].is_null()
+    });
+}
+
+/// The way back leads over empty disks, because the earlier program may refuse the present data format.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the node of an earlier commit: cargo xtask upgrade"]
+async fn a_ring_of_an_earlier_commit_is_upgraded_and_comes_back() {
+    let former = std::env::var("ANNULUS_FORMER_NODE").expect("ANNULUS_FORMER_NODE names a program");
+    let former = format!("ANNULUS_TEST_FORMER_NODE='{former}'\n");
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, base_port) = (dir.path(), free_base_port(2 * NODES));
+    (1..=NODES).for_each(|node| set_environment(dir, node, &former));
+    let started = dev(dir, base_port, NODES, &["--respawn", "--partitions", "64"]);
+    let mut ring = DevRing::start_with(started, dir, base_port, NODES);
+    let load = Load::start(&ring).await;
+
+    for node in 1..=NODES {
+        set_version(dir, node, None);
+        let before = ring.pid(node).unwrap();
+        kill(before, Signal::SIGTERM).unwrap();
+        eventually("it restarts", || {
+            ring.pid(node).is_some_and(|pid| pid != before)
+        });
+        await_members(&ring, 1..NODES + 1);
     }
-    assert!(all >= 100, "only {all} writes");
+    let change = |words: &[&str]| {
+        let mut command = Command::new(program());
+        let done = command.arg("dev").args(words).arg("--data-dir").arg(dir);
+        assert!(done.status().unwrap().success(), "{words:?}");
+    };
+    for node in NODES + 1..=2 * NODES {
+        ring.nodes = node;
+        set_environment(dir, node, &former);
+        change(&["add"]);
+        await_members(&ring, 1..node + 1);
+    }
+    for node in 1..=NODES {
+        change(&["remove", &format!("node-{node}")]);
+        await_members(&ring, node + 1..ring.nodes + 1);
+    }
+
+    load.stop_and_check().await;
     assert_eq!(ring.stop(), 0);
 }
 

@@ -266,6 +266,16 @@ impl KvCluster {
         Ok(pods)
     }
 
+    /// Fails unless the pods of all nodes have this image.
+    pub async fn runs_everywhere(&self, image: &str) -> Result<()> {
+        for pod in self.pods().await? {
+            let containers = pod.spec.map(|spec| spec.containers).unwrap_or_default();
+            let has = containers.first().and_then(|it| it.image.as_deref());
+            ensure!(has == Some(image), "a node has {has:?}");
+        }
+        Ok(())
+    }
+
     /// Returns the current addresses of all running pods, sorted by pod name.
     pub async fn endpoints(&self) -> Result<Vec<Endpoint>> {
         Ok(self.pods().await?.iter().filter_map(endpoint_of).collect())

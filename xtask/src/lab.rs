@@ -57,9 +57,19 @@ const NEXT: &str = "next";
 /// that is on disk: it would otherwise be written beside requests whose time is measured.
 pub(crate) fn load_next_image() -> Result<()> {
     execute(&mut script("image", &["--next", NEXT]))?;
-    let archive = target().join(format!("images/annulus-node-{NEXT}.tar"));
-    execute(program().arg("load").arg(archive))?;
+    load(NEXT)?;
     execute(&mut Command::new("sync"))
+}
+
+/// Builds an image with the storage node of an earlier version, and loads it onto every machine.
+pub(crate) fn load_former_image(node: &Path) -> Result<()> {
+    execute(script("image", &["--next", "former", "--node"]).arg(node))?;
+    load("former")
+}
+
+fn load(tag: &str) -> Result<()> {
+    let archive = target().join(format!("images/annulus-node-{tag}.tar"));
+    execute(program().arg("load").arg(archive))
 }
 
 /// Applies the example KVCluster, writes a key through one of its nodes, and reads it through another.
@@ -69,6 +79,9 @@ pub(crate) fn example() -> Result<()> {
 
 /// Scenario that measures response times: nothing else may run at the same time.
 const MEASURES: &str = "scales_under_load";
+
+/// Scenario that needs the image of an earlier version, and so runs only when that is asked for.
+const NEEDS_FORMER: &str = "there_and_back";
 
 /// Scenarios that stop machines or the operator, which all others need.
 const ALONE: [&str; 7] = [
@@ -119,6 +132,11 @@ impl Scenarios {
         execute(&mut self.scenario(MEASURES))
     }
 
+    /// Runs the scenario that begins and ends with the image of [`load_former_image`].
+    pub(crate) fn there_and_back(&self) -> Result<()> {
+        execute(&mut self.scenario(NEEDS_FORMER))
+    }
+
     /// Runs every other scenario. One under load and one that mostly waits run at the same time, because two cores are
     /// soon busy. A failure does not stop the others.
     pub(crate) fn others(&self) -> Result<()> {
@@ -126,7 +144,7 @@ impl Scenarios {
         let tests = listing.lines().filter_map(|line| line.split_once("::"));
         let mut names: Vec<&str> = tests.map(|(module, _)| module).collect();
         names.dedup();
-        names.retain(|name| *name != MEASURES);
+        names.retain(|name| ![MEASURES, NEEDS_FORMER].contains(name));
         let (alone, others): (Vec<&str>, _) = names.iter().partition(|name| ALONE.contains(name));
         let (under_load, waiting): (Vec<&str>, _) =
             others.iter().partition(|name| UNDER_LOAD.contains(name));

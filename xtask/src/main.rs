@@ -32,6 +32,7 @@ mod test_programs;
 mod tidy;
 mod tools;
 mod up;
+mod upgrade;
 mod verify;
 mod viewers;
 
@@ -81,6 +82,15 @@ enum Task {
     /// Run every test: `verify`, the workspace's tests, and those on a real Kubernetes.
     Test {
         /// Leave out the tests that need a cluster.
+        #[arg(long)]
+        without_cluster: bool,
+    },
+    /// Upgrade a local ring and a cluster on Kubernetes from the node of an earlier commit under load, and set them back.
+    Upgrade {
+        /// The earlier commit or tag; by default the first one that had a data format.
+        #[arg(long, default_value = upgrade::OLDEST)]
+        from: String,
+        /// Leave out Kubernetes.
         #[arg(long)]
         without_cluster: bool,
     },
@@ -169,6 +179,10 @@ fn main() -> ExitCode {
         Task::Release { prebuilt_rocksdb } => release::run(prebuilt_rocksdb),
         Task::Tidy => tidy::run(),
         Task::Test { without_cluster } => test::run(without_cluster),
+        Task::Upgrade {
+            from,
+            without_cluster,
+        } => upgrade::run(&from, without_cluster),
         Task::Pictures => console::take_pictures(),
         Task::Up => up::up(),
         Task::Down => up::down(),

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 
 use crate::beside::Beside;
 use crate::lab::Scenarios;
-use crate::steps::{Steps, cargo};
+use crate::steps::Steps;
 use crate::test_programs::TestPrograms;
 use crate::{console, lab, redis_clients, simulate, tidy, verify};
 
@@ -30,13 +30,13 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
     steps.run("tidy", tidy::run)?;
     steps.command("format", &mut verify::format())?;
     let simulations = if without_cluster {
-        build(&mut steps)?;
+        steps.command("build", &mut TestPrograms::all())?;
         verify::run()?;
         println!("the tests on Kubernetes are left out, as asked");
         Beside::start("simulations", &simulations)?
     } else {
         let kubernetes = Beside::start("Kubernetes", &lab::kubernetes())?;
-        build(&mut steps)?;
+        steps.command("build", &mut TestPrograms::all())?;
         steps.run("Kubernetes, begun beside the build", || kubernetes.finish())?;
         on_kubernetes(&mut steps, &simulations)?
     };
@@ -63,13 +63,6 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
     )?;
     steps.finish();
     Ok(())
-}
-
-fn build(steps: &mut Steps) -> Result<()> {
-    steps.command(
-        "build",
-        &mut cargo(&["test", "--workspace", "--locked", "--no-run"]),
-    )
 }
 
 /// Runs the scenarios, with the checks and the simulations in the background. The simulations may continue afterwards.

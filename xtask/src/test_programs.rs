@@ -65,6 +65,11 @@ impl TestPrograms {
         command
     }
 
+    /// Returns the command that builds all tests and programs.
+    pub(crate) fn all() -> Command {
+        cargo(&["test", "--workspace", "--locked", "--no-run"])
+    }
+
     /// Returns the command that builds the project's programs as tests use them. After `make test` it has nothing to do.
     pub(crate) fn programs() -> Command {
         // Cargo builds the programs of each package whose tests are asked for.

@@ -22,6 +22,7 @@ mod serves_reads_and_writes;
 mod survives_a_zone;
 mod survives_claim_deletion;
 mod survives_pod_deletion;
+mod there_and_back;
 mod two_sites;
 
 use std::{fs, io, path::Path};

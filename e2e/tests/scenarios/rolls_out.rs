@@ -51,7 +51,7 @@ async fn a_changed_image_reaches_all_nodes_and_a_broken_one_a_single_one() -> Re
             let groups = security.and_then(|it| it.supplemental_groups);
             ensure!(groups == Some(vec![1234]), "{groups:?}");
         }
-        runs_everywhere(&cluster, &image).await?;
+        cluster.runs_everywhere(&image).await?;
         let runs = what_runs(&cluster).await?;
         ensure!(runs.is_disjoint(&ran), "{ran:?}, {runs:?}");
         let same = |(name, uid): (&String, &String)| before.get(name) == Some(uid);
@@ -97,7 +97,7 @@ async fn six_nodes_are_made_anew_one_by_one() -> Result<()> {
         cluster.patch(json!({"spec": {"image": image}})).await?;
         cluster.await_condition("Ready", "True", ROLLING).await?;
         eprintln!("rolled out after {:.0} s", load.elapsed().as_secs_f64());
-        runs_everywhere(&cluster, &image).await?;
+        cluster.runs_everywhere(&image).await?;
         let rolled = pods(&cluster).await?;
         ensure!(before.keys().eq(rolled.keys()), "{before:?}, {rolled:?}");
 
@@ -118,16 +118,6 @@ async fn next_image(cluster: &KvCluster) -> Result<String> {
     let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
     ensure!(tag != NEXT, "the nodes have that image already");
     Ok(format!("{repository}:{NEXT}"))
-}
-
-/// Returns whether all nodes run this image.
-async fn runs_everywhere(cluster: &KvCluster, image: &str) -> Result<()> {
-    for pod in cluster.pods().await? {
-        let containers = pod.spec.map(|spec| spec.containers).unwrap_or_default();
-        let has = containers.first().and_then(|it| it.image.as_deref());
-        ensure!(has == Some(image), "a node has {has:?}");
-    }
-    Ok(())
 }
 
 /// Returns the digests of the images that the machines run: two tags may lead to the same image.
