@@ -184,7 +184,8 @@ impl Attempts {
         let may_batch = self.batching && O::FITS_BATCHES;
         let _under_way = may_batch.then(|| batching.begin(channel, login, now));
         let time = deadline.saturating_duration_since(now);
-        if let Some(ticket) = batching.send(|| message.for_batch(), time, now)
+        if may_batch
+            && let Some(ticket) = batching.send(|| message.for_batch(), time, now)
             && let Some(result) = from_batch::<O>(address, ticket).await
         {
             return result;
@@ -231,7 +232,7 @@ async fn from_batch<O: Operation>(
 }
 
 /// Converts a duration to milliseconds, at least 1.
-fn milliseconds(time: Duration) -> u64 {
+pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)
 }
 

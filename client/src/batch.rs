@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
+use crate::attempts::milliseconds;
 use crate::login::Login;
 use crate::ring_view::epoch_in;
 
@@ -121,7 +122,7 @@ impl Batching {
         let request = BatchRequest {
             id,
             request: Some(asked),
-            timeout_ms: u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1),
+            timeout_ms: u32::try_from(milliseconds(time)).unwrap_or(u32::MAX),
         };
         state.requests.as_ref()?.try_send(request).ok()?;
         let (tell, answer) = oneshot::channel();
