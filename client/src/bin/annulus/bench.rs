@@ -67,7 +67,7 @@ const TALLIES: usize = 16;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
-    /// What is measured. Those of a list take turns on the same keys.
+    /// Chooses the requests that are measured. Those of a list take turns on the same keys.
     #[arg(
         long,
         value_name = "MIX,…",
