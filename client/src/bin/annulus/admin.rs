@@ -15,7 +15,7 @@ use futures::stream;
 use tokio::time::timeout;
 use tonic::service::Interceptor;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 /// Largest number of nodes that are asked concurrently.
 const MAX_AT_ONCE: usize = 32;
@@ -85,7 +85,14 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
 /// Returns a node's status, or why there is none.
 pub(crate) async fn status(address: &str) -> Result<GetStatusResponse, String> {
     let mut client = client(address).map_err(|error| format!("{error:#}"))?;
-    match timeout(NODE_TIMEOUT, client.get_status(GetStatusRequest {})).await {
+    answer_to(client.get_status(GetStatusRequest {})).await
+}
+
+/// Waits for a node's answer, or says why there is none.
+async fn answer_to<T>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, String> {
+    match timeout(NODE_TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.message().is_empty() => Err(status.code().to_string()),
         Ok(Err(status)) => Err(status.message().to_owned()),
@@ -113,12 +120,8 @@ pub(crate) async fn hot_keys(
 async fn hot_keys_at(address: &str, caller: &Caller) -> Result<Vec<HotKey>, String> {
     let channel = channel(address, caller).map_err(|error| format!("{error:#}"))?;
     let mut client = AdminClient::with_interceptor(channel, caller.clone());
-    match timeout(NODE_TIMEOUT, client.list_hot_keys(ListHotKeysRequest {})).await {
-        Ok(Ok(response)) => Ok(response.into_inner().hot_keys),
-        Ok(Err(status)) if status.message().is_empty() => Err(status.code().to_string()),
-        Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err("no answer".to_owned()),
-    }
+    let answer = answer_to(client.list_hot_keys(ListHotKeysRequest {})).await?;
+    Ok(answer.hot_keys)
 }
 
 /// Returns the partitions whose copies on this node do not answer reads.
@@ -126,11 +129,9 @@ pub(crate) async fn unsound(address: &str) -> BTreeSet<PartitionId> {
     let Ok(mut client) = client(address) else {
         return BTreeSet::new();
     };
-    let asked = timeout(NODE_TIMEOUT, client.list_vnodes(ListVnodesRequest {}));
-    let vnodes = match asked.await {
-        Ok(Ok(answer)) => answer.into_inner().vnodes,
-        _ => Vec::new(), // it went away since: the next look shows that
-    };
+    let answer = answer_to(client.list_vnodes(ListVnodesRequest {})).await;
+    // Without an answer, it went away since: the next look shows that.
+    let vnodes = answer.unwrap_or_default().vnodes;
     let silent = vnodes.iter().filter(|vnode| !vnode.serving);
     let ids = silent.filter_map(|vnode| u16::try_from(vnode.partition).ok());
     ids.map(PartitionId).collect()

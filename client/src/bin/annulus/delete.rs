@@ -8,7 +8,7 @@ use serde::Serialize;
 
 pub(crate) use self::many::delete_many;
 use crate::args::Connection;
-use crate::exit::Exit;
+use crate::exit::{Exit, say_not_found};
 use crate::output::{self, Format, say};
 use crate::text::{self, Seen};
 use crate::typed::delete_any;
@@ -116,9 +116,6 @@ pub(crate) async fn run(
         }
         return Ok(Exit::Done);
     }
-    let keyspace = &command.keyspace;
-    say(format_args!(
-        "error: key {key} not found in keyspace {keyspace}"
-    ));
+    say_not_found(&key, &command.keyspace);
     Ok(Exit::NotFound)
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use annulus_client::{ClientError, ErrorCode, Outcome};
+use annulus_client::{ClientError, ErrorCode, Key, KeyspaceName, Outcome};
 
 use crate::output::say;
 
@@ -37,6 +37,13 @@ impl From<Exit> for ExitCode {
             Exit::Other(code) => code,
         })
     }
+}
+
+/// Reports that a key does not exist.
+pub(crate) fn say_not_found(key: &Key, keyspace: &KeyspaceName) {
+    say(format_args!(
+        "error: key {key} not found in keyspace {keyspace}"
+    ));
 }
 
 /// A mistake in the command line that only shows while the command runs.

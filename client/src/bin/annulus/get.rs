@@ -6,7 +6,7 @@ use annulus_client::{Client, Consistency, GetOptions, KeyspaceName, Reading, Typ
 use serde::Serialize;
 
 use crate::args::{Connection, KeyArgs};
-use crate::exit::{Exit, has_types};
+use crate::exit::{Exit, has_types, say_not_found};
 use crate::output::{self, Format, say};
 use crate::text::{self, Seen};
 use crate::typed;
@@ -85,10 +85,7 @@ pub(crate) async fn run(
         if format != Format::Table {
             output::print_done(format, &answer, |_| String::new());
         }
-        say(format_args!(
-            "error: key {} not found in keyspace {}",
-            command.key.key, command.key.keyspace
-        ));
+        say_not_found(&command.key.key, &command.key.keyspace);
         if let Some(keyspace) = elsewhere(&client, &command.key).await {
             say(format_args!(
                 "hint: it is in another: --keyspace {keyspace}"

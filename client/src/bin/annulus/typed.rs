@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::args::KeyArgs;
-use crate::exit::{Exit, has_types};
-use crate::output::{self, Format, say};
+use crate::exit::{Exit, has_types, say_not_found};
+use crate::output::{self, Format};
 use crate::text;
 
 #[derive(Serialize)]
@@ -92,10 +92,7 @@ pub(crate) async fn get(types: &Types, key: &KeyArgs, format: Format) -> anyhow:
     if answer.r#type.is_some() {
         return Ok(Exit::Done);
     }
-    say(format_args!(
-        "error: key {} not found in keyspace {}",
-        key.key, key.keyspace
-    ));
+    say_not_found(&key.key, &key.keyspace);
     Ok(Exit::NotFound)
 }
 
