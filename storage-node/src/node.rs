@@ -279,7 +279,7 @@ impl Node {
         let agreement = agree(&upkeep, &context_key);
         let others = upkeep.other_copies();
         let membership = Membership::new(MembershipParts {
-            options: config.gossip.options(),
+            options: config.gossip.clone(),
             placement: data.placement.clone(),
             peers,
             view,

@@ -18,22 +18,40 @@ mod standing;
 
 use std::time::Duration;
 
+use annulus_replica::config_fields as fields;
+use serde::Deserialize;
+
 pub use driver::{Comparer, ComparerParts};
 pub use standing::DiskStanding;
 
 /// Time without any completed write to the disk after which the node gives up and ends.
 pub const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
 
-/// Rules for when a disk counts as slow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Rules by which this node's disk counts as slow compared with the others. A node with a slow disk is asked last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct SlowDiskRules {
-    /// The disk must take more than this many times the median of the others.
+    /// Factor by which the 99th percentile of syncs or reads must exceed the other nodes' median. Default 10.
     pub factor: u32,
-    /// The disk must also take more than this time.
+    /// Time that the 99th percentile must exceed as well. Default 10ms.
+    #[serde(deserialize_with = "fields::duration")]
     pub at_least: Duration,
-    /// How long the disk must be slow without interruption. After as long without being slow, it no longer counts as
-    /// slow.
+    /// How long both must hold without a break before the disk counts as slow, and must fail before it counts as normal
+    /// again. Default 60s.
+    #[serde(deserialize_with = "fields::duration")]
     pub lasting: Duration,
-    /// Time between two rounds of asking the other nodes.
+    /// Interval at which other nodes are asked for the speed of their disks. Default 10s.
+    #[serde(deserialize_with = "fields::duration")]
     pub every: Duration,
+}
+
+impl Default for SlowDiskRules {
+    fn default() -> Self {
+        Self {
+            factor: 10,
+            at_least: Duration::from_millis(10),
+            lasting: Duration::from_secs(60),
+            every: Duration::from_secs(10),
+        }
+    }
 }

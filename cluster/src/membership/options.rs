@@ -2,20 +2,29 @@
 
 use std::time::Duration;
 
-/// Settings of the gossip protocol. They are validated where they are configured (`config`).
-#[derive(Debug, Clone, PartialEq)]
+use annulus_replica::config_fields as fields;
+use serde::Deserialize;
+
+/// Settings of gossip and failure detection. They must be the same on every node; `docs/protocol/membership.md`
+/// describes the effect of other values. They are validated where they are configured (`config`).
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct GossipOptions {
-    /// Time between two rounds of messages to other nodes.
+    /// Interval between two rounds of gossip. Default 1s.
+    #[serde(deserialize_with = "fields::duration")]
     pub interval: Duration,
-    /// Number of nodes that are talked to in each round.
+    /// Number of nodes contacted in each round. Default 3.
     pub fanout: usize,
-    /// Timeout for an answer, after which other nodes are asked to try.
+    /// Timeout of a probe; after it, other nodes are asked to probe the silent node (indirect probes). Default 500ms.
+    #[serde(deserialize_with = "fields::duration")]
     pub probe_timeout: Duration,
-    /// Number of nodes that are asked to reach a node that did not answer.
+    /// Number of nodes asked for an indirect probe. Default 3.
     pub helpers: usize,
-    /// How long a suspicion lasts that several nodes share, in a ring of up to 100 nodes.
+    /// How long a node suspected by several others has to refute this before it counts as down. In rings of more than
+    /// 100 nodes it grows with the logarithm of their number. Default 8s.
+    #[serde(deserialize_with = "fields::duration")]
     pub down_after: Duration,
-    /// How many times longer a suspicion lasts that only one node holds.
+    /// Factor by which `down_after` is longer when only a single node suspects it. Default 3.
     pub longest_factor: u32,
 }
 

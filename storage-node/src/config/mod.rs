@@ -32,18 +32,18 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use annulus_cluster::membership::GossipOptions;
 use annulus_proto::model::Consistency;
 use http::Uri;
 use serde::Deserialize;
 
 pub use anti_entropy::AntiEntropy;
-pub use gossip::Gossip;
 pub use limits::Limits;
 pub use moves::Moves;
 pub use reaping::Reaping;
 pub use redis::Redis;
 pub use sites::Sites;
-pub use storage::{EngineKind, Rebuild, SlowDisk, Storage};
+pub use storage::{EngineKind, Rebuild, Storage};
 
 pub use annulus_cluster::hints::HintLimits;
 use annulus_replica::config_fields as fields;
@@ -104,7 +104,7 @@ pub struct Config {
     pub storage: Storage,
     /// Gossip and failure detection between nodes.
     #[serde(default)]
-    pub gossip: Gossip,
+    pub gossip: GossipOptions,
     /// Anti-entropy: how owners compare and repair their copies.
     #[serde(default)]
     pub anti_entropy: AntiEntropy,
@@ -343,7 +343,7 @@ impl Config {
         self.limits.validate()?;
         hints::validate(&self.hints)?;
         self.storage.validate()?;
-        self.gossip.validate()?;
+        gossip::validate(&self.gossip)?;
         self.anti_entropy.validate()?;
         self.moves.validate()?;
         self.reaping.validate(&self.limits, &self.hints)?;

@@ -34,7 +34,7 @@ pub struct Storage {
     /// Rebuilding of copies that lost their data.
     pub rebuild: Rebuild,
     /// Rules by which this node's disk counts as slow compared with the others.
-    pub slow_disk: SlowDisk,
+    pub slow_disk: SlowDiskRules,
 }
 
 /// Rebuilding of copies that lost their data, from other owners.
@@ -67,52 +67,6 @@ impl Default for Rebuild {
     }
 }
 
-/// Rules by which this node's disk counts as slow compared with the others. A node with a slow disk is asked last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct SlowDisk {
-    /// Factor by which the 99th percentile of syncs or reads must exceed the other nodes' median. Default 10.
-    pub factor: u32,
-    /// Time that the 99th percentile must exceed as well. Default 10ms.
-    #[serde(deserialize_with = "fields::duration")]
-    pub at_least: Duration,
-    /// How long both must hold without a break before the disk counts as slow, and must fail before it counts as normal
-    /// again. Default 60s.
-    #[serde(deserialize_with = "fields::duration")]
-    pub lasting: Duration,
-    /// Interval at which other nodes are asked for the speed of their disks. Default 10s.
-    #[serde(deserialize_with = "fields::duration")]
-    pub every: Duration,
-}
-
-impl Default for SlowDisk {
-    fn default() -> Self {
-        Self {
-            factor: 10,
-            at_least: Duration::from_millis(10),
-            lasting: Duration::from_secs(60),
-            every: Duration::from_secs(10),
-        }
-    }
-}
-
-impl SlowDisk {
-    pub(crate) fn rules(self) -> SlowDiskRules {
-        let Self {
-            factor,
-            at_least,
-            lasting,
-            every,
-        } = self;
-        SlowDiskRules {
-            factor,
-            at_least,
-            lasting,
-            every,
-        }
-    }
-}
-
 /// Storage engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -135,7 +89,7 @@ impl Default for Storage {
             blob_min_bytes: usual.blob_min_bytes,
             free_space: usual.free_space,
             rebuild: Rebuild::default(),
-            slow_disk: SlowDisk::default(),
+            slow_disk: SlowDiskRules::default(),
         }
     }
 }
@@ -143,19 +97,12 @@ impl Default for Storage {
 impl Storage {
     /// Returns the options for rebuilding copies. `longest_request` is the longest timeout that a request may have.
     pub(crate) fn rebuild_options(&self, longest_request: Duration) -> RebuildOptions {
-        let Rebuild {
-            bytes_per_second,
-            page_bytes,
-            retry,
-            most_damaged,
-            keep_damaged: _,
-        } = self.rebuild;
         RebuildOptions {
-            bytes_per_second,
-            page_bytes,
-            retry,
+            bytes_per_second: self.rebuild.bytes_per_second,
+            page_bytes: self.rebuild.page_bytes,
+            retry: self.rebuild.retry,
             longest_request,
-            most_damaged,
+            most_damaged: self.rebuild.most_damaged,
         }
     }
 

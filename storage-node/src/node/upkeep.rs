@@ -268,7 +268,7 @@ impl Upkeep<'_> {
             placement: self.data.placement.clone(),
             clock: self.clock.clone(),
             randomness: self.randomness.clone(),
-            rules: self.config.storage.slow_disk.rules(),
+            rules: self.config.storage.slow_disk,
             standing: self.disks.clone(),
         })
     }
