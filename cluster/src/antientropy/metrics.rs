@@ -114,13 +114,8 @@ impl AntiEntropyMetrics {
 }
 
 /// Reports how overdue comparisons are. It is read at every scrape.
+#[derive(Debug)]
 pub struct LagCollector(pub(super) AntiEntropy);
-
-impl fmt::Debug for LagCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LagCollector")
-    }
-}
 
 impl Collector for LagCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {

@@ -90,16 +90,11 @@ impl HintMetrics {
 }
 
 /// Reports the backlog of hints. It is read at every scrape.
+#[derive(Debug)]
 struct BacklogCollector {
     hints: Hints,
     /// Provides the targets' names.
     placement: PlacementStore,
-}
-
-impl fmt::Debug for BacklogCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BacklogCollector").finish_non_exhaustive()
-    }
 }
 
 impl Hints {

@@ -74,15 +74,10 @@ impl SiteMetrics {
 }
 
 /// Reports how far other sites are behind. It is read at every scrape.
+#[derive(Debug)]
 struct LagCollector {
     notes: SiteNotes,
     clock: Arc<dyn Clock>,
-}
-
-impl fmt::Debug for LagCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LagCollector").finish_non_exhaustive()
-    }
 }
 
 impl Collector for LagCollector {
