@@ -253,6 +253,12 @@ impl Placement {
         row_of(&self.owners, self.replication_factor.len(), partition)
     }
 
+    /// Returns the ids of the partition's [owners](Self::owners). Unlike indexes, they mean the same in every placement.
+    pub fn owner_ids(&self, partition: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
+        let owners = self.owners(partition).iter();
+        owners.map(|owner| self.node(*owner).id)
+    }
+
     /// Whether the node owns the partition.
     pub fn is_owner(&self, partition: PartitionId, node: NodeIndex) -> bool {
         self.owners(partition).contains(&node)

@@ -366,10 +366,7 @@ fn transfers(
     for (at, row) in owners.chunks_exact(replicas).enumerate() {
         let partition = id_of(at);
         let before: Vec<NodeId> = current
-            .map(|current| {
-                let owners = current.owners(partition).iter();
-                owners.map(|owner| current.node(*owner).id).collect()
-            })
+            .map(|current| current.owner_ids(partition).collect())
             .unwrap_or_default();
         let after: Vec<NodeId> = row.iter().map(|owner| nodes[owner.at()].id).collect();
         for swap in swaps(&before, &after) {

@@ -212,8 +212,7 @@ impl Scrub {
     }
 
     fn compare_with_all(&self, placement: &Placement, partition: PartitionId) {
-        for owner in placement.owners(partition) {
-            let peer = placement.node(*owner).id;
+        for peer in placement.owner_ids(partition) {
             // For this node itself the request has no effect, since it is no pair with itself.
             let _ = self
                 .parts

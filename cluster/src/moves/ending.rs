@@ -58,7 +58,7 @@ impl Moves {
         if replica.began_empty(partition).await? && !replica.is_empty(partition).await? {
             return Err(Obstacle::OnlyCopy);
         }
-        let owners = owners(placement, partition);
+        let owners: Vec<NodeId> = placement.owner_ids(partition).collect();
         let asked = owners.iter().map(|owner| async {
             let has_it = self.has_copy(placement, partition, *owner).await;
             usize::from(has_it)
@@ -88,10 +88,4 @@ impl Moves {
             .await
             .is_ok_and(|page| page.serving && !page.began_empty)
     }
-}
-
-/// Returns the ids of the nodes that serve reads of the partition.
-fn owners(placement: &Placement, partition: PartitionId) -> Vec<NodeId> {
-    let owners = placement.owners(partition).iter();
-    owners.map(|owner| placement.node(*owner).id).collect()
 }

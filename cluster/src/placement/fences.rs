@@ -6,7 +6,7 @@
 //! a restart, and for epochs that it never saw), the fence is the epoch that it holds, which costs no more than a
 //! retry.
 
-use annulus_ring::{Move, NodeId, PartitionId, Placement, RingEpoch};
+use annulus_ring::{Move, PartitionId, Placement, RingEpoch};
 
 /// The fence of each partition in one placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Fences {
 /// change.
 fn changed_at(held: &Placement, next: &Placement, partition: PartitionId) -> Option<RingEpoch> {
     let (before, after) = (held.move_of(partition), next.move_of(partition));
-    let same_rows = ids(held, partition).eq(ids(next, partition));
+    let same_rows = held.owner_ids(partition).eq(next.owner_ids(partition));
     match after {
         // A move records the epoch at which it last changed.
         Some(after) if after.since > held.epoch() => Some(after.since),
@@ -48,12 +48,6 @@ fn changed_at(held: &Placement, next: &Placement, partition: PartitionId) -> Opt
         None if same_rows && before.is_none() && is_next(held, next) => None,
         _ => Some(next.epoch()),
     }
-}
-
-/// Returns the ids of the owners. Their indexes would not do, since those differ between placements.
-fn ids(placement: &Placement, partition: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
-    let owners = placement.owners(partition).iter();
-    owners.map(|owner| placement.node(*owner).id)
 }
 
 /// Returns whether two placements show the same move at the same stage.
@@ -67,7 +61,7 @@ fn is_next(held: &Placement, next: &Placement) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use annulus_ring::{MoveId, NodeIndex, PlacementDocument, Stage};
+    use annulus_ring::{MoveId, NodeId, NodeIndex, PlacementDocument, Stage};
 
     use super::*;
     use crate::placement::examples::document_of;

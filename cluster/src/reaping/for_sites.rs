@@ -115,7 +115,7 @@ impl ForSites {
         part: &Part,
     ) -> Result<Confirmation, Blocked> {
         let (owners, named) = (self.owners(), &part.tombstones);
-        let nodes = owners.needed(Owners::of(placement, part.partition));
+        let nodes = owners.needed(placement.owner_ids(part.partition));
         if let Some(blocked) = owners.standing_block(placement, part.partition, &nodes) {
             return Err(blocked);
         }
@@ -153,7 +153,7 @@ impl ForSites {
     ) -> Option<Vec<bool>> {
         let (owners, named) = (self.owners(), &part.tombstones);
         let mut removals = Vec::new();
-        for owner in owners.needed(Owners::of(placement, part.partition)) {
+        for owner in owners.needed(placement.owner_ids(part.partition)) {
             let vnode = read_vnode(receipt, part.partition, owner)?;
             removals.push(owners.remove_at(placement, (owner, vnode), named));
         }

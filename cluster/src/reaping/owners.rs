@@ -24,12 +24,6 @@ pub(super) struct Owners<'a> {
 }
 
 impl Owners<'_> {
-    /// Returns the owners of a partition, in the order of the preference list.
-    pub(super) fn of(placement: &Placement, partition: PartitionId) -> Vec<NodeId> {
-        let owners = placement.owners(partition).iter();
-        owners.map(|owner| placement.node(*owner).id).collect()
-    }
-
     /// Returns whether it makes sense to send a request to a node.
     pub(super) fn is_live(&self, node: NodeId) -> bool {
         let parts = &self.parts;

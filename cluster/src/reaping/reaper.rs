@@ -204,7 +204,7 @@ impl Reaper {
         let Some(placement) = self.parts.placement.current() else {
             return;
         };
-        let owners = Owners::of(&placement, partition);
+        let owners: Vec<_> = placement.owner_ids(partition).collect();
         let own = self.parts.placement.node();
         let Some(place) = turn::place(&owners, own, |owner| self.owners().is_live(owner)) else {
             return; // a newer placement is just being installed

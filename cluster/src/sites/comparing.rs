@@ -170,8 +170,7 @@ impl Comparer {
         let vnodes = self.parts.replica.vnodes().into_iter();
         let serving = vnodes.filter(|vnode| vnode.is_serving);
         let others = |partition| {
-            let owners = placement.owners(partition).iter();
-            let owners = owners.map(|owner| placement.node(*owner).id);
+            let owners = placement.owner_ids(partition);
             owners.filter(|owner| *owner != own).collect::<Vec<_>>()
         };
         let copies = serving.map(|vnode| (vnode.partition, others(vnode.partition)));

@@ -62,8 +62,7 @@ pub(super) struct Due {
 /// Owners that compared a partition at the same time would all send what the site lacks. So each one begins with the
 /// partitions that it owns first, and takes those of one rank in an order of its own.
 pub(super) fn turn(placement: &Placement, own: NodeId, partition: PartitionId) -> impl Ord + use<> {
-    let mut owners = placement.owners(partition).iter();
-    let rank = owners.position(|owner| placement.node(*owner).id == own);
+    let rank = placement.owner_ids(partition).position(|id| id == own);
     let mut order = blake3::Hasher::new();
     order.update(own.0.as_bytes());
     order.update(&partition.0.to_le_bytes());

@@ -142,8 +142,7 @@ fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool
         add, remove, lost, ..
     } = it.planned;
     let needed = add.into_iter().chain(remove.filter(|_| !lost));
-    let owners = placement.owners(it.planned.partition).iter();
-    let mut owners = owners.map(|owner| placement.node(*owner).id);
+    let mut owners = placement.owner_ids(it.planned.partition);
     let restores = it.urgency <= Urgency::CopyMissing;
     !needed.into_iter().any(|node| away(&node)) && (restores || !owners.any(|node| away(&node)))
 }

@@ -29,8 +29,7 @@ impl Placement {
         let owners = |set: OwnerSet<'_>| -> BTreeSet<NodeId> {
             set.iter().map(|owner| self.node(owner).id).collect()
         };
-        let to = later.owners(partition).iter();
-        let to = to.map(|owner| later.node(*owner).id).collect();
+        let to = later.owner_ids(partition).collect();
         // The partition's row is one of these two sets. With a move under way, one more epoch may make it the other.
         let [old, new] = [self.old_owners(partition), self.new_owners(partition)].map(owners);
         let serves_new = self
