@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::vote::Record;
 #[cfg(feature = "simulation")]
 use crate::placement::SimFile;
+use crate::placement::blocking;
 
 const FILE: &str = "keyspaces.json";
 
@@ -90,16 +91,6 @@ impl Home {
             }
         }
     }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "file work blocks; simulations keep no file"
-    )]
-    let work = tokio::task::spawn_blocking(work);
-    work.await
-        .expect("file work does not panic and is not cancelled while the runtime runs")
 }
 
 fn read(directory: &Path) -> Result<Record, HomeError> {

@@ -2,11 +2,10 @@
 
 use annulus_causality::VnodeId;
 use annulus_replica::replica::{Origin, Rebuilding, VnodeStatus};
-use annulus_ring::NodeId;
+use annulus_ring::{NodeId, Streamed};
 
 use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
-use super::findings::Streamed;
 use super::{Direction, Obstacle};
 use crate::peer::PeerFailure;
 use crate::rebuild::{Copy, Pulled, Puller};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_causality::VnodeId;
-use annulus_ring::{Move, MoveId, NodeId, Placement, RingEpoch};
+use annulus_ring::{Move, MoveId, NodeId, Placement, RingEpoch, Streamed};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -39,15 +39,6 @@ impl Findings {
             self.obstacle = None;
         }
     }
-}
-
-/// The data that a replica was filled with.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Streamed {
-    pub bytes: u64,
-    pub keys: u64,
-    /// The nodes whose replicas were copied completely.
-    pub from: Vec<NodeId>,
 }
 
 /// The results for all moves that concern this node, and since when it has known that other nodes are lost whose

@@ -2,12 +2,12 @@
 
 use annulus_replica::replica::{Replica, VnodeStatus};
 use annulus_replica::storage::free_space::Room;
-use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Placement, Stage};
+use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Placement, Stage, Streamed};
 
 use super::Obstacle;
 use super::duty::concerns;
 use super::filling::streamed;
-use super::findings::{Board, Streamed};
+use super::findings::Board;
 
 /// The report on one move, under the placement in use.
 #[derive(Debug, Clone, PartialEq, Eq)]

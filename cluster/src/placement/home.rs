@@ -72,7 +72,8 @@ impl Home {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs work on files on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[expect(
         clippy::disallowed_methods,
         reason = "file work blocks; simulations keep no file"

@@ -34,6 +34,7 @@ pub use decision::PlacementRefused;
 pub use file::has_other_owners;
 pub use holding::{comparable, takes_writes};
 pub use home::Home;
+pub(crate) use home::blocking;
 #[cfg(feature = "simulation")]
 pub use sim_file::SimFile;
 pub use store::{InUse, InstallError, PlacementStore};

@@ -32,8 +32,8 @@ const JOINED_PREFIX: &[u8] = b"joined/";
 /// Key prefix for marks of replicas that began to serve without the data of the partition's earlier owners.
 const BEGAN_EMPTY_PREFIX: &[u8] = b"began-empty/";
 
-/// No limit in practice: there are fewer vnodes than that.
-const ALL_RECORDS: ScanLimit = ScanLimit {
+/// No limit in practice: there are at most 16,384 partitions, so one scan reads all records.
+pub(super) const ALL_RECORDS: ScanLimit = ScanLimit {
     entries: 1 << 16,
     bytes: usize::MAX,
 };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use annulus_causality::{Ballot, HlcStamp, KeyState, MAX_SKEW_MS};
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
+use annulus_replica::clock::milliseconds;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Proposal, ProposalStep, Vote};
 use annulus_ring::{NodeIndex, OwnerSet, Placement};
@@ -205,7 +206,7 @@ impl Coordinator {
         let (ballot, told) = self.prepare(proposing).await?;
         let now_ms = self.0.clock.wall_ms();
         let tried_for = self.0.clock.now() - proposing.wanted.tried;
-        let tried_for_ms = u64::try_from(tried_for.as_millis()).unwrap_or(u64::MAX);
+        let tried_for_ms = milliseconds(tried_for);
         let tried_ms = now_ms.saturating_sub(tried_for_ms);
         let by_clock = HlcStamp::at_ms(tried_ms.saturating_sub(MAX_SKEW_MS));
         let moment = Moment {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use annulus_proto::model::TimeToLive;
+use annulus_replica::clock::milliseconds;
 use annulus_replica::replica::version_at;
 use annulus_replica::types::{Answer, Change, Expiry, Only, Refusal, Scalar, Step};
 use bytes::Bytes;
@@ -185,7 +186,7 @@ fn after(left: Duration, now_ms: u64) -> Ends {
     let seconds = left.as_millis().div_ceil(1_000).max(1);
     let ttl = i64::try_from(seconds).ok();
     let ttl = ttl.and_then(|seconds| TimeToLive::from_seconds(seconds).ok());
-    let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+    let left_ms = milliseconds(left);
     ttl.map_or(Ends::At(now_ms.saturating_add(left_ms)), Ends::After)
 }
 

@@ -14,16 +14,10 @@ use crate::replica::deleted::DeletedKeys;
 use crate::replica::error::ReplicaError;
 use crate::replica::operation::{Held, VnodeStatus};
 use crate::replica::rebuilding::Rebuilding;
-use crate::replica::stage::{self, Founding, Newcomer};
+use crate::replica::stage::{self, ALL_RECORDS, Founding, Newcomer};
 use crate::replica::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, put_record};
-use crate::storage::{Batch, Engine, EngineError, KeyRange, ScanLimit, Space};
+use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
 use crate::watched::Watched;
-
-/// No limit in practice: there are at most 16,384 partitions, so one scan reads all records.
-const ALL_RECORDS: ScanLimit = ScanLimit {
-    entries: 1 << 16,
-    bytes: usize::MAX,
-};
 
 /// The partitions that this node holds according to the current placement.
 #[derive(Default)]

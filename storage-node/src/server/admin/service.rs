@@ -4,6 +4,7 @@ use annulus_cluster::access::AccessError;
 use annulus_cluster::antientropy::{ComparisonStatus, Reason};
 use annulus_cluster::coordinator::HotKey;
 use annulus_cluster::moves::MoveReport;
+use annulus_cluster::peer::wire;
 use annulus_cluster::placement::{InstallError, PlacementRefused};
 use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::admin_server::Admin;
@@ -279,9 +280,7 @@ fn write_page(page: DigestPage) -> pb::ListDigestsResponse {
 }
 
 fn read_partition(number: u32) -> Result<PartitionId, Status> {
-    let number = u16::try_from(number);
-    let number = number.map_err(|_| invalid("partition", "must be below 16384"))?;
-    Ok(PartitionId(number))
+    wire::read_partition(number).map_err(|refused| write_status(&refused.into()))
 }
 
 fn write_comparison(status: &ComparisonStatus) -> pb::Comparison {

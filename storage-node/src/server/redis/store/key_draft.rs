@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
+use annulus_replica::clock::milliseconds;
 use annulus_replica::types::{Counted, Head, Refusal};
 use bytes::Bytes;
 
@@ -340,7 +341,7 @@ impl KeyDraft {
             Expiry::Keep => return,
             Expiry::Never => None,
             Expiry::In(left) => {
-                let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+                let left_ms = milliseconds(left);
                 Some(now_ms.saturating_add(left_ms))
             }
             Expiry::At(at_ms) => Some(at_ms),
