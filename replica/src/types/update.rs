@@ -212,18 +212,27 @@ pub struct MemberAnswer {
 }
 
 impl Step {
+    /// Creates a step that leaves the key's expiry as it is.
+    pub fn new(key: Key, change: Change) -> Self {
+        Self {
+            key,
+            change,
+            expiry: Expiry::Keep,
+        }
+    }
+
+    /// Creates a step that deletes a key.
+    pub fn delete(key: Key) -> Self {
+        Self::new(key, Change::Delete)
+    }
+
     /// Returns the steps that delete a key whose members are all removed. They change nothing if it has any.
     pub fn delete_emptied(key: &Key) -> Vec<Self> {
         let has_none = Change::Look {
             only: Only::Absent,
             members: Some(0), // also at the moment of the change, and not only when a quorum was asked
         };
-        let step = |change| Self {
-            key: key.clone(),
-            change,
-            expiry: Expiry::Keep,
-        };
-        vec![step(has_none), step(Change::Delete)]
+        vec![Self::new(key.clone(), has_none), Self::delete(key.clone())]
     }
 }
 
@@ -275,6 +284,18 @@ impl Change {
 }
 
 impl MemberChange {
+    /// Creates a change that sets a member to a text.
+    pub fn put(name: Bytes, text: Bytes, only: Only) -> Self {
+        let to = MemberWrite::Put(Scalar::Text(text));
+        Self { name, to, only }
+    }
+
+    /// Creates a change that removes a member.
+    pub fn remove(name: Bytes, only: Only) -> Self {
+        let to = MemberWrite::Remove;
+        Self { name, to, only }
+    }
+
     /// Returns the size of the name and the value, in bytes.
     pub fn bytes(&self) -> usize {
         let value = match &self.to {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use annulus_cluster::access::Right;
 use annulus_proto::model::{Consistency, FieldRefused, Key, RequestError};
 use annulus_replica::keyspace::Keyspace;
-use annulus_replica::types::{Change, Expiry, ReadValue, Step, Update, Updated};
+use annulus_replica::types::{ReadValue, Step, Update, Updated};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
@@ -146,11 +146,7 @@ async fn delete(
 ) -> Result<Response, RequestError> {
     let (head, _) = request.into_parts();
     let call = Call::read(edge, target, &head).await?;
-    let step = Step {
-        key: call.key.clone(),
-        change: Change::Delete,
-        expiry: Expiry::Keep,
-    };
+    let step = Step::delete(call.key.clone());
     match call.update(vec![step]).await? {
         Updated::Done(_) => Ok(StatusCode::NO_CONTENT.into_response()),
         Updated::Refused { why, .. } => Err(update_refused(0, why)),

@@ -127,6 +127,17 @@ impl Options<'_> {
     }
 }
 
+/// Reads how many members `COMMAND key [count]` pops, and whether the count was given.
+pub(crate) fn pop_count(words: &Arguments) -> Result<(usize, bool), Failure> {
+    match words.rest(2) {
+        [] => Ok((1, false)),
+        [_] => usize::try_from(words.integer(2)?)
+            .map(|count| (count, true))
+            .map_err(|_| Failure::known("ERR value is out of range, must be positive")),
+        _ => Err(Failure::SYNTAX),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::{Call, OnData};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
-use super::store::{Answer, Change, Draft, Expiry, Only, Step, Updated, Written, at_once, refused};
+use super::store::{Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused};
 use super::transactions::Queued;
 
 /// Result of a command's changes; `None` if one of their conditions is not met.
@@ -446,9 +446,5 @@ fn opposite(step: &Step) -> Option<Step> {
         Only::Always | Only::Unchanged(_) => return None,
     };
     let members = None;
-    Some(Step {
-        key: step.key.clone(),
-        change: Change::Look { only, members },
-        expiry: Expiry::Keep,
-    })
+    Some(Step::new(step.key.clone(), Change::Look { only, members }))
 }

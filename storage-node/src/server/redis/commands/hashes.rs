@@ -18,11 +18,7 @@ fn puts(call: &Call, command: &str) -> Result<Vec<MemberChange>, Failure> {
     if !pairs.remainder().is_empty() {
         return Err(Failure::argument_count(command));
     }
-    let puts = pairs.map(|pair| MemberChange {
-        name: pair[0].clone(),
-        to: MemberWrite::Put(Scalar::Text(pair[1].clone())),
-        only: Only::Always,
-    });
+    let puts = pairs.map(|pair| MemberChange::put(pair[0].clone(), pair[1].clone(), Only::Always));
     Ok(puts.collect())
 }
 
@@ -124,11 +120,11 @@ pub(crate) async fn hdel(call: &Call) -> Answered {
 
 /// Removes the members named from the third word on. Returns how many of them existed.
 pub(super) async fn remove(call: &Call, key: &Key, kind: Kind) -> Result<usize, Failure> {
-    let removals = call.words.rest(2).iter().map(|name| MemberChange {
-        name: name.clone(),
-        to: MemberWrite::Remove,
-        only: Only::Always,
-    });
+    let removals = call
+        .words
+        .rest(2)
+        .iter()
+        .map(|name| MemberChange::remove(name.clone(), Only::Always));
     let answers = call.store.change_members(key, kind, removals.collect());
     let answers = answers.await?;
     Ok(answers.iter().filter(|answer| answer.existed).count())

@@ -7,8 +7,8 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Change, Counted, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Only,
-    Scalar, Start, Step, Store, at_once,
+    Change, Counted, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar, Start,
+    Step, Store, at_once,
 };
 
 /// Longest string, in bytes, that Redis stores within its object, which it calls `embstr`.
@@ -21,11 +21,7 @@ const RECORD_BYTES: usize = 100;
 const SAMPLES: usize = 5;
 
 pub(crate) async fn del(call: &Call) -> Answered {
-    let steps = call.words.keys(1)?.into_iter().map(|key| Step {
-        key,
-        change: Change::Delete,
-        expiry: Expiry::Keep,
-    });
+    let steps = call.words.keys(1)?.into_iter().map(Step::delete);
     let answers = call.store.change_all(steps.collect()).await?;
     let deleted = answers.iter().filter(|answer| answer.existed);
     Ok(Reply::count(deleted.count()))
@@ -185,21 +181,13 @@ fn part(kind: Kind, members: &[Member]) -> Part {
         let put = members
             .iter()
             .zip(values)
-            .map(|(member, value)| MemberChange {
-                name: member.name.clone(),
-                to: MemberWrite::Put(Scalar::Text(value)),
-                only: Only::Always,
-            });
+            .map(|(member, value)| MemberChange::put(member.name.clone(), value, Only::Always));
         let changes = put.collect();
         Change::Members { kind, changes }
     };
     let removed = members.iter().map(|member| {
         let name = if is_list { &member.id } else { &member.name };
-        MemberChange {
-            name: name.clone(),
-            to: MemberWrite::Remove,
-            only: Only::Unchanged(member.version),
-        }
+        MemberChange::remove(name.clone(), Only::Unchanged(member.version))
     });
     let changes = removed.collect();
     Part {

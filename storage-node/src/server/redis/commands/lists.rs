@@ -9,7 +9,7 @@ use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Change, End, Expiry, Kind, Member, MemberChange, MemberWrite, Only, Scalar, Start, Step, Store,
+    Change, End, Expiry, Kind, Member, MemberChange, Only, Start, Step, Store,
 };
 
 /// Most elements that one command pops.
@@ -214,11 +214,7 @@ pub(crate) async fn lset(call: &Call) -> Answered {
             "ERR no such key"
         }));
     };
-    let change = MemberChange {
-        name: found.id,
-        to: MemberWrite::Put(Scalar::Text(value)),
-        only: Only::Present,
-    };
+    let change = MemberChange::put(found.id, value, Only::Present);
     let answers = call.store.change_members(&key, Kind::List, vec![change]);
     if answers.await?.iter().all(|answer| answer.done) {
         return Ok(Reply::OK);
@@ -228,11 +224,9 @@ pub(crate) async fn lset(call: &Call) -> Answered {
 
 /// Removes elements that were read, unless others have changed or removed them. Returns the number removed.
 async fn remove(store: &Store, key: &Key, elements: Vec<Member>) -> Result<usize, Failure> {
-    let removals = elements.into_iter().map(|element| MemberChange {
-        name: element.id,
-        to: MemberWrite::Remove,
-        only: Only::Unchanged(element.version),
-    });
+    let removals = elements
+        .into_iter()
+        .map(|element| MemberChange::remove(element.id, Only::Unchanged(element.version)));
     let removed = store.change_members(key, Kind::List, removals.collect());
     let removed = removed.await?;
     let removed = removed
@@ -337,11 +331,7 @@ pub(super) async fn move_one(
     (to, onto): (&Key, End),
 ) -> Result<Option<Bytes>, Failure> {
     check_together(store, from, to)?;
-    let step = |key: &Key, change| Step {
-        key: key.clone(),
-        change,
-        expiry: Expiry::Keep,
-    };
+    let step = |key: &Key, change| Step::new(key.clone(), change);
     let pop = Change::Pop { end: off, most: 1 };
     let push = Change::PushPopped { end: onto };
     let moved = store.update(vec![step(from, pop), step(to, push)]).await?;

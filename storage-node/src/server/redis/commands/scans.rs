@@ -16,7 +16,7 @@ use crate::server::redis::cursor::{Cursor, end_page, place};
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::glob;
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{Change, Expiry, Kind, Member, Start, Step, Store, at_once};
+use crate::server::redis::store::{Kind, Member, Start, Step, Store, at_once};
 
 /// Number of keys in a page when all keys of a database are read.
 const KEYS_AT_ONCE: usize = 10_000;
@@ -195,11 +195,7 @@ pub(crate) async fn flushdb(call: &Call) -> Answered {
     let mut after = None;
     loop {
         let listed = store.keys(Bytes::new(), after, KEYS_AT_ONCE).await?;
-        let steps = listed.keys.into_iter().map(|key| Step {
-            key,
-            change: Change::Delete,
-            expiry: Expiry::Keep,
-        });
+        let steps = listed.keys.into_iter().map(Step::delete);
         store.change_all(steps.collect()).await?;
         if listed.next.is_none() {
             return Ok(Reply::OK);

@@ -7,22 +7,15 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{hashes, samples};
-use crate::server::redis::arguments::{Arguments, read_keys};
+use crate::server::redis::arguments::{Arguments, pop_count, read_keys};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{
-    Change, Expiry, Kind, MemberChange, MemberWrite, Only, Scalar, Step, Store, at_once,
-};
-
-fn member(name: Bytes, to: MemberWrite) -> MemberChange {
-    let only = Only::Always;
-    MemberChange { name, to, only }
-}
+use crate::server::redis::store::{Change, Expiry, Kind, MemberChange, Only, Step, Store, at_once};
 
 fn put(name: Bytes) -> MemberChange {
-    member(name, MemberWrite::Put(Scalar::Text(Bytes::new())))
+    MemberChange::put(name, Bytes::new(), Only::Always)
 }
 
 pub(crate) async fn sadd(call: &Call) -> Answered {
@@ -162,11 +155,7 @@ async fn store(call: &Call, combined: Combined) -> Answered {
     let names = combine_keys(call, combined, &keys).await?;
     let count = names.len();
     let mut puts = names.into_iter().map(put);
-    let step = |change| Step {
-        key: key.clone(),
-        change,
-        expiry: Expiry::Keep,
-    };
+    let step = |change| Step::new(key.clone(), change);
     let mut steps = vec![step(Change::Delete)];
     if count > 0 {
         steps.push(step(Change::Members {
@@ -213,7 +202,7 @@ pub(crate) async fn smove(call: &Call) -> Answered {
         },
     };
     let added = step(&to, put(name.clone()));
-    let removed = step(&from, member(name.clone(), MemberWrite::Remove));
+    let removed = step(&from, MemberChange::remove(name.clone(), Only::Always));
     let answers = if store.are_together([&from, &to]) {
         store.update(vec![added, removed]).await?
     } else {
@@ -224,7 +213,7 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     let was_there = removed.is_some_and(|it| it.members.iter().any(|member| member.existed));
     if !was_there && !is_taken {
         // Another client has removed the member first.
-        let undone = vec![member(name, MemberWrite::Remove)];
+        let undone = vec![MemberChange::remove(name, Only::Always)];
         store.change_members(&to, Kind::Set, undone).await?;
     }
     Ok(Reply::flag(was_there))
@@ -237,13 +226,7 @@ pub(crate) async fn srandmember(call: &Call) -> Answered {
 /// Only the client that removes a member gets it; others get another one.
 pub(crate) async fn spop(call: &Call) -> Answered {
     let key = call.words.key(1)?;
-    let (count, is_list) = match call.words.rest(2) {
-        [] => (1, false),
-        [_] => (call.words.integer(2)?, true),
-        _ => return Err(Failure::SYNTAX),
-    };
-    let count = usize::try_from(count);
-    let count = count.map_err(|_| Failure::known("ERR value is out of range, must be positive"))?;
+    let (count, is_list) = pop_count(&call.words)?;
     let (store, random) = (&call.store, Which::Random);
     let take = |count| -> BoxFuture<'_, _> { Box::pin(pop(store, &key, count)) };
     let popped = store.pop_together(&key, random, count, &take);
@@ -281,11 +264,9 @@ async fn take_some(store: &Store, key: &Key, count: usize) -> Result<Option<Vec<
         return Ok(None);
     }
     let names: Vec<Bytes> = members.into_iter().map(|member| member.name).collect();
-    let removals = names.iter().map(|name| MemberChange {
-        name: name.clone(),
-        to: MemberWrite::Remove,
-        only: Only::Present,
-    });
+    let removals = names
+        .iter()
+        .map(|name| MemberChange::remove(name.clone(), Only::Present));
     let removed = store.change_members(key, Kind::Set, removals.collect());
     let taken = names.iter().zip(removed.await?);
     let taken = taken.filter(|(_, answer)| answer.existed);

@@ -8,7 +8,7 @@ use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
 use annulus_ring::has_slots;
 
-use super::{Change, Counted, Draft, Expiry, Only, Step, Store};
+use super::{Change, Counted, Draft, Only, Step, Store};
 use crate::server::redis::failure::Failure;
 use crate::server::redis::joint::Part;
 use crate::server::redis::shared_pops::{Popped, Take, Which};
@@ -146,9 +146,5 @@ pub(super) fn as_counted(key: &Key, found: Option<&Counted>) -> Step {
             (Only::Unchanged(found.head.version), members)
         }
     };
-    Step {
-        key: key.clone(),
-        change: Change::Look { only, members },
-        expiry: Expiry::Keep,
-    }
+    Step::new(key.clone(), Change::Look { only, members })
 }

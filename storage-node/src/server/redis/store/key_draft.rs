@@ -280,11 +280,7 @@ impl KeyDraft {
             Change::Pop { .. } => {
                 self.become_collection(Kind::List)?;
                 let taken = known.taken.into_iter().map(|element| {
-                    let remove = MemberChange {
-                        name: element.id.clone(),
-                        to: MemberWrite::Remove,
-                        only: Only::Always,
-                    };
+                    let remove = MemberChange::remove(element.id.clone(), Only::Always);
                     self.change(Kind::List, &remove, (element.id.clone(), Some(element)))
                 });
                 taken.collect::<Result<_, _>>()?

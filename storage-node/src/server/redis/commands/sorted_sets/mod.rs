@@ -15,15 +15,13 @@ pub(crate) use self::combined::{
 };
 use self::ranges::{By, Range, Scored};
 use super::hashes;
-use crate::server::redis::arguments::Options;
+use crate::server::redis::arguments::{Options, pop_count};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{
-    Change, Expiry, Kind, Member, MemberChange, MemberWrite, Only, Scalar, Step, Store,
-};
+use crate::server::redis::store::{Change, Kind, Member, MemberChange, Only, Step, Store};
 
 /// Returns a score in the form in which it is stored.
 fn text(score: f64) -> Bytes {
@@ -189,11 +187,9 @@ async fn add_all(
     options: AddOptions,
     members: &[(Bytes, f64)],
 ) -> Result<Vec<(Option<f64>, Option<f64>)>, Failure> {
-    let puts = members.iter().map(|(name, given)| MemberChange {
-        name: name.clone(),
-        to: MemberWrite::Put(Scalar::Text(text(*given))),
-        only: options.only(),
-    });
+    let puts = members
+        .iter()
+        .map(|(name, given)| MemberChange::put(name.clone(), text(*given), options.only()));
     let answers = call
         .store
         .change_members(key, Kind::SortedSet, puts.collect());
@@ -320,11 +316,9 @@ pub(crate) async fn zrevrank(call: &Call) -> Answered {
 
 /// Removes members that were read, unless others have changed or removed them. Returns those that were removed.
 async fn remove(store: &Store, key: &Key, members: Vec<Scored>) -> Result<Vec<Scored>, Failure> {
-    let removals = members.iter().map(|member| MemberChange {
-        name: member.name.clone(),
-        to: MemberWrite::Remove,
-        only: Only::Unchanged(member.version),
-    });
+    let removals = members
+        .iter()
+        .map(|member| MemberChange::remove(member.name.clone(), Only::Unchanged(member.version)));
     let answers = store.change_members(key, Kind::SortedSet, removals.collect());
     let removed = members.into_iter().zip(answers.await?);
     let removed = removed.filter(|(_, answer)| answer.existed && answer.done);
@@ -373,13 +367,7 @@ async fn take_alone(
 
 /// `ZPOPMIN|ZPOPMAX key [count]`.
 async fn pop(call: &Call, is_reverse: bool) -> Answered {
-    let (count, is_list) = match call.words.rest(2) {
-        [] => (1, false),
-        [_] => (call.words.integer(2)?, true),
-        _ => return Err(Failure::SYNTAX),
-    };
-    let count = usize::try_from(count);
-    let count = count.map_err(|_| Failure::known("ERR value is out of range, must be positive"))?;
+    let (count, is_list) = pop_count(&call.words)?;
     let taken = take(&call.store, &call.words.key(1)?, is_reverse, count).await?;
     let taken = taken.into_iter();
     let pairs = taken.map(|(name, score)| (Reply::Bytes(name), Reply::Float(score)));
@@ -440,16 +428,10 @@ pub(crate) async fn zrangestore(call: &Call) -> Answered {
 /// Replaces the value of a key by a new set: atomically, unless it has more than 10,000 members.
 async fn store(store: &Store, key: &Key, members: Vec<(Bytes, f64)>) -> Answered {
     let count = members.len();
-    let mut puts = members.into_iter().map(|(name, score)| MemberChange {
-        name,
-        to: MemberWrite::Put(Scalar::Text(text(score))),
-        only: Only::Always,
-    });
-    let step = |change| Step {
-        key: key.clone(),
-        change,
-        expiry: Expiry::Keep,
-    };
+    let mut puts = members
+        .into_iter()
+        .map(|(name, score)| MemberChange::put(name, text(score), Only::Always));
+    let step = |change| Step::new(key.clone(), change);
     let mut steps = vec![step(Change::Delete)];
     if count > 0 {
         steps.push(step(Change::Members {
