@@ -3,12 +3,13 @@
 //! The loop never depends on them. If one fails, the next run decides the same again.
 
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, Patch};
 use serde_json::{Value, json};
 
+use crate::cluster_controller::apply::patch_params;
 use crate::context::Context;
 use crate::crd::{Approval, KVCluster};
-use crate::names::{APPROVE_ANNOTATION, FIELD_MANAGER};
+use crate::names::APPROVE_ANNOTATION;
 
 /// Merges a patch into the cluster, unless the cluster has changed since it was read. `what` names the patched field
 /// for people.
@@ -21,10 +22,7 @@ pub(super) async fn amend<N>(
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
     patch["metadata"]["resourceVersion"] = json!(cluster.resource_version());
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = patch_params();
     match clusters.patch(&name, &params, &Patch::Merge(patch)).await {
         Ok(_) => {}
         // The object was changed or deleted in the meantime: the next run decides again.

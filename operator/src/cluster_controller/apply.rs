@@ -319,6 +319,22 @@ where
     }
 }
 
+/// Returns parameters that create or replace an object in the operator's name.
+pub(super) fn post_params() -> PostParams {
+    PostParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PostParams::default()
+    }
+}
+
+/// Returns parameters that merge a patch into an object in the operator's name.
+pub(super) fn patch_params() -> PatchParams {
+    PatchParams {
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    }
+}
+
 /// Returns parameters that delete exactly this object, not another one of the same name.
 fn exactly<K: Resource<DynamicType = ()>>(object: &K) -> DeleteParams {
     DeleteParams {
@@ -548,10 +564,7 @@ pub(crate) async fn create<K>(api: &Api<K>, object: &K) -> Result<Created, Write
 where
     K: Resource<DynamicType = ()> + Serialize + DeserializeOwned + Clone + Debug,
 {
-    let params = PostParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
-    };
+    let params = post_params();
     match api.create(&params, object).await {
         Ok(_) => Ok(Created::Now),
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(Created::Before),

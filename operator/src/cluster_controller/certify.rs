@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use annulus_tls::{Clients, Identity, IssueError, Pem, Role, Stage, Subject, Target, Terms};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Api, PostParams};
+use kube::api::Api;
 use kube::{Resource, ResourceExt};
 
 use crate::certificates::{Authorities, Issue, Place, next};
-use crate::cluster_controller::apply::{Created, create, described};
+use crate::cluster_controller::apply::{Created, create, described, post_params};
 use crate::cluster_controller::build::{NodeSource, certificate, has_certificates};
 use crate::cluster_controller::dereference::{NodeView, World};
 use crate::cluster_controller::encryption_progress::{
@@ -26,7 +26,7 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
 use crate::crd::{ClientEncryption, Encryption, KVCluster, KVNode};
-use crate::names::{self, FIELD_MANAGER};
+use crate::names;
 use crate::node_client::NodeAddress;
 use crate::status::Reason;
 
@@ -289,10 +289,7 @@ fn rungs(nodes: &BTreeMap<String, NodeView>, authorities: &Authorities) -> Vec<P
 
 /// Overwrites a Secret that the operator can't read.
 pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<(), WriteError> {
-    let params = PostParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
-    };
+    let params = post_params();
     let written = secrets.replace(&secret.name_any(), &params, secret).await;
     written
         .map(drop)

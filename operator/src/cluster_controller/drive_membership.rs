@@ -14,12 +14,14 @@ use annulus_ring_control::{
 use futures::StreamExt;
 use futures::stream;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, Patch};
 use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 use uuid::Builder;
 
-use crate::cluster_controller::apply::{delete, delete_unchanged, described};
+use crate::cluster_controller::apply::{
+    delete, delete_unchanged, described, patch_params, post_params,
+};
 use crate::cluster_controller::build;
 use crate::cluster_controller::dereference::{NodeView, RingView, World};
 use crate::cluster_controller::ending_claims::is_empty;
@@ -30,7 +32,7 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
 use crate::crd::{Approval, DesiredNodeState, KVCluster, KVNode, KVRing, RetentionPolicy};
-use crate::names::{FIELD_MANAGER, node_addresses};
+use crate::names::node_addresses;
 use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 use crate::status::Reason;
 
@@ -274,10 +276,7 @@ async fn record<N>(
 ) -> Result<(), WriteError> {
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &cluster.namespace);
     let mut ring = build::ring(cluster, &placement);
-    let params = PostParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
-    };
+    let params = post_params();
     let written = match &world.ring {
         RingView::Recorded { version, .. } => {
             ring.metadata.resource_version.clone_from(version);
@@ -401,10 +400,7 @@ async fn remove_surplus<N>(
     };
     if node.spec.desired_state != DesiredNodeState::Gone {
         let gone = json!({"spec": {"desiredState": DesiredNodeState::Gone}});
-        let params = PatchParams {
-            field_manager: Some(FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
+        let params = patch_params();
         let written = kvnodes.patch(name, &params, &Patch::Merge(gone)).await;
         written.map_err(|error| WriteError::new(described(node), &error))?;
     }

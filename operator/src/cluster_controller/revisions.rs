@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, Patch};
 use serde_json::json;
 
-use crate::cluster_controller::apply::{Created, create, delete, described, refuse_foreign};
+use crate::cluster_controller::apply::{
+    Created, create, delete, described, patch_params, refuse_foreign,
+};
 use crate::cluster_controller::build::{Revision, revision, revision_id};
 use crate::cluster_controller::dereference::{World, belongs};
 use crate::cluster_controller::pod_state;
@@ -16,7 +18,7 @@ use crate::cluster_controller::rollout::Rollout;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
-use crate::names::{DEFAULT_IMAGE, FIELD_MANAGER};
+use crate::names::DEFAULT_IMAGE;
 
 /// The revisions of a cluster, by their identifiers.
 pub(crate) struct Revisions(BTreeMap<String, (Revision, ConfigMap)>);
@@ -140,10 +142,7 @@ pub(super) fn usual_image(cluster: &ValidCluster, world: &World) -> String {
 
 /// Notes in the ConfigMap of a revision that it has the default image. Labels may change though the data may not.
 async fn label(maps: &Api<ConfigMap>, map: &ConfigMap) -> Result<(), WriteError> {
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = patch_params();
     let patch = Patch::Merge(json!({"metadata": {"labels": {DEFAULT_IMAGE: "true"}}}));
     let written = maps.patch(&map.name_any(), &params, &patch).await;
     written.map_err(|error| WriteError::new(described(map), &error))?;

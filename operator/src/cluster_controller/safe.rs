@@ -10,12 +10,12 @@ use std::sync::Arc;
 use annulus_tls::Dialer;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ObjectMeta, PostParams};
+use kube::api::{Api, ObjectMeta};
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 
 use crate::certificates::Authorities;
-use crate::cluster_controller::apply::described;
+use crate::cluster_controller::apply::{described, post_params};
 use crate::cluster_controller::write_error::WriteError;
 use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
@@ -85,7 +85,7 @@ impl Safe {
         authorities: &Authorities,
     ) -> Result<Kept, WriteError> {
         let secret = secret(cluster, authorities, None);
-        let made = self.api(client).create(&params(), &secret).await;
+        let made = self.api(client).create(&post_params(), &secret).await;
         let made = made.map_err(|error| WriteError::new(described(&secret), &error))?;
         self.remember(cluster, &made)
     }
@@ -99,7 +99,7 @@ impl Safe {
     ) -> Result<Kept, WriteError> {
         let secret = secret(cluster, after, before.version.clone());
         let (secrets, name) = (self.api(client), secret.name_any());
-        match secrets.replace(&name, &params(), &secret).await {
+        match secrets.replace(&name, &post_params(), &secret).await {
             Ok(written) => self.remember(cluster, &written),
             Err(error) => {
                 // Another process may have written them, so the next run reads them again.
@@ -143,12 +143,5 @@ fn secret(cluster: &str, authorities: &Authorities, version: Option<String>) -> 
         },
         data: Some(BTreeMap::from([(FILE.to_owned(), ByteString(json))])),
         ..Secret::default()
-    }
-}
-
-fn params() -> PostParams {
-    PostParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
     }
 }

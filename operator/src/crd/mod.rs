@@ -49,9 +49,6 @@ pub use sites::{KeyspaceHome, OtherSite, Sites};
 pub use tls::{ClientEncryption, Encryption, Tls};
 pub use traces::Traces;
 
-/// API group of all resources.
-pub const GROUP: &str = "annulus.dev";
-
 /// Every CRD as (file name, YAML).
 pub fn all() -> Vec<(&'static str, String)> {
     vec![
