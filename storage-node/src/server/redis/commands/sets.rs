@@ -70,7 +70,7 @@ pub(crate) async fn smembers(call: &Call) -> Answered {
 
 /// How several sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Combined {
+pub(super) enum Combined {
     Union,
     Intersection,
     /// The members of the first set that are in none of the others.

@@ -9,21 +9,13 @@ use super::ranges::Scored;
 use super::{reply, score, store};
 use crate::server::redis::arguments::{Arguments, read_keys, shorten};
 use crate::server::redis::call::Call;
-use crate::server::redis::commands::sets::counted_keys;
+use crate::server::redis::commands::sets::{Combined, counted_keys};
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{Kind, Store, at_once};
 
 type Scores = BTreeMap<Bytes, f64>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Combined {
-    Union,
-    Intersection,
-    /// The members of the first set that are in none of the others.
-    Difference,
-}
 
 /// How the scores of one member in several sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
