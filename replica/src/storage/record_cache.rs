@@ -11,6 +11,7 @@
 //! Leaves to others: which records are evicted (`quick_cache`), and scans, which never look here.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Range;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -48,10 +49,16 @@ struct Shard {
 
 /// A write that is under way.
 struct Write {
-    /// Hash of its key; `None`: it deletes a range, and so may change any key.
-    hash: Option<u64>,
+    keys: Keys,
     /// Whether another write may have changed the same key meanwhile. Only the engine knows which came last.
     has_rival: bool,
+}
+
+/// The keys that a write changes.
+#[derive(Clone, PartialEq, Eq)]
+enum Keys {
+    One(Bytes),
+    Range(Range<Bytes>),
 }
 
 /// A key followed by its record, in one allocation.
@@ -82,30 +89,42 @@ impl Entry {
     }
 }
 
-impl Write {
-    fn overlaps(&self, hash: Option<u64>) -> bool {
-        self.hash.zip(hash).is_none_or(|(own, other)| own == other)
+impl Keys {
+    fn contain(&self, key: &[u8]) -> bool {
+        match self {
+            Self::One(own) => own == key,
+            Self::Range(range) => (&range.start[..]..&range.end[..]).contains(&key),
+        }
+    }
+
+    /// Returns whether one of the two is a single key that the other contains. Ranges are only ever deleted, so their
+    /// order among each other does not matter.
+    fn collide(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::One(key), keys) | (keys, Self::One(key)) => keys.contain(key),
+            _ => false,
+        }
     }
 }
 
 impl Shard {
-    fn is_written(&self, hash: u64) -> bool {
-        self.writes.iter().any(|write| write.overlaps(Some(hash)))
+    fn is_written(&self, key: &[u8]) -> bool {
+        self.writes.iter().any(|write| write.keys.contain(key))
     }
 
-    fn begin(&mut self, hash: Option<u64>) {
+    fn begin(&mut self, keys: Keys) {
         let mut has_rival = false;
-        for rival in self.writes.iter_mut().filter(|it| it.overlaps(hash)) {
+        for rival in self.writes.iter_mut().filter(|it| it.keys.collide(&keys)) {
             (rival.has_rival, has_rival) = (true, true);
         }
-        self.writes.push(Write { hash, has_rival });
+        self.writes.push(Write { keys, has_rival });
         self.version += 1;
     }
 
-    /// Ends a write, and returns whether it was the only one of its key.
-    fn end(&mut self, hash: Option<u64>) -> bool {
+    /// Ends a write, and returns whether it was the only one of its keys.
+    fn end(&mut self, keys: &Keys) -> bool {
         self.version += 1;
-        let at = self.writes.iter().position(|write| write.hash == hash);
+        let at = self.writes.iter().position(|write| write.keys == *keys);
         at.is_some_and(|at| !self.writes.swap_remove(at).has_rival)
     }
 }
@@ -142,7 +161,7 @@ impl RecordCache {
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(hash);
         let kept = shard.entries.get(&hash).filter(|kept| kept.key() == key);
-        let quiet_at = (!shard.is_written(hash)).then_some(shard.version);
+        let quiet_at = (!shard.is_written(key)).then_some(shard.version);
         if let (Some(kept), Some(_)) = (kept, quiet_at) {
             return Ok(Some(kept.bytes.slice(kept.key_bytes..)));
         }
@@ -164,35 +183,39 @@ impl RecordCache {
         write: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut records, mut ranges) = (Vec::new(), Vec::new());
+        let one = |key: &Bytes| (self.hasher.hash_one(&key[..]), Keys::One(key.clone()));
         for change in changes {
-            let hash = |key: &[u8]| self.hasher.hash_one(key);
             match change {
                 Change::Put(Space::Data, key, record) => {
-                    records.push((hash(key), Entry::of(key, record)));
+                    records.push((one(key), Entry::of(key, record)))
                 }
-                Change::Delete(Space::Data, key) => records.push((hash(key), None)),
-                Change::DeleteRange(Space::Data, start, end) => ranges.push(&start[..]..&end[..]),
+                Change::Delete(Space::Data, key) => records.push((one(key), None)),
+                Change::DeleteRange(Space::Data, start, end) => {
+                    let keys = Keys::Range(start.clone()..end.clone());
+                    ranges.extend(self.shards.iter().map(|shard| (shard, keys.clone())));
+                }
                 _ => {}
             }
         }
-        let swept = self.shards.iter().filter(|_| !ranges.is_empty());
-        swept.clone().for_each(|shard| shard.lock().begin(None));
-        for &(hash, _) in &records {
-            self.shard(hash).begin(Some(hash));
+        for (shard, keys) in &ranges {
+            shard.lock().begin(keys.clone());
+        }
+        for ((hash, key), _) in &records {
+            self.shard(*hash).begin(key.clone());
         }
         let written = write();
-        for (hash, entry) in records {
+        for ((hash, key), entry) in records {
             let mut shard = self.shard(hash);
-            let is_known = shard.end(Some(hash)) && written.is_ok();
+            let is_known = shard.end(&key) && written.is_ok();
             match entry.filter(|_| is_known) {
                 Some(entry) => shard.entries.insert(hash, entry),
                 None => drop(shard.entries.remove(&hash)),
             }
         }
-        let stays = |_: &u64, entry: &Entry| !ranges.iter().any(|it| it.contains(&entry.key()));
-        for mut shard in swept.map(Mutex::lock) {
-            shard.entries.retain(stays);
-            shard.end(None);
+        for (shard, keys) in ranges {
+            let mut shard = shard.lock();
+            shard.entries.retain(|_, entry| !keys.contain(entry.key()));
+            shard.end(&keys);
         }
         written
     }

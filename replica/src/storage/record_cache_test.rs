@@ -107,7 +107,10 @@ fn a_deleted_range_takes_only_its_own_keys() {
     for key in keys {
         write(&cache, put(key, "1"));
     }
-    write(&cache, delete_range("b", "c"));
+    write_while(&cache, delete_range("b", "c"), || {
+        write(&cache, put("a", "2"));
+        assert_eq!(kept(&cache, "a"), Some("2".into()), "also meanwhile");
+    });
     let left = keys.map(|key| kept(&cache, key).is_some());
     assert_eq!(left, [true, false, false, true]);
 }
