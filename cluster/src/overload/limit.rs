@@ -8,7 +8,7 @@
 //!
 //! This is the rule of TCP Vegas (Brakmo & Peterson, 1995), applied to the minimum over an interval as in CoDel
 //! (Nichols & Jacobson, 2012): a burst, or a disk that stalls for a moment, does not count as a queue. The
-//! requests that gather meanwhile may take several windows to work off, so a queue is left alone for a second while
+//! requests that gather meanwhile may take several windows to work off, so a queue is left alone for [`GRACE`] while
 //! there is room for it.
 
 use std::time::Duration;
@@ -24,8 +24,8 @@ const LONGEST_LINE: Duration = Duration::from_millis(50);
 /// Shortest window of time that is evaluated.
 const WINDOW: Duration = Duration::from_millis(250);
 
-/// Number of windows in a row in which a queue may be too long before the limit is reduced, unless it is reached.
-const GRACE_WINDOWS: u32 = 4;
+/// Time for which a queue may be too long before the limit is reduced, unless that is reached.
+const GRACE: Duration = Duration::from_millis(1200);
 
 /// The limit while there is no queue. It leaves room for the requests that gather during a short stall.
 const USUAL: f64 = 1024.0;
@@ -47,8 +47,8 @@ pub(super) struct ConcurrencyLimit {
     limit: f64,
     /// Latency of the quickest requests without a queue; `None`: no window has ended yet.
     unhindered: Option<Duration>,
-    /// Number of windows in a row in which the queue was too long.
-    long_for: u32,
+    /// Start of the window since which the queue has been too long; `None`: it is not.
+    long_since: Option<Instant>,
     opened: Instant,
     window: Latencies,
     /// Most concurrent requests in this window, including a refused one.
@@ -62,7 +62,7 @@ impl ConcurrencyLimit {
             bounds,
             limit: 0.0,
             unhindered: None,
-            long_for: 0,
+            long_since: None,
             opened: now,
             window: Latencies::new(),
             most_at_once: 0,
@@ -94,7 +94,7 @@ impl ConcurrencyLimit {
         if age < WINDOW || self.window.count() < ENOUGH {
             return false;
         }
-        self.follow(self.window.p10());
+        self.follow(self.window.p10(), now);
         self.opened = now;
         self.window = Latencies::new();
         self.most_at_once = 0;
@@ -102,14 +102,14 @@ impl ConcurrencyLimit {
     }
 
     /// Adjusts the limit after a window. `quickest`: 10th percentile of its latencies.
-    fn follow(&mut self, quickest: Duration) {
+    fn follow(&mut self, quickest: Duration, now: Instant) {
         let least = self.unhindered.unwrap_or(quickest).min(quickest);
         self.unhindered = Some(least);
         let (line, most) = (quickest.saturating_sub(least), self.most_at_once as f64);
         let has_refused = self.most_at_once > self.get();
         if line > LONGEST_LINE {
-            self.long_for = self.long_for.saturating_add(1);
-            if self.long_for <= GRACE_WINDOWS && !has_refused {
+            let since = *self.long_since.get_or_insert(self.opened);
+            if now < since + GRACE && !has_refused {
                 return;
             }
             if self.get() <= self.bounds.lowest {
@@ -120,7 +120,7 @@ impl ConcurrencyLimit {
             let room = (least + LONGEST_LINE).as_secs_f64() / quickest.as_secs_f64();
             return self.set(self.limit.min(most) * room);
         }
-        self.long_for = 0;
+        self.long_since = None;
         let wanted = if has_refused {
             f64::INFINITY // somebody was turned away, and not for a line
         } else {

@@ -67,6 +67,16 @@ fn when_the_rush_is_over_the_usual_limit_is_back() {
     assert_eq!(limit.get(), 1024);
 }
 
+#[test]
+fn a_line_that_lasts_lowers_the_limit_before_that_is_reached() {
+    let mut limit = ConcurrencyLimit::new(BOUNDS, Instant::now());
+    windows(&mut limit, 1, |_| MS);
+    windows(&mut limit, 4, |_| 400 * MS);
+    assert_eq!(limit.get(), 1024);
+    windows(&mut limit, 1, |_| 400 * MS);
+    assert_eq!(limit.get(), BOUNDS.lowest);
+}
+
 proptest! {
     #[test]
     fn it_stays_within_its_bounds(seconds in prop::collection::vec((0.0..100.0_f64, 0..10_000_usize), 0..50)) {
