@@ -17,6 +17,10 @@ const SIZES: usize = 64;
 /// Fewest samples for a result. With fewer, a single outlier would be the 99th percentile.
 const LEAST_SAMPLES: u64 = 100;
 
+/// Fewest samples for a result if most of them took [`VERY_LONG`]. Such a disk may never get to [`LEAST_SAMPLES`].
+const LEAST_LONG_SAMPLES: u64 = 5;
+const VERY_LONG: Duration = Duration::from_millis(200);
+
 /// Counts of recent durations by size: see the module.
 #[derive(Debug, Clone)]
 pub(super) struct Window {
@@ -46,7 +50,9 @@ impl Window {
         let counts = self.present.iter().zip(&self.before);
         let counts: Vec<u64> = counts.map(|(one, other)| one + other).collect();
         let all: u64 = counts.iter().sum();
-        if all < LEAST_SAMPLES {
+        let long: u64 = counts[size_of(VERY_LONG)..].iter().sum();
+        let is_plain_to_see = all >= LEAST_LONG_SAMPLES && 2 * long > all;
+        if all < LEAST_SAMPLES && !is_plain_to_see {
             return None;
         }
         let mut longer = all;
@@ -116,6 +122,17 @@ mod tests {
         assert!(window.p99(now).unwrap() < MILLI * 2);
         window.add(now, MILLI * 1000);
         assert!(window.p99(now).unwrap() >= MILLI * 1000);
+    }
+
+    #[test]
+    fn a_disk_that_is_too_slow_for_many_samples_has_a_figure_all_the_time() {
+        let (mut now, took) = (Instant::now(), MILLI * 2200);
+        let mut window = Window::new(now);
+        for samples in 1..200 {
+            now += took;
+            window.add(now, took);
+            assert_eq!(window.p99(now) >= Some(took), samples >= 5, "{samples}");
+        }
     }
 
     #[test]
