@@ -118,6 +118,8 @@ tests:
     input_series:
       - {series: 'annulus_node_clock_doubtful{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '1x800'}
       - {series: 'annulus_node_clock_doubtful{namespace="shop",kvcluster="well",pod="well-0"}', values: '1x2 0x800'}
+      - {series: 'annulus_node_clock_doubtful{namespace="shop",kvcluster="well",pod="empty-0"}', values: '1x800'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="well",pod="empty-0"}', values: '0x800'}
     promql_expr_test:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusClockWrong",alertstate="firing"})'
         eval_time: 10m

@@ -50,7 +50,10 @@ impl Health {
                 _ => Room::Enough,
             },
             disk_slow: answer.disk_slow,
-            clock_wrong: !answer.clock_problem.is_empty() && answer.uptime_ms >= CLOCK_COMPARED_MS,
+            // Without a placement it knows nobody to compare its clock with.
+            clock_wrong: !answer.clock_problem.is_empty()
+                && answer.epoch > 0
+                && answer.uptime_ms >= CLOCK_COMPARED_MS,
             certificate_expired: !answer.certificate_expired.is_empty(),
             unsound: answer.vnodes_unsound,
             hung: hung.filter_map(|peer| peer.node_id.parse().ok()).collect(),
@@ -81,6 +84,7 @@ mod tests {
         let mut answer = GetStatusResponse {
             disk_room: "no_values".into(),
             clock_problem: "compared with 0 other nodes".into(),
+            epoch: 1,
             uptime_ms: 5_000,
             peers: vec![hung, PeerStatus::default()],
             ..GetStatusResponse::default()
@@ -91,6 +95,8 @@ mod tests {
         assert!(!health.clock_wrong, "it has just started");
         answer.uptime_ms = CLOCK_COMPARED_MS;
         assert!(Health::of(&answer).clock_wrong);
+        answer.epoch = 0;
+        assert!(!Health::of(&answer).clock_wrong, "it waits to join");
         assert_eq!(
             Health::of(&GetStatusResponse::default()),
             Health::default(),

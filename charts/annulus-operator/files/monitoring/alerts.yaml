@@ -68,7 +68,7 @@ groups:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} takes ten times as long as the others'''
           description: 'The disk takes ten times as long as the others''. Its node is asked last meanwhile. Look at the machine and the volume.'
       - alert: AnnulusClockWrong
-        expr: annulus_node_clock_doubtful == 1
+        expr: annulus_node_clock_doubtful == 1 unless annulus_node_ring_epoch == 0
         for: 5m
         labels: {severity: warning}
         annotations:
