@@ -28,8 +28,6 @@ mod presence;
 mod progress;
 mod target;
 
-use std::collections::BTreeMap;
-
 use annulus_ring::{Advance, Batch, Change, Placement, PlanError, RoundError, advance, next_batch};
 
 pub use approval::PlanSummary;
@@ -96,16 +94,6 @@ pub struct Moving {
     pub cancellable: bool,
     /// Reason why there is no plan, if there is none. Moves under way go on.
     pub problem: Option<RoundError>,
-}
-
-/// Returns the members whose disk was lost with its machine, by name. The value says what keeps the member from getting
-/// another disk; `None` if it can get one now.
-pub(crate) fn stranded(
-    ring: &Placement,
-    observed: &Observed,
-    desired: &Desired,
-) -> BTreeMap<String, Option<String>> {
-    losses(ring, observed, desired).stranded
 }
 
 /// Returns the change that is under way, if any, and the placement of the next epoch, if there is one now.
@@ -218,7 +206,7 @@ fn waits(target: &Target, losses: &Losses, stages: &Advance, observed: &Observed
     let mut waits: Vec<String> = problems.collect();
     waits.extend(stages.waits.iter().map(ToString::to_string));
     waits.extend(target.waits.iter().cloned());
-    waits.extend(losses.waits.iter().cloned());
+    waits.extend(losses.waits.values().cloned());
     waits
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use annulus_ring::{Node, Placement, RingEpoch};
+use annulus_ring::{Node, NodeId, Placement, RingEpoch};
 use thiserror::Error;
 
 use crate::adopting::adopt;
-use crate::moving::{Moving, look, stranded};
+use crate::moving::{Moving, look, losses};
 use crate::report::{HeldPlacement, NodeReport};
 use crate::view::{Desired, Observed, ObservedNode};
 
@@ -68,6 +68,10 @@ pub enum Finding {
     Replaced {
         /// Name of the node.
         node: String,
+        /// Identity of the disk that was lost.
+        lost: NodeId,
+        /// Reason why its copies are not made anew yet, as text; `None` if nothing stands in the way.
+        wait: Option<String>,
     },
     /// The machine that had the node's disk is gone.
     MachineGone {
@@ -180,6 +184,7 @@ fn remove_surplus(observed: &Observed, surplus: &[&String]) -> Step {
 /// Decides the step when a placement is recorded, which every member is to hold.
 fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
     let mut findings: Vec<Finding> = other_shape(ring, desired).into_iter().collect();
+    let losses = losses(ring, observed, desired);
     let mut behind = Vec::new();
     let mut is_old = false;
     for (name, report) in reports(observed) {
@@ -188,8 +193,10 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
             Standing::Behind if observed.offered.contains(name) => {}
             Standing::Behind => behind.push(name.to_owned()),
             Standing::Ahead => is_old = true,
-            Standing::Replaced => findings.push(Finding::Replaced {
+            Standing::Replaced(lost) => findings.push(Finding::Replaced {
                 node: name.to_owned(),
+                lost,
+                wait: losses.waits.get(&lost).cloned(),
             }),
             Standing::Foreign => findings.push(Finding::ForeignDisk {
                 node: name.to_owned(),
@@ -228,7 +235,7 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
             moving: None,
         };
     }
-    let gone = stranded(ring, observed, desired).into_iter();
+    let gone = losses.stranded.into_iter();
     findings.extend(gone.map(|(node, wait)| Finding::MachineGone { node, wait }));
     let (moving, next) = look(ring, observed, desired);
     let surplus = surplus(ring, observed, desired);
@@ -270,7 +277,7 @@ enum Standing {
     Ahead,
     /// Neither the node's name nor its disk is in the placement: it was added to the spec after the founding.
     NoMember,
-    Replaced,
+    Replaced(NodeId),
     Foreign,
     Contradicts,
 }
@@ -284,8 +291,10 @@ fn standing(ring: &Placement, name: &str, report: &NodeReport) -> Standing {
     }
     match (ring.node_by_id(report.id), report.holds) {
         (_, Some(held)) if held.epoch > ring.epoch() => Standing::Ahead,
-        (None, _) if ring.nodes().iter().any(|node| node.name == name) => Standing::Replaced,
-        (None, _) => Standing::NoMember,
+        (None, _) => {
+            let member = ring.nodes().iter().find(|node| node.name == name);
+            member.map_or(Standing::NoMember, |member| Standing::Replaced(member.id))
+        }
         (Some(member), _) if member.name != name => Standing::Foreign,
         (Some(_), Some(held)) if held.epoch == ring.epoch() => {
             if held.fingerprint == ring.fingerprint() {

@@ -228,7 +228,7 @@ fn an_empty_node_0_never_founds_a_second_ring() {
     world.wipe(0);
     let plan = world.settle();
     assert_eq!(plan.step, Step::Hold);
-    assert_eq!(plan.findings, vec![Finding::Replaced { node: name(0) }]);
+    assert!(matches!(&plan.findings[..], [Finding::Replaced { node, .. }] if *node == name(0)));
     assert_eq!(
         world.disks[&name(0)].placement,
         None,

@@ -472,19 +472,12 @@ fn disks(world: &World, round: &Round) -> Vec<(Reason, String)> {
     let findings = plan
         .map(|plan| plan.findings.as_slice())
         .unwrap_or_default();
-    // Returns what the replacement of a node waits for. Such texts begin with the node's name.
-    let when = |node: &String| {
-        let waits = moving(round).map(|moving| moving.waits.as_slice());
-        let mut waits = waits.unwrap_or_default().iter();
-        let wait = waits.find_map(|wait| wait.strip_prefix(&format!("{node} lost its disk; ")));
-        wait.unwrap_or("it is being replaced").to_owned()
-    };
     let disk = |finding: &Finding| match finding {
-        Finding::Replaced { node } => Some((
+        Finding::Replaced { node, lost, wait } => Some((
             Reason::NodeReplaced,
             format!(
-                "{node} lost its disk and runs on an empty one; {}",
-                when(node)
+                "{node} lost its disk and runs on an empty one; {} (the lost identity is {lost})",
+                wait.as_deref().map_or("it is being replaced", when)
             ),
         )),
         Finding::MachineGone { node, wait } => Some((
@@ -513,11 +506,14 @@ fn ending_disks(world: &World) -> impl Iterator<Item = (Reason, String)> {
 
 fn with_its_machine(node: &str, wait: Option<&str>, world: &World) -> String {
     let machine = world.nodes.get(node).and_then(NodeView::machine);
-    let wait = wait.map_or("it gets an empty one", |wait| {
-        wait.split_once("; ").map_or(wait, |(_, when)| when)
-    });
+    let wait = wait.map_or("it gets an empty one", when);
     let machine = machine.unwrap_or_default();
     format!("the disk of {node} went with the machine {machine}, which is gone; {wait}")
+}
+
+/// Returns when a lost disk is replaced, out of a text that first says whose it is.
+fn when(wait: &str) -> &str {
+    wait.split_once("; ").map_or(wait, |(_, when)| when)
 }
 
 fn waiting_for(

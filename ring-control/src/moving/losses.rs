@@ -34,7 +34,7 @@ pub struct Losses {
     /// disk; `None` if its claim is to be given up now. They are replaced once they have another disk.
     pub stranded: BTreeMap<String, Option<String>>,
     /// Reasons why lost members are not replaced yet, as texts.
-    pub waits: Vec<String>,
+    pub waits: BTreeMap<NodeId, String>,
 }
 
 impl Losses {
@@ -96,7 +96,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
             losses.replaced.insert(member.id);
         } else {
             let wait = why_not_yet(member, observed, desired, brake.as_deref());
-            losses.waits.push(wait);
+            losses.waits.insert(member.id, wait);
         }
     }
     losses

@@ -189,7 +189,11 @@ fn a_lost_disk_is_replaced_after_its_time_and_not_before() {
     world.rounds(5);
     assert_eq!(world.ring.epoch(), RingEpoch::FIRST, "it may come back");
     let plan = world.plan();
-    assert_eq!(plan.findings, [Finding::Replaced { node: name(1) }]);
+    let (node, lost, after) = (name(1), old, REPLACE_AFTER.as_secs());
+    let wait = Some(format!(
+        "{node} lost its disk; it is replaced {after} s after that"
+    ));
+    assert_eq!(plan.findings, [Finding::Replaced { node, lost, wait }]);
     world.wait(REPLACE_AFTER);
     assert_eq!(world.moving().kind, Kind::Replace);
     world.settle();

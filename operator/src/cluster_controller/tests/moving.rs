@@ -152,6 +152,11 @@ async fn a_lost_disk_is_replaced_when_its_time_is_over() {
         lab.condition("Degraded"),
         ("True".into(), "NodeReplaced".into())
     );
+    let (message, when) = (lab.message("Degraded"), "it is replaced 900 s after that");
+    assert!(
+        message.contains(when) && message.contains(&lost),
+        "{message}"
+    );
     assert_eq!(lab.ring().unwrap().spec.epoch, 1);
     pass(900);
     lab.settle().await;
