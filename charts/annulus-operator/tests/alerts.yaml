@@ -38,6 +38,16 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusOverloaded",alertstate="firing"})'
         eval_time: 20m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusCopiesNotSpread: a cluster on one machine never was'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="TopologySatisfied"}', values: '1x10 0x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="TopologySatisfied"}', values: '1x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="small",condition="TopologySatisfied"}', values: '0x800'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusCopiesNotSpread",alertstate="firing"})'
+        eval_time: 60m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
   - name: 'AnnulusStalled'
     interval: 1m
     input_series:

@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: a node or a disk is missing, or something is wrong with one'
           description: 'Requests go on, and writes that are missed are kept. See why the node or its disk is away. Lose no further node.'
+      - alert: AnnulusCopiesNotSpread
+        expr: annulus_operator_cluster_condition{condition="TopologySatisfied"} == 0 and on (namespace, kvcluster) max_over_time(annulus_operator_cluster_condition{condition="TopologySatisfied"}[7d]) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: copies of the same keys share a machine or a zone'
+          description: 'Copies that were spread now share a machine or a zone, and one failure may take their quorum. Add a machine where one is missing, and move a node there.'
       - alert: AnnulusDiskNearlyFull
         expr: annulus_node_disk_free_bytes / annulus_node_disk_total_bytes < 0.1
         for: 5m

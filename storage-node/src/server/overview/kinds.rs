@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 26] = [
+static KINDS: [Kind; 27] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -61,6 +61,12 @@ static KINDS: [Kind; 26] = [
         severity: Severity::Warning,
         means: "Requests go on, and writes that are missed are kept.",
         to_do: "See why the node or its disk is away. Lose no further node.",
+    },
+    Kind {
+        id: "AnnulusCopiesNotSpread",
+        severity: Severity::Warning,
+        means: "Copies that were spread now share a machine or a zone, and one failure may take their quorum.",
+        to_do: "Add a machine where one is missing, and move a node there.",
     },
     Kind {
         id: "AnnulusSuspect",
