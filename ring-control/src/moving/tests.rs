@@ -300,7 +300,11 @@ fn the_brake_holds_while_more_than_one_domain_looks_unhealthy() {
     )
     .waits;
     assert!(
-        waits[0].contains("more than one failure domain"),
+        waits
+            .values()
+            .next()
+            .unwrap()
+            .contains("more than one failure domain"),
         "{waits:?}"
     );
     world.disk(1).up = true;

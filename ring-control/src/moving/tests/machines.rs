@@ -13,7 +13,7 @@ impl World {
     /// Returns the reason why a node whose machine is gone keeps its claim; `None` if the claim is to be given up now.
     fn kept(&self, node: usize) -> Option<String> {
         let observed = self.observed(&BTreeSet::new());
-        let mut stranded = stranded(&self.ring, &observed, &self.desired);
+        let mut stranded = losses(&self.ring, &observed, &self.desired).stranded;
         stranded.remove(&name(node)).expect("its machine is gone")
     }
 }
@@ -45,7 +45,7 @@ fn while_a_copy_is_away_or_mended_no_disk_with_another_one_is_given_up() {
     let nodes = observed.nodes.values_mut();
     let reports = nodes.filter_map(|node| node.report.as_mut());
     reports.for_each(|report| report.mending = 1);
-    let stranded = stranded(&world.ring, &observed, &world.desired);
+    let stranded = losses(&world.ring, &observed, &world.desired).stranded;
     assert!(stranded[&name(0)].is_some(), "mended");
 }
 
