@@ -1,6 +1,6 @@
 //! Derives the conditions of a cluster from the facts.
 
-use annulus_ring_control::Moving;
+use annulus_ring_control::{Kind, Moving};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::status::ailment::Ailment;
@@ -250,8 +250,21 @@ fn degraded(facts: &Facts) -> Verdict {
             format!("not serving: {}", facts.missing()),
         ),
         (Some(_), Some((reason, nodes))) => verdict(true, reason, nodes),
+        (Some(ring), None) if ring.availability.below_full > 0 && is_replacing(facts) => {
+            verdict(true, Reason::CopiesMissing, REMADE)
+        }
         (Some(_), None) => if_told(facts, verdict(false, Reason::AsDesired, "")),
     }
+}
+
+/// Why copies are missing although all nodes serve.
+const REMADE: &str = "the copies of a lost disk are being made anew";
+
+fn is_replacing(facts: &Facts) -> bool {
+    facts
+        .moving
+        .as_ref()
+        .is_some_and(|moving| moving.kind == Kind::Replace)
 }
 
 fn fully_replicated(facts: &Facts) -> Verdict {
@@ -261,10 +274,14 @@ fn fully_replicated(facts: &Facts) -> Verdict {
             false,
             Reason::CopiesMissing,
             format!(
-                "{} of {} partitions lack a copy; not serving: {}",
+                "{} of {} partitions lack a copy; {}",
                 ring.availability.below_full,
                 ring.availability.partitions,
-                facts.missing()
+                if facts.all_ready() && is_replacing(facts) {
+                    REMADE.to_owned()
+                } else {
+                    format!("not serving: {}", facts.missing())
+                }
             ),
         ),
         Some(_) => {

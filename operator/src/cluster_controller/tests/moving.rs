@@ -159,6 +159,15 @@ async fn a_lost_disk_is_replaced_when_its_time_is_over() {
     );
     assert_eq!(lab.ring().unwrap().spec.epoch, 1);
     pass(900);
+    let mut reasons = Vec::new();
+    while lab.condition("FullyReplicated").1 == "CopiesMissing" && reasons.len() < 200 {
+        let (status, reason) = lab.condition("Degraded");
+        assert_eq!(status, "True", "after {reasons:?}");
+        reasons.push(reason);
+        let _ = lab.run().await;
+        pass(1);
+    }
+    assert!(reasons.contains(&"CopiesMissing".to_owned()), "{reasons:?}");
     lab.settle().await;
     assert_eq!(lab.members(), names(4));
     let nodes = lab.ring().unwrap().spec.nodes;
