@@ -1,0 +1,323 @@
+//! Tests of RocksDB as a storage engine.
+
+use annulus_ring::PartitionId;
+
+use super::*;
+use crate::storage::rocks_options::Compaction;
+use crate::storage::{conformance, key_encoding};
+
+fn small() -> RocksOptions {
+    RocksOptions {
+        memtable_bytes: 1 << 20,
+        block_cache_bytes: 1 << 20,
+        ..RocksOptions::default()
+    }
+}
+
+/// A directory that is deleted when this is dropped.
+struct Temporary {
+    engine: RocksEngine,
+    _directory: tempfile::TempDir,
+}
+
+impl Temporary {
+    fn open(options: &RocksOptions) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self {
+            engine: RocksEngine::open(directory.path(), options).unwrap(),
+            _directory: directory,
+        }
+    }
+}
+
+impl Engine for Temporary {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.engine.get(space, key)
+    }
+    fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
+        self.engine.get_in_memory(space, key)
+    }
+    fn write(&self, batch: &Batch, persistence: Persistence) -> Result<(), EngineError> {
+        self.engine.write(batch, persistence)
+    }
+    fn scan(
+        &self,
+        space: Space,
+        range: &KeyRange,
+        limit: ScanLimit,
+    ) -> Result<Vec<Entry>, EngineError> {
+        self.engine.scan(space, range, limit)
+    }
+    fn scan_back(
+        &self,
+        space: Space,
+        range: &KeyRange,
+        limit: ScanLimit,
+    ) -> Result<Vec<Entry>, EngineError> {
+        self.engine.scan_back(space, range, limit)
+    }
+    fn flush(&self) -> Result<(), EngineError> {
+        self.engine.flush()
+    }
+    fn drop_files(&self, space: Space, range: &KeyRange) -> Result<(), EngineError> {
+        self.engine.drop_files(space, range)
+    }
+    fn limit_cache(&self, bytes: u64) -> Result<(), EngineError> {
+        self.engine.limit_cache(bytes)
+    }
+    fn sequence(&self) -> u64 {
+        self.engine.sequence()
+    }
+    fn estimates(&self) -> EngineEstimates {
+        self.engine.estimates()
+    }
+}
+
+#[test]
+fn rocksdb_keeps_the_promises_of_an_engine() {
+    conformance::run(|| Temporary::open(&small()));
+}
+
+#[test]
+fn so_it_does_with_universal_compaction_and_blob_files() {
+    let options = RocksOptions {
+        compaction: Compaction::Universal,
+        blob_min_bytes: Some(8),
+        ..small()
+    };
+    conformance::run(|| Temporary::open(&options));
+}
+
+#[test]
+fn so_it_does_without_a_record_cache() {
+    let options = RocksOptions {
+        record_cache_bytes: 0,
+        ..small()
+    };
+    conformance::run(|| Temporary::open(&options));
+}
+
+#[test]
+fn a_record_that_was_written_lately_needs_no_disk_after_a_flush() {
+    let engine = Temporary::open(&small());
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"k"[..], &b"v"[..]);
+    engine.write(&batch, Persistence::Buffered).unwrap();
+    engine.flush().unwrap();
+    let found = engine.get_in_memory(Space::Data, b"k");
+    assert_eq!(found, Ok(InMemory::Known(Some("v".into()))));
+}
+
+#[test]
+fn a_lookup_beside_a_writer_is_never_behind_an_earlier_scan() {
+    let engine = Temporary::open(&small());
+    let one = ScanLimit {
+        entries: 1,
+        bytes: 1,
+    };
+    std::thread::scope(|threads| {
+        let writer = threads.spawn(|| {
+            for count in 0..20_000_u32 {
+                let mut batch = Batch::new();
+                batch.put(Space::Data, &b"k"[..], count.to_be_bytes().to_vec());
+                engine.write(&batch, Persistence::Buffered).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            let scanned = engine.scan(Space::Data, &KeyRange::default(), one);
+            let scanned = scanned.unwrap().pop().map(|entry| entry.value);
+            assert!(engine.get(Space::Data, b"k").unwrap() >= scanned);
+        }
+    });
+}
+
+#[test]
+fn one_directory_has_one_user() {
+    let directory = tempfile::tempdir().unwrap();
+    let _first = RocksEngine::open(directory.path(), &small()).unwrap();
+    let second = RocksEngine::open(directory.path(), &small());
+    assert!(matches!(second.err(), Some(EngineError::InUse { .. })));
+}
+
+/// Files are opened when they are first read, if there are many: most losses show long after the start.
+#[test]
+fn a_table_that_is_gone_is_damage_but_a_database_that_is_gone_is_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let tables = 24_u32; // RocksDB opens 16 of them at the start
+    for number in 0..tables {
+        let mut batch = Batch::new();
+        batch.put(Space::Cache, number.to_be_bytes().to_vec(), &b"v"[..]);
+        engine.write(&batch, Persistence::Synced).unwrap();
+        engine.flush().unwrap();
+    }
+    drop(engine);
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    for file in std::fs::read_dir(directory.path()).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|kind| kind == "sst") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    let failures = || -> Vec<_> {
+        let read = |number: u32| engine.get(Space::Cache, &number.to_be_bytes());
+        (0..tables)
+            .filter_map(|number| read(number).err())
+            .collect()
+    };
+    let is_damage = |error: &EngineError| matches!(error, EngineError::Corruption { .. });
+    let found = failures();
+    assert!(
+        !found.is_empty() && found.iter().all(is_damage),
+        "{found:?}"
+    );
+    std::fs::remove_file(directory.path().join("CURRENT")).unwrap();
+    let found = failures();
+    assert!(
+        !found.is_empty() && !found.iter().any(is_damage),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn the_table_of_versions_names_the_rocksdb_that_is_linked() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(RocksEngine::open(directory.path(), &small()).unwrap());
+    let files = std::fs::read_dir(directory.path()).unwrap();
+    let options = files
+        .map(|file| file.unwrap())
+        .find(|file| file.file_name().to_string_lossy().starts_with("OPTIONS-"));
+    let options = std::fs::read_to_string(options.unwrap().path()).unwrap();
+    let linked = format!("rocksdb_version={}\n", crate::versions::ROCKSDB);
+    assert!(options.contains(&linked), "{linked}{options}");
+}
+
+#[test]
+fn what_left_memory_is_not_taken_for_absent() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"k"[..], &b"v"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine.flush().unwrap();
+    drop(engine);
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    assert_eq!(
+        engine.get_in_memory(Space::Data, b"k"),
+        Ok(InMemory::NeedsDisk)
+    );
+    assert_eq!(
+        engine.get(Space::Data, b"k").unwrap().as_deref(),
+        Some(&b"v"[..])
+    );
+    let in_memory = engine.get_in_memory(Space::Data, b"k").unwrap();
+    assert_eq!(in_memory, InMemory::Known(Some(Bytes::from_static(b"v"))));
+}
+
+/// Writes large values to several partitions, and then deletes some of them like replicas that are no longer
+/// held.
+#[test]
+fn the_space_of_large_values_comes_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let (partitions, kept, rounds) = (8_u16, 2_u16, 300_u32);
+    for round in 0..rounds {
+        let mut batch = Batch::new();
+        for partition in 0..partitions {
+            let prefix = key_encoding::partition_range(PartitionId(partition)).start;
+            let key = [&prefix[..], &round.to_be_bytes()].concat();
+            batch.put(Space::Data, key, noise(u64::from(round)));
+        }
+        engine.write(&batch, Persistence::Synced).unwrap();
+    }
+    engine.flush().unwrap();
+    let full = used(directory.path());
+    let deleted = (kept..partitions).map(|at| key_encoding::partition_range(PartitionId(at)));
+    for range in deleted.clone() {
+        let mut batch = Batch::new();
+        let end = range.end.clone().unwrap();
+        batch.delete_range(Space::Data, range.start.clone(), end);
+        engine.write(&batch, Persistence::Synced).unwrap();
+        engine.drop_files(Space::Data, &range).unwrap();
+        engine.write(&batch, Persistence::Synced).unwrap();
+    }
+    let deleted: Vec<_> = deleted.collect();
+    engine.compact(Space::Data, &deleted).unwrap();
+    let left = used(directory.path());
+    let fair = full * u64::from(kept) / u64::from(partitions);
+    assert!(
+        left < fair * 3 / 2,
+        "{left} of {full} bytes are used, {fair} are needed"
+    );
+}
+
+#[test]
+fn of_caches_what_was_written_first_goes_first_and_stays_away() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let key = |round: u32| Bytes::copy_from_slice(&round.to_be_bytes());
+    let write = |round: u32| {
+        let mut batch = Batch::new();
+        batch.put(Space::Cache, key(round), noise(u64::from(round)));
+        batch.put(Space::Data, key(round), Bytes::new());
+        engine.write(&batch, Persistence::Buffered).unwrap();
+    };
+    let has = |space, round| engine.get(space, &key(round)).unwrap().is_some();
+    engine.limit_cache(4 << 20).unwrap();
+    for round in 0..1000 {
+        write(round);
+    }
+    engine.flush().unwrap();
+    // RocksDB deletes files in the background.
+    let patience = WaitForCompactOptions::default();
+    engine.db.wait_for_compact(&patience).unwrap();
+    assert!(engine.estimates().cache_bytes <= 4 << 20);
+    assert!(!has(Space::Cache, 0) && has(Space::Cache, 999));
+    assert!(has(Space::Data, 0), "other spaces keep what they have");
+    drop(engine);
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    assert!(engine.get(Space::Cache, &key(999)).unwrap().is_some());
+    assert!(engine.get(Space::Cache, &key(0)).unwrap().is_none());
+}
+
+#[test]
+fn a_small_cache_does_not_lose_all_that_it_has_at_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    engine.limit_cache(1 << 20).unwrap();
+    for round in 0..200_u32 {
+        let mut batch = Batch::new();
+        let key = round.to_be_bytes().to_vec();
+        batch.put(Space::Cache, key, noise(u64::from(round)));
+        engine.write(&batch, Persistence::Buffered).unwrap();
+    }
+    engine.flush().unwrap();
+    let patience = WaitForCompactOptions::default();
+    engine.db.wait_for_compact(&patience).unwrap();
+    let has = |round: &u32| engine.get(Space::Cache, &round.to_be_bytes()).unwrap();
+    let held = (0..200).filter(|round| has(round).is_some()).count();
+    assert!((16..=32).contains(&held), "{held} of 32 that have room");
+}
+
+/// Returns 32 KiB that can't be compressed.
+fn noise(seed: u64) -> Vec<u8> {
+    let mut state = seed;
+    let words = std::iter::repeat_with(|| {
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (state >> 32) as u32
+    });
+    words.take(8 * 1024).flat_map(u32::to_be_bytes).collect()
+}
+
+/// Returns the size of all table and blob files, in bytes.
+fn used(directory: &Path) -> u64 {
+    let files = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    let tables = files.filter(|file| {
+        let name = file.path();
+        name.extension()
+            .is_some_and(|kind| kind == "sst" || kind == "blob")
+    });
+    tables.map(|file| file.metadata().unwrap().len()).sum()
+}
