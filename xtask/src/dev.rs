@@ -8,10 +8,6 @@ use anyhow::{Context, Result};
 use crate::cache::{root, target};
 use crate::steps::{cargo, execute};
 
-/// The packages that tests optimise for the sake of simulations. That takes minutes, again after each change, and a ring
-/// for trying things out can do without.
-const UNOPTIMISED: [&str; 3] = ["annulus-replica", "annulus-cluster", "annulus-node"];
-
 /// Builds the node and the command, then replaces this process by a local ring of three nodes. Returns only on failure.
 pub(crate) fn run() -> Result<()> {
     let annulus = target().join("debug/annulus");
@@ -21,19 +17,19 @@ pub(crate) fn run() -> Result<()> {
         );
     }
     execute(&mut build())?;
-    println!("these nodes are not optimised; `make bench` measures the real ones");
     let failed = Command::new(&annulus).arg("dev").current_dir(root()).exec();
     Err(failed).with_context(|| format!("start {}", annulus.display()))
 }
 
 /// Returns the command that builds the programs of a local ring.
-fn build() -> Command {
-    let mut command = cargo(&["build", "--workspace", "--locked"]);
-    command.args(["--bin", "annulus", "--bin", "annulus-node"]);
-    for package in UNOPTIMISED {
-        command.arg(format!(
-            "--config=profile.dev.package.{package}.opt-level=0"
-        ));
-    }
-    command
+pub(crate) fn build() -> Command {
+    cargo(&[
+        "build",
+        "--workspace",
+        "--locked",
+        "--bin",
+        "annulus",
+        "--bin",
+        "annulus-node",
+    ])
 }
