@@ -187,7 +187,7 @@ impl RecordCache {
         for change in changes {
             match change {
                 Change::Put(Space::Data, key, record) => {
-                    records.push((one(key), Entry::of(key, record)))
+                    records.push((one(key), Entry::of(key, record)));
                 }
                 Change::Delete(Space::Data, key) => records.push((one(key), None)),
                 Change::DeleteRange(Space::Data, start, end) => {
