@@ -47,7 +47,7 @@ buildah_stored() { buildah --storage-driver vfs --root "$CACHE/buildah" --runroo
 # Kubernetes carries the source of its own pause program.
 context_of_pause() {
   local module
-  module=$(cd "$LAB_DIR/tools" && go list -m -f '{{.Dir}}' k8s.io/kubernetes)
+  module=$(cd "$LAB_DIR/tools" && go mod download k8s.io/kubernetes && go list -m -f '{{.Dir}}' k8s.io/kubernetes)
   gcc -static -Os -DVERSION=lab -o "$1/pause" "$module/build/pause/linux/pause.c"
   strip "$1/pause"
   printf 'FROM scratch\nCOPY pause /pause\nENTRYPOINT ["/pause"]\n' >"$1/Dockerfile"
