@@ -10,6 +10,7 @@
 //!
 //! Leaves to others: which records are evicted (`quick_cache`), and scans, which never look here.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 
@@ -36,29 +37,27 @@ const USUAL_ENTRY_BYTES: usize = 1024;
 pub(super) struct RecordCache {
     shards: [Mutex<Shard>; SHARDS],
     hasher: RandomState,
+    /// Largest record that is kept, in bytes.
+    max_record_bytes: usize,
 }
 
 struct Shard {
     /// Entries by the hashes of their keys. Keys with the same hash replace each other.
     entries: Cache<u64, Entry, ByBytes>,
-    /// The writes that are under way.
-    writes: Vec<Write>,
+    /// The writes of single keys that are under way, by the hashes of their keys.
+    writes: BTreeMap<u64, Writes>,
+    /// The ranges that are being deleted.
+    deletes: Vec<Range<Bytes>>,
     /// Number of writes that have begun or ended.
     version: u64,
 }
 
-/// A write that is under way.
-struct Write {
-    keys: Keys,
-    /// Whether another write may have changed the same key meanwhile. Only the engine knows which came last.
-    has_rival: bool,
-}
-
-/// The keys that a write changes.
-#[derive(Clone, PartialEq, Eq)]
-enum Keys {
-    One(Bytes),
-    Range(Range<Bytes>),
+/// The writes of one key that are under way.
+#[derive(Default)]
+struct Writes {
+    count: usize,
+    /// Whether two writes may have changed the key at the same time. Only the engine knows which came last.
+    have_overlapped: bool,
 }
 
 /// A key followed by its record, in one allocation.
@@ -76,56 +75,58 @@ impl Weighter<u64, Entry> for ByBytes {
 }
 
 impl Entry {
-    /// Copies a key and its record, so that no larger buffer is kept for them. `None`: the record is too large.
-    fn of(key: &[u8], record: &[u8]) -> Option<Self> {
-        (record.len() <= MAX_RECORD_BYTES).then(|| Self {
-            bytes: [key, record].concat().into(),
-            key_bytes: key.len(),
-        })
-    }
-
     fn key(&self) -> &[u8] {
         &self.bytes[..self.key_bytes]
     }
 }
 
-impl Keys {
-    fn contain(&self, key: &[u8]) -> bool {
-        match self {
-            Self::One(own) => own == key,
-            Self::Range(range) => (&range.start[..]..&range.end[..]).contains(&key),
-        }
-    }
-
-    /// Returns whether one of the two is a single key that the other contains. Ranges are only ever deleted, so their
-    /// order among each other does not matter.
-    fn collide(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::One(key), keys) | (keys, Self::One(key)) => keys.contain(key),
-            _ => false,
-        }
-    }
+fn contains(range: &Range<Bytes>, key: &[u8]) -> bool {
+    (&range.start[..]..&range.end[..]).contains(&key)
 }
 
 impl Shard {
-    fn is_written(&self, key: &[u8]) -> bool {
-        self.writes.iter().any(|write| write.keys.contain(key))
+    fn is_written(&self, hash: u64, key: &[u8]) -> bool {
+        self.writes.contains_key(&hash) || self.deletes.iter().any(|range| contains(range, key))
     }
 
-    fn begin(&mut self, keys: Keys) {
-        let mut has_rival = false;
-        for rival in self.writes.iter_mut().filter(|it| it.keys.collide(&keys)) {
-            (rival.has_rival, has_rival) = (true, true);
+    fn begin_write(&mut self, hash: u64, key: &[u8]) {
+        let overlaps = self.is_written(hash, key);
+        let writes = self.writes.entry(hash).or_default();
+        writes.count += 1;
+        writes.have_overlapped |= overlaps;
+        self.version += 1;
+    }
+
+    /// Ends a write. Its entry is kept if it was the key's only write.
+    fn end_write(&mut self, hash: u64, entry: Option<Entry>) {
+        let writes = self.writes.entry(hash).or_default();
+        writes.count -= 1;
+        match entry.filter(|_| !writes.have_overlapped) {
+            Some(entry) => self.entries.insert(hash, entry),
+            None => drop(self.entries.remove(&hash)),
         }
-        self.writes.push(Write { keys, has_rival });
+        if writes.count == 0 {
+            self.writes.remove(&hash);
+        }
         self.version += 1;
     }
 
-    /// Ends a write, and returns whether it was the only one of its keys.
-    fn end(&mut self, keys: &Keys) -> bool {
+    fn begin_delete(&mut self, range: &Range<Bytes>) {
+        // A hash does not tell whether its key is in the range.
+        for writes in self.writes.values_mut() {
+            writes.have_overlapped = true;
+        }
+        self.deletes.push(range.clone());
         self.version += 1;
-        let at = self.writes.iter().position(|write| write.keys == *keys);
-        at.is_some_and(|at| !self.writes.swap_remove(at).has_rival)
+    }
+
+    fn end_delete(&mut self, range: &Range<Bytes>) {
+        self.entries
+            .retain(|_, entry| !contains(range, entry.key()));
+        if let Some(at) = self.deletes.iter().position(|other| other == range) {
+            self.deletes.swap_remove(at);
+        }
+        self.version += 1;
     }
 }
 
@@ -136,13 +137,15 @@ impl RecordCache {
         let shard = |_| {
             Mutex::new(Shard {
                 entries: Cache::with_weighter(bytes / USUAL_ENTRY_BYTES, bytes as u64, ByBytes),
-                writes: Vec::new(),
+                writes: BTreeMap::new(),
+                deletes: Vec::new(),
                 version: 0,
             })
         };
         Self {
             shards: std::array::from_fn(shard),
             hasher: RandomState::new(),
+            max_record_bytes: bytes.min(MAX_RECORD_BYTES),
         }
     }
 
@@ -161,13 +164,13 @@ impl RecordCache {
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(hash);
         let kept = shard.entries.get(&hash).filter(|kept| kept.key() == key);
-        let quiet_at = (!shard.is_written(key)).then_some(shard.version);
+        let quiet_at = (!shard.is_written(hash, key)).then_some(shard.version);
         if let (Some(kept), Some(_)) = (kept, quiet_at) {
             return Ok(Some(kept.bytes.slice(kept.key_bytes..)));
         }
         drop(shard);
         let found = read()?;
-        if let Some(entry) = found.as_ref().and_then(|record| Entry::of(key, record)) {
+        if let Some(entry) = found.as_ref().and_then(|record| self.entry(key, record)) {
             let mut shard = self.shard(hash);
             if quiet_at == Some(shard.version) {
                 shard.entries.insert(hash, entry);
@@ -182,42 +185,48 @@ impl RecordCache {
         changes: &[Change],
         write: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut records, mut ranges) = (Vec::new(), Vec::new());
-        let one = |key: &Bytes| (self.hasher.hash_one(&key[..]), Keys::One(key.clone()));
+        // Of several changes of a key only the last one counts.
+        let (mut records, mut ranges) = (BTreeMap::new(), Vec::new());
         for change in changes {
-            match change {
-                Change::Put(Space::Data, key, record) => {
-                    records.push((one(key), Entry::of(key, record)));
-                }
-                Change::Delete(Space::Data, key) => records.push((one(key), None)),
+            let (key, record) = match change {
+                Change::Put(Space::Data, key, record) => (key, Some(record)),
+                Change::Delete(Space::Data, key) => (key, None),
                 Change::DeleteRange(Space::Data, start, end) => {
-                    let keys = Keys::Range(start.clone()..end.clone());
-                    ranges.extend(self.shards.iter().map(|shard| (shard, keys.clone())));
+                    ranges.push(start.clone()..end.clone());
+                    continue;
                 }
-                _ => {}
-            }
+                _ => continue,
+            };
+            records.insert(self.hasher.hash_one(&key[..]), (key, record));
         }
-        for (shard, keys) in &ranges {
-            shard.lock().begin(keys.clone());
-        }
-        for ((hash, key), _) in &records {
-            self.shard(*hash).begin(key.clone());
+        self.in_all_shards(&ranges, Shard::begin_delete);
+        for (&hash, (key, _)) in &records {
+            self.shard(hash).begin_write(hash, key);
         }
         let written = write();
-        for ((hash, key), entry) in records {
-            let mut shard = self.shard(hash);
-            let is_known = shard.end(&key) && written.is_ok();
-            match entry.filter(|_| is_known) {
-                Some(entry) => shard.entries.insert(hash, entry),
-                None => drop(shard.entries.remove(&hash)),
+        for (hash, (key, record)) in records {
+            let record = record.filter(|_| written.is_ok());
+            let entry = record.and_then(|record| self.entry(key, record));
+            self.shard(hash).end_write(hash, entry);
+        }
+        self.in_all_shards(&ranges, Shard::end_delete);
+        written
+    }
+
+    fn in_all_shards(&self, ranges: &[Range<Bytes>], step: fn(&mut Shard, &Range<Bytes>)) {
+        for range in ranges {
+            for shard in &self.shards {
+                step(&mut shard.lock(), range);
             }
         }
-        for (shard, keys) in ranges {
-            let mut shard = shard.lock();
-            shard.entries.retain(|_, entry| !keys.contain(entry.key()));
-            shard.end(&keys);
-        }
-        written
+    }
+
+    /// Copies a key and its record, so that no larger buffer is kept for them. `None`: the record is too large.
+    fn entry(&self, key: &[u8], record: &[u8]) -> Option<Entry> {
+        (record.len() <= self.max_record_bytes).then(|| Entry {
+            bytes: [key, record].concat().into(),
+            key_bytes: key.len(),
+        })
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the lowest bits choose")]

@@ -83,6 +83,15 @@ fn of_two_writes_at_once_neither_is_kept() {
 }
 
 #[test]
+fn of_a_keys_changes_in_one_batch_the_last_is_kept() {
+    let (cache, delete) = (cache(), Change::Delete(Space::Data, "b".into()));
+    let batch = [put("a", "1"), put("b", "1"), put("a", "2"), delete];
+    cache.write(&batch, || Ok::<_, ()>(())).unwrap();
+    assert_eq!(kept(&cache, "a"), Some("2".into()));
+    assert_eq!(kept(&cache, "b"), None);
+}
+
+#[test]
 fn a_failed_write_leaves_neither_record() {
     let cache = cache();
     write(&cache, put("a", "old"));
