@@ -19,8 +19,8 @@ dev: deps ## Run a local ring of three nodes; Ctrl-C ends it, its data stays
 # What is compiled only once is compiled sooner in one piece, and without notes for compiling parts of it again. A tree
 # that has such notes, of more than xtask, goes on with them.
 ifeq ($(filter-out target/debug/incremental/xtask-%,$(wildcard target/debug/incremental/*)),)
-test soak: export CARGO_INCREMENTAL = 0
-test soak: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
+test soak faults: export CARGO_INCREMENTAL = 0
+test soak faults: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
 endif
 test: deps ## Run everything: checks, unit, property and process tests, and those on a real Kubernetes
 	@xtask/install-packages tests
@@ -49,8 +49,8 @@ fix: deps ## Format, apply what clippy can mend, write the generated files
 bench: deps ## Run the benchmarks and print their figures
 	cargo xtask bench
 
-faults: deps ## Run five real nodes under faults for ten minutes and judge what they did
-	cargo xtask faults
+faults: deps ## Run five real nodes under faults for ten minutes and judge what they did: make faults MINUTES=60
+	cargo xtask faults $(if $(MINUTES),--minutes $(MINUTES))
 
 release: deps ## Build programs, images, charts, bills of materials and checksums into target/release-files; half an hour
 	cargo xtask release

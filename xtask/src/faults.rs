@@ -5,7 +5,8 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::cache::{root, target};
-use crate::steps::{cargo, execute};
+use crate::steps::execute;
+use crate::test_programs::TestPrograms;
 
 /// Builds the programs and runs them. Prints a table and the verdict; fails if any promise was broken.
 pub(crate) fn run(seed: u64, minutes: u64, nodes: u64, increments: bool) -> Result<()> {
@@ -43,7 +44,7 @@ pub(crate) fn outage(minutes: u64) -> Result<()> {
 }
 
 fn build() -> Result<()> {
-    execute(&mut cargo(&["build", "--workspace", "--locked", "--bins"]))
+    execute(&mut TestPrograms::programs())
 }
 
 fn program() -> Command {
