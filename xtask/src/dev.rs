@@ -8,28 +8,22 @@ use anyhow::{Context, Result};
 use crate::cache::{root, target};
 use crate::steps::{cargo, execute};
 
+/// Profile that compiles fastest, and the folder of its programs.
+const PROFILE: &str = "quick";
+
 /// Builds the node and the command, then replaces this process by a local ring of three nodes. Returns only on failure.
 pub(crate) fn run() -> Result<()> {
-    let annulus = target().join("debug/annulus");
+    let annulus = target().join(PROFILE).join("annulus");
     if !annulus.exists() {
         println!(
             "compiling the storage node and the `annulus` command: some minutes the first time"
         );
     }
-    execute(&mut build())?;
+    let mut build = cargo(&["build", "--workspace", "--locked", "--profile", PROFILE]);
+    // The allocator's own build would optimise it, which takes minutes.
+    build.env("EXTRA_CFLAGS", "-O0");
+    execute(build.args(["--bin", "annulus", "--bin", "annulus-node"]))?;
+    println!("these programs are not optimised; `make bench` measures those that are");
     let failed = Command::new(&annulus).arg("dev").current_dir(root()).exec();
     Err(failed).with_context(|| format!("start {}", annulus.display()))
-}
-
-/// Returns the command that builds the programs of a local ring.
-pub(crate) fn build() -> Command {
-    cargo(&[
-        "build",
-        "--workspace",
-        "--locked",
-        "--bin",
-        "annulus",
-        "--bin",
-        "annulus-node",
-    ])
 }
