@@ -101,14 +101,14 @@ pub(crate) fn look(
     ring: &Placement,
     observed: &Observed,
     desired: &Desired,
+    losses: &Losses,
 ) -> (Option<Moving>, Option<Placement>) {
-    let losses = losses(ring, observed, desired);
-    let target = target(ring, observed, desired, &losses);
+    let target = target(ring, observed, desired, losses);
     let planned = next_batch(ring, &target.on_the_way(), desired.limits);
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
     let (batch, problem) = allowed(planned, approved);
-    let evidence = evidence(ring, observed, &losses);
+    let evidence = evidence(ring, observed, losses);
     let cancelled = &batch.cancel | &observed.called_off;
     let stages = advance(ring, &evidence, desired.rules, &cancelled);
     let (next, refused) = next_epoch(ring, &stages, &batch);
@@ -131,7 +131,7 @@ pub(crate) fn look(
             .filter(|plan| plan.moves > 0),
         plan_id,
         remaining: remaining(ring, observed, left),
-        waits: waits(&target, &losses, &stages, observed),
+        waits: waits(&target, losses, &stages, observed),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,
         problem,
     };

@@ -235,9 +235,9 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
             moving: None,
         };
     }
+    let (moving, next) = look(ring, observed, desired, &losses);
     let gone = losses.stranded.into_iter();
     findings.extend(gone.map(|(node, wait)| Finding::MachineGone { node, wait }));
-    let (moving, next) = look(ring, observed, desired);
     let surplus = surplus(ring, observed, desired);
     let step = match next {
         _ if !behind.is_empty() => Step::HandOver(behind),
