@@ -168,6 +168,10 @@ spec:
                 description: Epoch of the placement that the node holds; 0 for none.
                 format: int64
                 type: integer
+              servedRevision:
+                description: The revision of the pod in which it served last. A rollout is not over while `spec.revision` is another one.
+                nullable: true
+                type: string
               silentSince:
                 description: Since when it has not answered the operator, though its pod is ready.
                 format: date-time

@@ -22,6 +22,7 @@ use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
 use crate::cluster_controller::lost_machines::{DiskPlace, find_lost_machines};
 use crate::cluster_controller::ownership::{awaits_collection, is_left_over};
+use crate::cluster_controller::pod_state::revision;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVRing};
@@ -146,6 +147,22 @@ impl NodeView {
         let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
         let ready = conditions.find(|it| it.type_ == "Ready")?;
         ready.last_transition_time.as_ref().map(|since| since.0)
+    }
+
+    /// Returns the revision with which the node serves, or served last; `None` if it is not known to have served.
+    pub(crate) fn served_revision(&self) -> Option<&str> {
+        let serving = self.pod.as_deref().filter(|_| self.serves());
+        let status = self.node.as_deref().and_then(|node| node.status.as_ref());
+        let recorded = || status?.served_revision.as_deref();
+        serving.and_then(revision).or_else(recorded)
+    }
+
+    /// Whether a rollout has given the node a revision with which it has not served yet.
+    pub(crate) fn is_on_trial(&self) -> bool {
+        let node = self.node.as_deref();
+        let given = node.and_then(|node| node.spec.revision.as_deref());
+        let both = given.zip(self.served_revision());
+        !self.serves() && both.is_some_and(|(given, served)| given != served)
     }
 
     /// Whether the node's pod has a certificate.

@@ -108,6 +108,7 @@ pub(crate) fn gather_facts(
         disks: disks(world, round),
         eviction_refused: eviction_refused(round),
         outdated: outdated.map(|(name, _)| name.clone()).collect(),
+        any_on_trial: world.nodes.values().any(NodeView::is_on_trial),
         rollout_paused,
         growing: growth.under_way,
         encryption: round.certified.progress.clone(),
@@ -313,14 +314,12 @@ fn missing_disk(view: &NodeView) -> Option<String> {
     (phase == Some("Pending")).then(|| format!("; its claim has no disk yet, and {asks}"))
 }
 
-/// Returns a node that was restarted with the new revision and does not run, while other nodes still have the old
-/// revision.
+/// Returns a node that has the new revision and does not run, while other nodes still have the old revision or it has
+/// never served with the new one.
 fn halted(world: &World) -> Option<(Reason, String)> {
-    let mut nodes = world.nodes.iter();
-    if nodes.all(|(_, view)| !view.outdated) {
-        return None;
-    }
-    let mut made_anew = world.nodes.iter().filter(|(_, view)| !view.outdated);
+    let others_wait = world.nodes.values().any(|view| view.outdated);
+    let counts = |view: &NodeView| !view.outdated && (others_wait || view.is_on_trial());
+    let mut made_anew = world.nodes.iter().filter(|(_, view)| counts(view));
     made_anew.find_map(|(name, view)| {
         // A pod that has ended may have run well: the next one shows whether its revision does.
         let may_tell = |pod: &&Pod| !is_over(pod) || is_refused(pod);
@@ -332,8 +331,10 @@ fn halted(world: &World) -> Option<(Reason, String)> {
             .or(made)
             .is_none_or(|since| world.seen.duration_since(since) >= HALTED_AFTER);
         let problem = problem(pod).filter(|_| is_lasting);
-        let late =
-            || is_late(pod, world.seen).then(|| "it has not been ready for 10 minutes".to_owned());
+        // A node on an empty disk is not ready until `replaceAfter` is over, whatever its revision.
+        let is_empty = view.report.as_ref().is_some_and(|it| it.holds.is_none());
+        let is_overdue = is_late(pod, world.seen) && !is_empty;
+        let late = || is_overdue.then(|| "it has not been ready for 10 minutes".to_owned());
         let problem = problem.or_else(late)?;
         Some((Reason::RolloutHalted, explained(name, Some(&problem))))
     })

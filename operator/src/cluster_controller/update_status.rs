@@ -151,6 +151,7 @@ async fn update_nodes<N>(
         new.machine_gone_since = machine_gone_since(view, &old, now.0);
         new.problem = facts.problems.get(name).cloned();
         new.certificates = view.issue().map(|issue| issue.to_string());
+        new.served_revision = view.served_revision().map(str::to_owned);
         let repairs = view.id().map(|id| repairs_needed(id, world));
         new.repairs_needed = signed(repairs.unwrap_or_default());
         let can_wait =
@@ -251,6 +252,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         disk_free_bytes: coarse(report.disk_free_bytes, old.disk_free_bytes, GIB),
         generation: signed(report.generation),
         version: report.version.clone(),
+        served_revision: None,
         machine_gone_since: None,
         missing_since: None,
         silent_since: None,

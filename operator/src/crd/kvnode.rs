@@ -119,6 +119,9 @@ pub struct KVNodeStatus {
     /// Version of the program that it runs.
     #[serde(default)]
     pub version: String,
+    /// The revision of the pod in which it served last. A rollout is not over while `spec.revision` is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_revision: Option<String>,
     /// Since when Kubernetes has not had the machine that the node's disk is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_gone_since: Option<Time>,

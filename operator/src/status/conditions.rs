@@ -45,7 +45,7 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
     ConditionType::ALL
         .into_iter()
         .map(|kind| {
-            let verdict = judge(kind, facts, old);
+            let verdict = judge(kind, facts);
             let since = old
                 .iter()
                 .find(|old| old.type_ == kind.as_str() && old.status == verdict.status)
@@ -62,13 +62,13 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
         .collect()
 }
 
-fn judge(kind: ConditionType, facts: &Facts, old: &[Condition]) -> Verdict {
+fn judge(kind: ConditionType, facts: &Facts) -> Verdict {
     match kind {
         ConditionType::Ready => ready(facts),
         ConditionType::Reconciling => reconciling(facts),
         ConditionType::Stalled => stalled(facts),
         ConditionType::Available => available(facts),
-        ConditionType::Progressing => progressing(facts, old),
+        ConditionType::Progressing => progressing(facts),
         ConditionType::Degraded => degraded(facts),
         ConditionType::FullyReplicated => fully_replicated(facts),
         ConditionType::TopologySatisfied => topology(facts),
@@ -205,7 +205,7 @@ fn doubt(facts: &Facts) -> (Reason, String) {
     doubt.unwrap_or((Reason::CopiesMended, String::new()))
 }
 
-fn progressing(facts: &Facts, old: &[Condition]) -> Verdict {
+fn progressing(facts: &Facts) -> Verdict {
     if facts.ring.is_none() {
         return verdict(
             true,
@@ -219,7 +219,7 @@ fn progressing(facts: &Facts, old: &[Condition]) -> Verdict {
     if !facts.outdated.is_empty() {
         return verdict(true, Reason::RollingOut, rolling_out(facts));
     }
-    if is_rolling_out(old) && !facts.all_ready() {
+    if facts.any_on_trial && !facts.all_ready() {
         // All pods have the new revision, but the last one has not started yet.
         let text = format!("not serving yet: {}", facts.missing());
         return verdict(true, Reason::RollingOut, text);
@@ -228,14 +228,6 @@ fn progressing(facts: &Facts, old: &[Condition]) -> Verdict {
         return verdict(true, Reason::GrowingDisks, listed(&facts.growing));
     }
     verdict(false, Reason::AsDesired, "")
-}
-
-/// Whether the conditions say that a changed spec is being rolled out.
-pub(super) fn is_rolling_out(conditions: &[Condition]) -> bool {
-    conditions.iter().any(|condition| {
-        condition.type_ == ConditionType::Progressing.as_str()
-            && condition.reason == Reason::RollingOut.as_str()
-    })
 }
 
 fn degraded(facts: &Facts) -> Verdict {

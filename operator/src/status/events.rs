@@ -2,7 +2,6 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::status::conditions::is_rolling_out;
 use crate::status::reason::{ConditionType, EventLevel, Reason};
 
 /// Reasons that make an event for each further node: a second lost disk, for example, is a problem of its own.
@@ -49,6 +48,14 @@ pub(crate) fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
         });
     }
     changes
+}
+
+/// Whether the conditions say that a changed spec is being rolled out.
+fn is_rolling_out(conditions: &[Condition]) -> bool {
+    conditions.iter().any(|condition| {
+        condition.type_ == ConditionType::Progressing.as_str()
+            && condition.reason == Reason::RollingOut.as_str()
+    })
 }
 
 fn is_progressing(conditions: &[Condition]) -> bool {

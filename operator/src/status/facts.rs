@@ -38,6 +38,8 @@ pub(crate) struct Facts {
     pub(crate) eviction_refused: Option<String>,
     /// Names of nodes whose pods were made from an earlier spec.
     pub(crate) outdated: Vec<String>,
+    /// Whether some node has not served yet with the revision that a rollout gave it.
+    pub(crate) any_on_trial: bool,
     /// Whether the rollout is paused, so that no further node is restarted.
     pub(crate) rollout_paused: bool,
     /// Descriptions of disks that are growing to the size that the spec asks for.

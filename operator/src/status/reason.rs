@@ -174,7 +174,7 @@ reasons! {
     ForeignDisk, Warning, "A node runs on a disk of another ring, or of another node. It is given no placement.", "Give the node the claim that belongs to it.";
     RollingOut, Normal, "A changed spec reaches the nodes: one at a time is made anew.", "Wait, or set the spec back.";
     RolloutFinished, Normal, "All nodes run what the spec asks for.", "None needed.";
-    RolloutHalted, Warning, "A node that was made anew from the changed spec does not run. No other follows; the others go on as they were.", "See why the pod that the message names does not run. Set the spec back, or right: the node follows by itself.";
+    RolloutHalted, Warning, "A node that was made anew from the changed spec does not run. No other follows; the others go on as they were.", "See why the pod that the message names does not run. Set the spec back, or right: the node follows by itself. If it refuses the data of a newer program, see [the way back](running.md#upgrades-and-the-way-back).";
     GrowingDisks, Normal, "Disks grow to what storage.size asks for.", "Wait, or set the size back. If it lasts, the message quotes the storage driver, if it says why.";
     DiskCannotGrow, Warning, "The storage driver has given up to grow a disk.", "See to what the message says. Or set storage.size back to what the disks have (status.pools), and take storage.autoGrow away.";
     DisksFillUp, Normal, "The fullest disk of a pool is as full as storage.autoGrow.at says: the disks of the pool grow by a step.", "None needed, below storage.autoGrow.max.";

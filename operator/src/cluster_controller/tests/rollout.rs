@@ -59,6 +59,32 @@ impl Lab {
         }
     }
 
+    /// Runs until the last node has got `node:2`, and returns its name.
+    async fn last_with_another_image(&self) -> String {
+        self.set_image("node:2");
+        let mut last = String::new();
+        while self.images() != ["node:2"; 3] {
+            let mut pods = self.live_pods().into_iter();
+            if let Some(pod) = pods.find(|pod| image(pod) != "node:2") {
+                last = pod.name_any();
+            }
+            self.run().await.unwrap();
+        }
+        last
+    }
+
+    /// Lets the process of a pod end again and again, and runs once more.
+    async fn crash(&self, name: &str) {
+        let mut pod = self.api.get("pods", name).unwrap();
+        pod["status"] = json!({"phase": "Running", "containerStatuses": [{
+            "name": "node", "image": "node:2", "imageID": "", "ready": false, "restartCount": 3,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+        }]});
+        self.api.put("pods", pod);
+        pass(60);
+        self.run().await.unwrap();
+    }
+
     /// Lets the machine refuse a pod that has just been made, and runs once more without the kubelet.
     async fn refuse_pod(&self, name: &str) {
         let mut pod = self.api.get("pods", name).unwrap();
@@ -463,4 +489,37 @@ async fn a_container_that_restarts_in_place_reads_what_it_read_before() {
     }
     assert_eq!(lab.condition("Ready").1, "RollingOut", "the edit is seen");
     assert_eq!(read(), before);
+}
+
+#[tokio::test]
+async fn a_rollout_whose_last_node_does_not_run_is_halted_like_any_other() {
+    let lab = Lab::ready(3).await;
+    let last = lab.last_with_another_image().await;
+    lab.crash(&last).await;
+    let halted = ("True".to_owned(), "RolloutHalted".to_owned());
+    assert_eq!(lab.condition("Stalled"), halted);
+    assert!(lab.message("Stalled").starts_with(&last));
+    assert_eq!(lab.condition("Progressing").1, "RollingOut");
+    lab.run_until("Ready").await;
+    lab.crash(&last).await;
+    assert_eq!(lab.condition("Stalled").0, "False", "it has run like this");
+    assert_eq!(lab.condition("Progressing").0, "False");
+}
+
+#[tokio::test]
+async fn a_node_that_waits_for_the_copies_of_its_lost_disk_halts_no_rollout() {
+    let lab = Lab::ready(3).await;
+    let name = lab.first_with_another_image().await;
+    lab.api.remove("pods", &name);
+    lab.api.remove("persistentvolumeclaims", &name);
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+    }
+    let mut pod = lab.api.get("pods", &name).unwrap();
+    pod["status"]["conditions"][0]["lastTransitionTime"] = json!(CLOCK.get().to_string());
+    lab.api.put("pods", pod);
+    pass(600);
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("Degraded").1, "NodeReplaced");
+    assert_eq!(lab.condition("Stalled").0, "False");
 }
