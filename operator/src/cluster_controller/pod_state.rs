@@ -1,7 +1,9 @@
 //! Reads what matters to the operator from a pod's status. Pure.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
+use k8s_openapi::api::core::v1::{
+    ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodCondition, PodStatus,
+};
 use kube::ResourceExt;
 
 use crate::names;
@@ -12,8 +14,9 @@ const REPLACED_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// Time in which a restarted node has to become ready. It was stopped in good order, so it has next to nothing to read
 /// before it serves.
 const READY_WITHIN: SignedDuration = SignedDuration::from_secs(600);
-/// Most characters that are quoted from a message of Kubernetes.
-const LONGEST_QUOTE: usize = 200;
+/// Most characters that are quoted from a message of Kubernetes or of a node. A node's errors end with what to do, so
+/// they must fit.
+const LONGEST_QUOTE: usize = 600;
 
 /// Returns the revision that the pod was made from.
 pub(crate) fn revision(pod: &Pod) -> Option<&str> {
@@ -95,6 +98,11 @@ pub(crate) fn problem(pod: &Pod) -> Option<String> {
         let why = unscheduled.message.as_deref().unwrap_or_default();
         return Some(format!("no machine takes its pod: {}", quoted(why)));
     }
+    let is_kept = !is_over(pod) && pod.metadata.deletion_timestamp.is_none();
+    let mut crashed = containers(status).iter().filter_map(crashed_again);
+    if let Some(ended) = crashed.next().filter(|_| is_kept) {
+        return Some(last_end(Some(ended)));
+    }
     let (container, reason) = containers(status)
         .iter()
         .find_map(|it| Some((it, waits_for(it)?)))?;
@@ -113,7 +121,7 @@ pub(crate) fn problem(pod: &Pod) -> Option<String> {
             "{reason}: its image {} cannot be pulled",
             container.image
         )),
-        "CrashLoopBackOff" => Some(last_end(container)),
+        "CrashLoopBackOff" => Some(last_end(end_in(container.last_state.as_ref()))),
         other => Some(with_words(other.to_owned(), words)),
     }
 }
@@ -134,12 +142,21 @@ fn pull_error(words: &str) -> &str {
     }
 }
 
+/// Returns how a process ended that has failed before, too. Kubernetes says `CrashLoopBackOff` only a while later.
+fn crashed_again(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let failure = |state| end_in(state).filter(|ended| ended.exit_code != 0);
+    failure(container.last_state.as_ref()).and(failure(container.state.as_ref()))
+}
+
+fn end_in(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
+    state?.terminated.as_ref()
+}
+
 /// Describes how a process ended that crashes again and again: its exit code, for example that of a process that used
 /// too much memory, and its last output.
-fn last_end(container: &ContainerStatus) -> String {
+fn last_end(last: Option<&ContainerStateTerminated>) -> String {
     let text = "CrashLoopBackOff: its process ends again and again";
-    let last = container.last_state.as_ref();
-    let Some(last) = last.and_then(|state| state.terminated.as_ref()) else {
+    let Some(last) = last else {
         return text.to_owned();
     };
     let code = last.exit_code;
@@ -269,5 +286,31 @@ mod tests {
         let killed = json!({"exitCode": 137, "reason": "OOMKilled"});
         let text = problem(&waiting_with("CrashLoopBackOff", "", &killed)).unwrap();
         assert!(text.ends_with("137 (OOMKilled): see its log"), "{text}");
+    }
+
+    #[test]
+    fn the_advice_at_the_end_of_the_last_words_is_not_cut_off() {
+        let said = "annulus-node: open the data: data directory /var/lib/annulus was last opened by a newer program \
+                    (0.2.0) and has data format 3, this program (0.1.0) reads up to 1; nothing was changed: start \
+                    the newer program again, or give this node an empty directory, which the other copies then fill";
+        let ended = json!({"exitCode": 1, "message": said});
+        let text = problem(&waiting_with("CrashLoopBackOff", "", &ended)).unwrap();
+        assert!(text.ends_with(said), "{text}");
+    }
+
+    #[test]
+    fn a_process_that_has_just_ended_again_is_told_in_the_same_words() {
+        let ended = json!({"exitCode": 1, "message": "it is locked"});
+        let after = |before: serde_json::Value| {
+            let container = json!({
+                "name": "node", "image": "node:2", "imageID": "", "ready": false, "restartCount": 1,
+                "state": {"terminated": ended}, "lastState": before,
+            });
+            let status = json!({"phase": "Running", "containerStatuses": [container]});
+            problem(&pod(&status))
+        };
+        let waits = problem(&waiting_with("CrashLoopBackOff", "", &ended));
+        assert_eq!(after(json!({"terminated": ended})), waits);
+        assert_eq!(after(json!({})), None, "once is not again and again");
     }
 }
