@@ -119,6 +119,10 @@ spec:
                 description: 'The certificate and the terms that it was given last: how it connects, whom it believes, and since when, in seconds since 1970.'
                 nullable: true
                 type: string
+              certificatesUsed:
+                description: The certificate and the terms that it last reported to use, in the same form as `certificates`.
+                nullable: true
+                type: string
               dataBytes:
                 default: 0
                 description: Bytes of data on its disk, rounded to whole 64 MiB.

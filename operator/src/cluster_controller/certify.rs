@@ -18,7 +18,7 @@ use crate::cluster_controller::apply::{Created, create, described, post_params};
 use crate::cluster_controller::build::{NodeSource, certificate, has_certificates};
 use crate::cluster_controller::dereference::{NodeView, World};
 use crate::cluster_controller::encryption_progress::{
-    goes_by, of_authority, of_clients, of_stages, refused,
+    goes_by, of_authority, of_clients, of_stages, presumably_goes_by, refused,
 };
 use crate::cluster_controller::pod_state::{is_over, waits_for_volumes};
 use crate::cluster_controller::safe::{Kept, Safe};
@@ -143,11 +143,12 @@ pub(crate) async fn certify<N>(
         Encryption::Optional => 2,
         Encryption::Required => 3,
     };
-    let stages = stages(world);
+    let presumed = stages(world, presumably_goes_by);
+    let stages = stages(world, goes_by);
     let places: Vec<Place> = stages.values().copied().collect();
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
-    let mut progress = of_stages(&stages, stage, target);
+    let mut progress = of_stages(&stages, &presumed, stage, target);
     let mut events = Vec::new();
     if stage == 0 && !world.nodes.values().any(NodeView::is_certified) {
         let progress = refused(world).or(Some(progress));
@@ -252,8 +253,8 @@ async fn authorities<N>(
 }
 
 /// Returns how far each node is on the way from plain to encrypted connections: 0 without a certificate, then one step
-/// for each stage.
-fn stages(world: &World) -> BTreeMap<&String, Place> {
+/// for each stage. `uses` says which terms a node uses.
+fn stages(world: &World, uses: fn(&NodeView) -> Option<Issue>) -> BTreeMap<&String, Place> {
     let rung = |issue: Issue| match issue.stage {
         Stage::Accept => 1,
         Stage::Speak => 2,
@@ -269,7 +270,7 @@ fn stages(world: &World) -> BTreeMap<&String, Place> {
         }
         Place {
             given: view.issue().map(rung),
-            goes_by: goes_by(view).map(rung),
+            goes_by: uses(view).map(rung),
         }
     };
     pods.map(|(name, view)| (name, place(view))).collect()

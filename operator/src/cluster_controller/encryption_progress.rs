@@ -13,6 +13,20 @@ pub(super) fn goes_by(view: &NodeView) -> Option<Issue> {
     Issue::parse(&view.report.as_ref()?.certificates)
 }
 
+/// Returns the certificates and terms that a node reported last, now or earlier; `None` if it never did.
+pub(super) fn went_by(view: &NodeView) -> Option<Issue> {
+    let recorded = || {
+        let status = view.node.as_deref()?.status.as_ref()?;
+        Issue::parse(status.certificates_used.as_deref()?)
+    };
+    goes_by(view).or_else(recorded)
+}
+
+/// Returns what a node uses as far as is known. One that has never answered starts with what it was given.
+pub(super) fn presumably_goes_by(view: &NodeView) -> Option<Issue> {
+    went_by(view).or_else(|| view.issue().filter(|_| view.report.is_none()))
+}
+
 /// Returns the first complaint of a node about the files of a certificate.
 pub(super) fn refused(world: &World) -> Option<(Reason, String)> {
     world.nodes.iter().find_map(|(name, view)| {
@@ -30,15 +44,19 @@ pub(super) fn refused(world: &World) -> Option<(Reason, String)> {
 }
 
 /// Tells how far nodes are on the way between plain and encrypted connections.
+///
+/// A change waits for nodes until they answer (`stages`). But a node that is away begins none, so whether all have
+/// arrived depends on where they were last (`presumed`).
 pub(super) fn of_stages(
     stages: &BTreeMap<&String, Place>,
+    presumed: &BTreeMap<&String, Place>,
     stage: u32,
     target: u32,
 ) -> (Reason, String) {
     let is_there = |place: &Place| *place == Place::at(stage);
     let waits = stages.iter().filter(|(_, place)| !is_there(place));
     let waits: Vec<&String> = waits.map(|(name, _)| *name).collect();
-    if stage == target && waits.is_empty() {
+    if stage == target && presumed.values().all(is_there) {
         return match target {
             0 | 1 => (
                 Reason::ConnectionsPlain,

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::repairs::repairs_needed;
 use crate::cluster_controller::write_error::{WriteError, namespace_ends};
@@ -151,6 +152,7 @@ async fn update_nodes<N>(
         new.machine_gone_since = machine_gone_since(view, &old, now.0);
         new.problem = facts.problems.get(name).cloned();
         new.certificates = view.issue().map(|issue| issue.to_string());
+        new.certificates_used = went_by(view).map(|issue| issue.to_string());
         new.served_revision = view.served_revision().map(str::to_owned);
         let repairs = view.id().map(|id| repairs_needed(id, world));
         new.repairs_needed = signed(repairs.unwrap_or_default());
@@ -259,6 +261,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         problem: None,
         repairs_needed: 0,
         certificates: None,
+        certificates_used: None,
     }
 }
 

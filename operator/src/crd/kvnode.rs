@@ -143,6 +143,9 @@ pub struct KVNodeStatus {
     /// The certificate and the terms that it was given last: how it connects, whom it believes, and since when, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificates: Option<String>,
+    /// The certificate and the terms that it last reported to use, in the same form as `certificates`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificates_used: Option<String>,
 }
 
 /// What a node is doing, as far as the operator knows.

@@ -369,7 +369,12 @@ fn encrypted(facts: &Facts) -> Verdict {
                     | Reason::AuthorityChanging
                     | Reason::AuthorityAnnounced
             );
-            verdict(is_encrypted, *reason, message.clone())
+            let news = verdict(is_encrypted, *reason, message.clone());
+            if is_encrypted {
+                if_told(facts, news)
+            } else {
+                news
+            }
         }
         None => unknown(Reason::NotReconciled, "nobody could look"),
     }

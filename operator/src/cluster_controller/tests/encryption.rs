@@ -297,3 +297,44 @@ async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
     spoil("");
     lab.run_until_encryption_is("ConnectionsEncrypted").await;
 }
+
+#[tokio::test]
+async fn nodes_that_are_away_or_not_there_yet_leave_a_cluster_encrypted() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.unschedule("orders-default-1");
+    lab.edit(|cluster| cluster.spec.nodes = Some(4));
+    lab.run().await.unwrap();
+    lab.unschedule("orders-default-3");
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        let encrypted = ("True".to_owned(), "ConnectionsEncrypted".to_owned());
+        assert_eq!(lab.condition("Encrypted"), encrypted);
+        pass(60);
+    }
+    lab.every_node(|node| node.is_silent = true);
+    for _ in 0..2 {
+        lab.run().await.unwrap();
+        pass(60);
+    }
+    let unknown = ("Unknown".to_owned(), "NodesSilent".to_owned());
+    assert_eq!(lab.condition("Encrypted"), unknown);
+}
+
+#[tokio::test]
+async fn a_node_that_went_away_before_it_refused_plain_connections_is_waited_for() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Optional, None);
+    lab.run_until("Ready").await;
+    lab.encrypt(Encryption::Required, None);
+    lab.run().await.unwrap();
+    lab.unschedule("orders-default-1");
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        pass(60);
+    }
+    assert_eq!(lab.condition("Encrypted").0, "False");
+    let told = "plain connections are refused from now on; waiting for orders-default-1";
+    assert_eq!(lab.message("Encrypted"), told);
+}
