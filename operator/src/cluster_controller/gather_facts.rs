@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{Node, NodeId, NodeIndex, PartitionId, Placement};
 use annulus_ring_control::{
-    Blocked, Finding, Moving, Phase, Step, availability, machine_spread, zone_spread,
+    Blocked, Finding, Moving, Phase, Step, availability, is_displaced, machine_spread, zone_spread,
 };
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -26,7 +26,7 @@ use crate::cluster_controller::silence::{silent, unheard};
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster, copies};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
-use crate::names::{APPROVE_ANNOTATION, POOL_LABEL};
+use crate::names::{APPROVE_ANNOTATION, NO_ZONE, POOL_LABEL};
 use crate::status::{
     Ailment, Ailments, Facts, Reason, RingFacts, explained, in_words, lasting_kind, listed,
 };
@@ -229,8 +229,27 @@ fn ring_facts(
         doubtful: doubtful(ring, world, &serving, quorum),
         spread: zone_spread(ring),
         machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
+        zones_away: zones_away(ring, &serving),
         pending: pending.collect(),
     }
+}
+
+/// Returns the zones in which no member serves, each with the number of its members. Returns none if no member serves
+/// at all, because the zones are then not the cause.
+fn zones_away(ring: &Placement, serving: &BTreeSet<NodeId>) -> BTreeMap<String, usize> {
+    let mut zones: BTreeMap<String, usize> = BTreeMap::new();
+    if serving.is_empty() {
+        return zones;
+    }
+    let members = ring.nodes().iter();
+    for member in members.clone().filter(|node| !is_displaced(node)) {
+        *zones.entry(member.zone.0.clone()).or_default() += 1;
+    }
+    for member in members.filter(|node| serving.contains(&node.id)) {
+        zones.remove(&member.zone.0);
+    }
+    zones.remove(NO_ZONE);
+    zones
 }
 
 /// Counts the partitions whose quorum is not certain: without nodes that do not answer the operator, and without copies

@@ -94,10 +94,7 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
         ));
     };
     if !facts.all_ready() {
-        return Some((
-            Reason::NodesNotReady,
-            format!("not serving: {}", facts.missing()),
-        ));
+        return Some(facts.not_serving());
     }
     if let Some(full) = facts.ailing(|ailment| ailment == Ailment::DiskFull) {
         return Some(full);
@@ -170,10 +167,10 @@ fn available(facts: &Facts) -> Verdict {
             false,
             Reason::QuorumLost,
             format!(
-                "{} of {} partitions are below their quorum; not serving: {}",
+                "{} of {} partitions are below their quorum; {}",
                 ring.availability.below_quorum,
                 ring.availability.partitions,
-                facts.missing()
+                facts.not_serving().1
             ),
         ),
         Some(ring) if ring.refusing > 0 => {
@@ -236,11 +233,10 @@ fn degraded(facts: &Facts) -> Verdict {
     }
     match (&facts.ring, facts.ailing(|_| true)) {
         (None, _) => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        (Some(_), _) if !facts.all_ready() => verdict(
-            true,
-            Reason::NodesNotReady,
-            format!("not serving: {}", facts.missing()),
-        ),
+        (Some(_), _) if !facts.all_ready() => {
+            let (reason, message) = facts.not_serving();
+            verdict(true, reason, message)
+        }
         (Some(_), Some((reason, nodes))) => verdict(true, reason, nodes),
         (Some(ring), None) if ring.availability.below_full > 0 && is_replacing(facts) => {
             verdict(true, Reason::CopiesMissing, REMADE)
@@ -272,7 +268,7 @@ fn fully_replicated(facts: &Facts) -> Verdict {
                 if facts.all_ready() && is_replacing(facts) {
                     REMADE.to_owned()
                 } else {
-                    format!("not serving: {}", facts.missing())
+                    facts.not_serving().1
                 }
             ),
         ),
@@ -353,7 +349,7 @@ fn compared(facts: &Facts) -> Verdict {
             format!("at {}", listed(&ring.overdue)),
         ),
         Some(ring) if facts.silent.is_empty() && !ring.unheard.is_empty() => unknown(
-            Reason::NodesNotReady,
+            facts.not_serving().0,
             format!("not told by {}", listed(&ring.unheard)),
         ),
         Some(_) => if_told(facts, verdict(true, Reason::ComparedInTime, "")),
@@ -386,7 +382,7 @@ fn disruption_allowed(facts: &Facts) -> Verdict {
         (None, None) => verdict(true, Reason::NotFounded, "there is no ring yet"),
         (Some(_), None) if !facts.all_ready() => verdict(
             false,
-            Reason::NodesNotReady,
+            facts.not_serving().0,
             format!(
                 "not serving, and the only ones that may go: {}",
                 facts.missing()

@@ -77,6 +77,8 @@ pub(crate) struct RingFacts {
     pub(crate) spread: ZoneSpread,
     /// Copies of the same partition that share a machine.
     pub(crate) machines: MachineSpread,
+    /// Zones in which no member serves while some serve elsewhere, each with the number of its members.
+    pub(crate) zones_away: BTreeMap<String, usize>,
     /// Members that are not known to hold the recorded placement.
     pub(crate) pending: Vec<String>,
     /// Members that have not compared all of their copies with the other owners in time.
@@ -86,16 +88,51 @@ pub(crate) struct RingFacts {
 }
 
 impl Facts {
+    fn missing_names(&self) -> impl Iterator<Item = &String> {
+        let nodes = self.nodes.iter();
+        nodes.filter(|name| !self.ready.contains(name) && !self.joining.contains(name))
+    }
+
     /// Lists the nodes that do not serve, for a message: only a few of them, each with the reason if it is known.
     pub(crate) fn missing(&self) -> String {
-        let missing = self
-            .nodes
-            .iter()
-            .filter(|name| !self.ready.contains(name) && !self.joining.contains(name));
+        let missing = self.missing_names();
         let missing: Vec<String> = missing
             .map(|name| explained(name, self.problems.get(name)))
             .collect();
         listed(&missing)
+    }
+
+    /// Returns why nodes do not serve, as exactly as is known, with a text that lists them.
+    pub(crate) fn not_serving(&self) -> (Reason, String) {
+        let text = format!("not serving: {}", self.missing());
+        if let Some(ailment) = self.keeps_from_serving() {
+            return (ailment.reason(), text);
+        }
+        let away = self.ring.as_ref().map(|ring| &ring.zones_away);
+        let Some(away) = away.filter(|away| !away.is_empty()) else {
+            return (Reason::NodesNotReady, text);
+        };
+        // A zone with one node is empty at each restart of that node.
+        let reason = if away.values().any(|members| *members > 1) {
+            Reason::ZoneAway
+        } else {
+            Reason::NodesNotReady
+        };
+        let zones: Vec<String> = away.keys().map(|zone| format!("zone {zone}")).collect();
+        (
+            reason,
+            format!("no node serves in {}; {text}", listed(&zones)),
+        )
+    }
+
+    /// Returns the most serious problem that keeps a node from serving; `None` unless each missing node has one.
+    fn keeps_from_serving(&self) -> Option<Ailment> {
+        let cause = |name: &String| {
+            let mut ailments = self.ailments.get(name)?.iter().copied();
+            ailments.find(|it| matches!(it, Ailment::DiskHangs | Ailment::ClockWrong))
+        };
+        let causes: Option<Vec<Ailment>> = self.missing_names().map(cause).collect();
+        causes?.into_iter().min()
     }
 
     /// Returns all problems of disks that are lost or in the wrong place, under the reason of the first.
@@ -137,8 +174,7 @@ impl Facts {
 
     /// Whether all nodes serve that are in the ring or are to found it.
     pub(crate) fn all_ready(&self) -> bool {
-        let mut nodes = self.nodes.iter();
-        nodes.all(|name| self.ready.contains(name) || self.joining.contains(name))
+        self.missing_names().next().is_none()
     }
 
     /// Whether data moves. Each run may then bring a stage change, so the cluster is reconciled more often.

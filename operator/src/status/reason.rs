@@ -150,6 +150,7 @@ reasons! {
     NotReconciled, Silent, "No operator has looked at the cluster yet.", "If it lasts: does an operator run, and does it look after this namespace?";
     HandingOver, Silent, "Nodes are being given the recorded placement.", "Wait.";
     NodesNotReady, Warning, "Some nodes do not serve. Their pods are being recreated or restarted.", "If it lasts, see to what the message says of each, or describe its pod.";
+    ZoneAway, Warning, "No node of a zone serves, and the zone has several. The operator takes this for an outage that ends, and moves no data.", "Bring back the machines of the zone that the message names, and lose no node elsewhere. If its disks never return, [name them](scaling.md#a-lost-disk).";
     NodesSilent, Warning, "Nodes do not answer the operator, though Kubernetes finds them ready. How they are is not known; requests may go on.", "Let the operator reach port 9603 of all nodes: see the namespace's NetworkPolicies, and exclude that port from a service mesh. The message says since when, and how it fails.";
     NotFounded, Silent, "There is no ring yet.", "Wait until the ring is founded.";
     RingFounded, Normal, "The first placement was recorded.", "None needed.";
@@ -166,7 +167,7 @@ reasons! {
     DiskNearlyFull, Warning, "The disk of a node is nearly full. Its copies are not mended any more; soon values are refused.", "Let the disk grow (storage.size), add nodes, or delete data.";
     DiskHangs, Warning, "The disk of a node answers nothing. The node counts as down, and ends after a minute.", "Look at its machine and its volume.";
     DiskSlow, Warning, "The disk of a node takes ten times as long as the others'. The node is asked last.", "Look at its machine and its volume. If it stays slow, [replace it](running.md#replacing-a-disk) while all others are well.";
-    ClockWrong, Warning, "The wall clock of a node differs from those of most others. It stamps no writes; the others do.", "Look at its machine's time synchronisation.";
+    ClockWrong, Warning, "The wall clock of a node differs from those of most others. It stamps no writes and is not ready; the others do its work.", "Look at its machine's time synchronisation.";
     CopiesMended, Warning, "A node mends copies that were damaged or lost, from the others. They answer nothing meanwhile.", "Wait, and lose no further disk. If it lasts, bring back the nodes that are down.";
     WritesMissed, Warning, "A node was away for so long that the others do not keep all that it missed. Its copies are compared with theirs, which brings it the rest.", "Wait, and lose no further disk. `repairsNeeded` of its KVNode says how many comparisons are left.";
     MachineGone, Warning, "The machine that had the disk of a node is gone from Kubernetes. After spec.replaceAfter the disk is given up: the node gets an empty one, and its copies are made anew.", "Lose no further machine. If the message says what holds it up, see to that; to have it done at once, name the node's identity in the annotation annulus.dev/destroyed-disks.";

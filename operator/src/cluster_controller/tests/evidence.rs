@@ -237,6 +237,58 @@ async fn others_tell_of_a_node_whose_disk_hangs() {
     lab.run().await.unwrap();
     let message = lab.message("Degraded");
     assert_eq!(message, "not serving: orders-default-2 (its disk hangs)");
+    assert_eq!(lab.condition("Degraded").1, "DiskHangs");
+}
+
+#[tokio::test]
+async fn a_node_that_is_not_ready_for_its_clock_gives_the_clock_as_the_reason() {
+    let lab = Lab::ready(3).await;
+    lab.api.take_events();
+    lab.every_node(|node| node.health.clock_wrong = node.name.ends_with("-1"));
+    let reasons = async || {
+        let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
+        pod["status"]["conditions"][0]["status"] = json!("False");
+        lab.api.put("pods", pod);
+        lab.run().await.unwrap();
+        ["Ready", "Degraded"].map(|kind| lab.condition(kind).1)
+    };
+    assert_eq!(reasons().await, ["ClockWrong"; 2]);
+    let told = lab.api.take_events();
+    assert_eq!(count(&told, "NodesNotReady"), 0, "{told:?}");
+    lab.unschedule("orders-default-2");
+    assert_eq!(
+        reasons().await,
+        ["NodesNotReady"; 2],
+        "it is not the only cause"
+    );
+}
+
+#[tokio::test]
+async fn a_zone_in_which_no_node_serves_is_named() {
+    let lab = Lab::ready(6).await;
+    for (node, reason, is_named) in [(1, "NodesNotReady", false), (4, "ZoneAway", true)] {
+        lab.unschedule(&format!("orders-default-{node}"));
+        lab.run().await.unwrap();
+        for kind in ["Ready", "Degraded"] {
+            assert_eq!(lab.condition(kind).1, reason);
+            let message = lab.message(kind);
+            let names_it = message.starts_with("no node serves in zone b; ");
+            assert_eq!(names_it, is_named, "{message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_only_node_of_a_zone_is_no_failure_of_the_zone() {
+    let lab = Lab::ready(3).await;
+    lab.unschedule("orders-default-1");
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("Degraded").1, "NodesNotReady");
+    let message = lab.message("Degraded");
+    assert!(
+        message.starts_with("no node serves in zone b; "),
+        "{message}"
+    );
 }
 
 /// Returns how many of the events have this reason.
