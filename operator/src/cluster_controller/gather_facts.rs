@@ -26,7 +26,7 @@ use crate::cluster_controller::silence::{silent, unheard};
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster, copies};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
-use crate::names::{APPROVE_ANNOTATION, NO_ZONE, POOL_LABEL};
+use crate::names::{APPROVE_ANNOTATION, DESTROYED_ANNOTATION, NO_ZONE, POOL_LABEL};
 use crate::status::{
     Ailment, Ailments, Facts, Reason, RingFacts, explained, in_words, lasting_kind, listed,
 };
@@ -106,6 +106,7 @@ pub(crate) fn gather_facts(
         waiting_for: waiting_for(world, round, &problems),
         ring: ring.map(|ring| ring_facts(ring, valid, world, &ready, &ailments)),
         disks: disks(world, round),
+        unknown_disks: valid.and_then(|valid| unknown_disks(&valid.destroyed, world)),
         eviction_refused: eviction_refused(round),
         outdated: outdated.map(|(name, _)| name.clone()).collect(),
         any_on_trial: world.nodes.values().any(NodeView::is_on_trial),
@@ -512,6 +513,26 @@ fn disks(world: &World, round: &Round) -> Vec<(Reason, String)> {
     };
     let lost = findings.iter().filter_map(disk);
     lost.chain(ending_disks(world)).collect()
+}
+
+/// Describes the disks that are declared destroyed and are no members. That stalls nothing, because every disk that was
+/// rightly named ends up like this.
+fn unknown_disks(destroyed: &BTreeSet<NodeId>, world: &World) -> Option<String> {
+    let ring = world.ring.placement()?;
+    let described = |id: &NodeId| {
+        let node = world.nodes.iter().find(|(_, view)| view.id() == Some(*id));
+        let whose = node.map(|(name, _)| format!("the present disk of {name}"));
+        explained(&id.to_string(), whose.as_ref())
+    };
+    let is_unknown = |id: &&NodeId| ring.node_by_id(**id).is_none();
+    let unknown: Vec<String> = destroyed.iter().filter(is_unknown).map(described).collect();
+    (!unknown.is_empty()).then(|| {
+        format!(
+            "{DESTROYED_ANNOTATION} names disks that the ring does not have: {}. Correct them, or remove them if \
+             they have been replaced",
+            listed(&unknown)
+        )
+    })
 }
 
 /// Returns the problem of each running node whose disk is lost with its pod, because its claim is being deleted.

@@ -46,7 +46,10 @@ pub(crate) async fn update_status<N: NodeClient>(
     let figures_are_due = context
         .figures
         .are_due(&ObjectRef::from_obj(cluster), now.0);
-    let is_news = is_news(old, &new, figures_are_due, &now);
+    let before = old.map(|old| old.conditions.as_slice()).unwrap_or_default();
+    let is_untold = |text: &&String| !before.iter().any(|it| it.message.contains(*text));
+    let unknown_disks = facts.unknown_disks.as_ref().filter(is_untold);
+    let is_news = unknown_disks.is_some() || is_news(old, &new, figures_are_due, &now);
     // A refused write of a node's status must not prevent that of the cluster.
     let nodes = update_nodes(cluster, (world, facts), figures_are_due, context).await;
     if old != Some(&new) && is_news {
@@ -75,11 +78,13 @@ pub(crate) async fn update_status<N: NodeClient>(
     if !is_news {
         return nodes;
     }
-    let before = old.and_then(|old| old.operation.as_ref());
-    for (reason, message) in milestones(before, new.operation.as_ref()) {
+    if let Some(text) = unknown_disks {
+        publish(cluster, Reason::UnknownDisk, text, context).await;
+    }
+    let operation = old.and_then(|old| old.operation.as_ref());
+    for (reason, message) in milestones(operation, new.operation.as_ref()) {
         publish(cluster, reason, &message, context).await;
     }
-    let before = old.map(|old| old.conditions.as_slice()).unwrap_or_default();
     for change in changes(before, &new.conditions) {
         publish(cluster, change.reason, &change.message, context).await;
     }

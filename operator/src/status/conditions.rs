@@ -15,6 +15,17 @@ struct Verdict {
     message: String,
 }
 
+impl Verdict {
+    /// Adds a remark to the message.
+    fn with(mut self, remark: Option<&str>) -> Self {
+        if let Some(remark) = remark {
+            let stop = if self.message.is_empty() { "" } else { ". " };
+            self.message = format!("{}{stop}{remark}", self.message);
+        }
+        self
+    }
+}
+
 fn verdict(status: bool, reason: Reason, message: impl Into<String>) -> Verdict {
     Verdict {
         status: if status { "True" } else { "False" },
@@ -69,7 +80,7 @@ fn judge(kind: ConditionType, facts: &Facts) -> Verdict {
         ConditionType::Stalled => stalled(facts),
         ConditionType::Available => available(facts),
         ConditionType::Progressing => progressing(facts),
-        ConditionType::Degraded => degraded(facts),
+        ConditionType::Degraded => degraded(facts).with(facts.unknown_disks.as_deref()),
         ConditionType::FullyReplicated => fully_replicated(facts),
         ConditionType::TopologySatisfied => topology(facts),
         ConditionType::MembershipConverged => converged(facts),

@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     pub(crate) ring: Option<RingFacts>,
     /// Problems of disks that are lost or in the wrong place, each with a message.
     pub(crate) disks: Vec<(Reason, String)>,
+    /// Description of the disks that a person has declared destroyed, and that the ring does not have.
+    pub(crate) unknown_disks: Option<String>,
     /// Reason why no serving node may be evicted. Nodes that don't serve are not considered here, as Kubernetes counts
     /// them itself.
     pub(crate) eviction_refused: Option<String>,

@@ -172,6 +172,7 @@ reasons! {
     WritesMissed, Warning, "A node was away for so long that the others do not keep all that it missed. Its copies are compared with theirs, which brings it the rest.", "Wait, and lose no further disk. `repairsNeeded` of its KVNode says how many comparisons are left.";
     MachineGone, Warning, "The machine that had the disk of a node is gone from Kubernetes. After spec.replaceAfter the disk is given up: the node gets an empty one, and its copies are made anew.", "Lose no further machine. If the message says what holds it up, see to that; to have it done at once, name the node's identity in the annotation annulus.dev/destroyed-disks.";
     DiskGivenUp, Warning, "The claim to a disk that went with its machine was deleted.", "None needed.";
+    UnknownDisk, Warning, "The annotation annulus.dev/destroyed-disks names an identity that the ring does not have: it is mistyped, that of an empty disk, or replaced by now. The message of Degraded says so, too.", "Name the identity that Degraded calls lost. Remove those that have been replaced.";
     ForeignDisk, Warning, "A node runs on a disk of another ring, or of another node. It is given no placement.", "Give the node the claim that belongs to it.";
     RollingOut, Normal, "A changed spec reaches the nodes: one at a time is made anew.", "Wait, or set the spec back.";
     RolloutFinished, Normal, "All nodes run what the spec asks for.", "None needed.";

@@ -322,3 +322,37 @@ async fn an_annotated_node_is_emptied() {
     assert_eq!(nodes[2].status.as_ref().unwrap().vnodes, 0);
     assert_eq!(lab.members(), names(4));
 }
+
+#[tokio::test]
+async fn a_destroyed_disk_that_the_ring_does_not_have_is_told() {
+    let lab = Lab::ready(4).await;
+    lab.api.remove("pods", "orders-default-1");
+    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    let node = lab.api.all::<KVNode>("kvnodes").remove(1);
+    let (empty, mistyped) = (node.spec.node_id.unwrap(), Uuid::max());
+    let name = |ids: String| {
+        let note = (names::DESTROYED_ANNOTATION.to_owned(), ids);
+        lab.edit(|cluster| cluster.metadata.annotations = Some(BTreeMap::from([note])));
+    };
+    name(format!("{empty},{mistyped}"));
+    lab.api.take_events();
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        let message = lab.message("Degraded");
+        let both = format!("{empty} (the present disk of orders-default-1), {mistyped}");
+        assert!(message.contains(&both), "{message}");
+    }
+    let mut told = lab.api.take_events();
+    told.retain(|event| event.starts_with("UnknownDisk: "));
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert_eq!(lab.condition("Stalled").0, "False");
+
+    name(lab.ring().unwrap().spec.nodes.remove(0).id);
+    pass(60);
+    lab.run().await.unwrap();
+    let message = lab.message("Degraded");
+    assert!(!message.contains(names::DESTROYED_ANNOTATION), "{message}");
+}
