@@ -182,7 +182,7 @@ reasons! {
     DisksFillUp, Normal, "The fullest disk of a pool is as full as storage.autoGrow.at says: the disks of the pool grow by a step.", "None needed, below storage.autoGrow.max.";
     ZonesSpread, Silent, "The copies of each partition are in as many zones as possible.", "None needed.";
     ZonesCrowded, Warning, "Some partitions have two copies in one zone although another zone has none.", "Give every zone enough nodes (pools[].zones).";
-    MachinesShared, Warning, "Some partitions have several copies on one machine, and lose them together.", "Have a machine for each node (machines: Required), or make each machine a zone of its own by its label topology.kubernetes.io/zone: copies are spread over zones.";
+    MachinesShared, Warning, "Some partitions have several copies on one machine, and lose them together.", "Nodes do not move by themselves: once a machine is free, delete the pod of one of them, or [replace its disk](running.md#replacing-a-disk) if that is local. Have a machine for each node (machines: Required), or make each machine a zone of its own by its label topology.kubernetes.io/zone: copies are spread over zones.";
     NoZones, Silent, "The machines carry no label topology.kubernetes.io/zone, or the operator may not read it.", "Label the machines, and let the operator get nodes. Within minutes the ring takes the zones up, and copies are spread over them.";
     Converged, Silent, "Every node of the ring holds the recorded placement.", "None needed.";
     PlacementPending, Silent, "Some nodes of the ring are not known to hold the recorded placement.", "Wait; it is handed over as soon as they answer.";

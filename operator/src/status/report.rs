@@ -1,12 +1,13 @@
 //! Builds the whole status of a cluster from the facts.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::crd::{KVClusterStatus, PoolStatus};
 use crate::names;
 use crate::status::conditions::conditions;
 use crate::status::facts::Facts;
 use crate::status::operation::operation;
+use crate::status::reason::ConditionType;
 
 /// Returns the status that follows from `facts`. Unchanged parts keep their times, so that an unchanged cluster has an
 /// equal status.
@@ -22,13 +23,15 @@ pub(crate) fn report(
         .ring
         .as_ref()
         .map(|ring| i64::try_from(ring.epoch.0).unwrap_or(i64::MAX));
+    let conditions = conditions(facts, &old.conditions, now);
+    let summary = summary(facts, &conditions);
     KVClusterStatus {
         observed_generation: facts.generation,
-        conditions: conditions(facts, &old.conditions, now),
+        conditions,
         nodes: count(facts.nodes.len()),
         ready_nodes: count(facts.ready.len()),
         ready: format!("{}/{}", facts.ready.len(), facts.nodes.len()),
-        summary: summary(facts),
+        summary,
         selector: names::pod_selector_text(cluster),
         // The status must always show that there was a ring, because that forbids founding a second one.
         ring_epoch: ring_epoch.or(old.ring_epoch),
@@ -47,18 +50,21 @@ fn pools(facts: &Facts) -> Vec<PoolStatus> {
     sizes.map(pool).collect()
 }
 
-fn summary(facts: &Facts) -> String {
+/// Returns the state in a word. It follows the conditions, so that it never contradicts them.
+fn summary(facts: &Facts, conditions: &[Condition]) -> String {
     if let Some((reason, _)) = &facts.stalled {
         return format!("Stalled: {}", reason.as_str());
     }
+    let is = |kind: ConditionType, status: &str| {
+        let mut conditions = conditions.iter();
+        conditions.any(|it| it.type_ == kind.as_str() && it.status == status)
+    };
     let word = match &facts.ring {
         None => "Founding",
-        Some(ring) if ring.availability.below_quorum > 0 || ring.refusing > 0 => "Unavailable",
-        Some(_) if !facts.disks.is_empty() || !facts.all_ready() || !facts.ailments.is_empty() => {
-            "Degraded"
-        }
+        Some(_) if is(ConditionType::Available, "False") => "Unavailable",
+        Some(_) if is(ConditionType::Degraded, "True") => "Degraded",
         Some(_) if !facts.silent.is_empty() => "Unknown",
-        Some(_) if facts.moving.is_some() => "Changing",
+        Some(_) if is(ConditionType::Progressing, "True") => "Changing",
         Some(ring) if !ring.pending.is_empty() => "Converging",
         Some(_) => "Ready",
     };

@@ -163,6 +163,7 @@ async fn a_lost_disk_is_replaced_when_its_time_is_over() {
     while lab.condition("FullyReplicated").1 == "CopiesMissing" && reasons.len() < 200 {
         let (status, reason) = lab.condition("Degraded");
         assert_eq!(status, "True", "after {reasons:?}");
+        assert_eq!(lab.cluster().status.unwrap().summary, "Degraded");
         reasons.push(reason);
         let _ = lab.run().await;
         pass(1);

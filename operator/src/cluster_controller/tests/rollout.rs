@@ -165,6 +165,7 @@ async fn while_it_lasts_the_cluster_is_not_ready() {
     lab.run().await.unwrap();
     let rolling = ("False".to_owned(), "RollingOut".to_owned());
     assert_eq!(lab.condition("Ready"), rolling);
+    assert_eq!(lab.cluster().status.unwrap().summary, "Changing");
     assert_eq!(lab.condition("Available").0, "True");
 }
 
