@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ pub(crate) struct Connection {
 
     // The file of `--ca` is read once, because it may be a pipe.
     #[arg(skip)]
-    authorities: OnceLock<String>,
+    given_tls: OnceLock<Option<Tls>>,
 
     // It is read once.
     #[arg(skip)]
@@ -188,10 +188,20 @@ impl Connection {
 
     /// How requests are encrypted; `None`: they are not.
     pub(crate) fn tls(&self) -> Result<Option<Tls>, UsageError> {
+        let given = self.given_tls()?;
+        let given = given.or_else(|| Some(self.local()?.tls.clone()));
+        Ok(given.or_else(of_this_node))
+    }
+
+    /// Returns the encryption that the options, the Secret or the environment ask for.
+    fn given_tls(&self) -> Result<Option<Tls>, UsageError> {
+        if let Some(given) = self.given_tls.get() {
+            return Ok(given.clone());
+        }
         let secret = self.secret()?;
         let variable = |name: &str| {
             let ca = self.ca.as_ref().filter(|_| name == "ANNULUS_CA");
-            let given = ca.map(|file| self.authorities.get_or_init(|| pem_or_path(file)).clone());
+            let given = ca.map(|file| file.to_string_lossy().into_owned());
             // The Secret of a cluster with a certificate of its own names no authority.
             given
                 .or_else(|| secret?.get(name).ok())
@@ -201,8 +211,7 @@ impl Connection {
             Some(file) => UsageError(format!("--ca {}: {error}", file.display())),
             None => UsageError(error.to_string()),
         })?;
-        let given = given.or_else(|| Some(self.local()?.tls.clone()));
-        Ok(given.or_else(of_this_node))
+        Ok(self.given_tls.get_or_init(|| given).clone())
     }
 
     /// Who asks nodes for all their keys.
@@ -243,13 +252,6 @@ impl Connection {
         }
         Ok(self.secret.get())
     }
-}
-
-/// Returns the content of a file with certificates; otherwise its path, with which the library says what is wrong.
-fn pem_or_path(file: &Path) -> String {
-    let pem = std::fs::read_to_string(file).ok();
-    let pem = pem.filter(|text| text.contains("-----BEGIN CERTIFICATE"));
-    pem.unwrap_or_else(|| file.to_string_lossy().into_owned())
 }
 
 /// Returns the certificate of the node in whose pod the command runs, with which it sees the state of the cluster. `None`
