@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{
     Api, Client, Config,
@@ -250,6 +250,20 @@ impl KvCluster {
             Ok(())
         })
         .await
+    }
+
+    /// Deletes the disk of a node, and waits until it is gone. The claim remains while the pod uses it, so the pod is
+    /// deleted, too.
+    pub async fn delete_disk(&self, node: &str) -> Result<()> {
+        let claims: Api<PersistentVolumeClaim> = self.namespace.api();
+        let pods: Api<Pod> = self.namespace.api();
+        let old = claims.get(node).await?.metadata.uid;
+        claims.delete(node, &DeleteParams::default()).await?;
+        pods.delete(node, &DeleteParams::default()).await?;
+        let is_gone =
+            |found: Option<&PersistentVolumeClaim>| found.is_none_or(|it| it.metadata.uid != old);
+        await_object(&claims, node, "the old claim is gone", FOUNDING, is_gone).await?;
+        Ok(())
     }
 
     /// Returns the nodes' pods, found by the selector in the status.

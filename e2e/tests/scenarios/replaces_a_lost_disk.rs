@@ -12,8 +12,6 @@ use annulus_e2e::{
     scaling::is_settled,
 };
 use anyhow::{Context, Result, bail, ensure};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::{Api, api::DeleteParams};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -39,11 +37,8 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
         let lost = nodes.get(VICTIM).await?.data["spec"]["nodeId"].clone();
         ensure!(lost.is_string(), "{VICTIM} has no identity");
 
-        let claims: Api<PersistentVolumeClaim> = namespace.api();
-        let pods: Api<Pod> = namespace.api();
-        claims.delete(VICTIM, &DeleteParams::default()).await?;
-        pods.delete(VICTIM, &DeleteParams::default()).await?;
         let lost_at = Instant::now();
+        cluster.delete_disk(VICTIM).await?;
         let copies_at = eventually("its copies are made anew", REPLACING, || async {
             let operation = cluster.status().await?["operation"].clone();
             ensure!(operation["type"] == "Replace", "{operation}");

@@ -12,8 +12,7 @@ use annulus_e2e::{
     recorded::Load,
 };
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::{Api, ResourceExt, api::DeleteParams};
+use kube::ResourceExt;
 use serde_json::json;
 
 const KEYS: usize = 50;
@@ -41,10 +40,7 @@ async fn an_earlier_version_is_upgraded_and_comes_back() -> Result<()> {
         cluster.patch(json!({"spec": {"image": FORMER}})).await?;
         let mut emptied = Vec::new();
         while let Some(node) = next_to_empty(&cluster, &emptied).await? {
-            let claims: Api<PersistentVolumeClaim> = namespace.api();
-            let pods: Api<Pod> = namespace.api();
-            claims.delete(&node, &DeleteParams::default()).await?;
-            pods.delete(&node, &DeleteParams::default()).await?;
+            cluster.delete_disk(&node).await?;
             eprintln!("{node} emptied after {:.0} s", load.elapsed().as_secs_f64());
             emptied.push(node);
         }
