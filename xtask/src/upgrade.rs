@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use crate::cache::{cache, target};
 use crate::lab::{self, Scenarios};
 use crate::steps::{Steps, cargo, execute, output};
-use crate::test_programs::TestPrograms;
 
 /// The first commit whose nodes write their data format into their directory.
 pub(crate) const OLDEST: &str = "c2c6c698179dc453c1b598b9d2409e213732d1e9";
@@ -21,7 +20,7 @@ pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
     if !former.exists() {
         steps.run("former node", || build(from, &former))?;
     }
-    steps.command("build", &mut TestPrograms::all())?;
+    steps.command("build", &mut programs(without_cluster))?;
     steps.command(
         "local ring",
         cargo(&["test", "--workspace", "--locked", "--test", "two_versions"])
@@ -41,6 +40,17 @@ pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
     }
     steps.finish();
     Ok(())
+}
+
+/// Returns the command that builds the tests and programs that this task needs. Cargo builds the programs of each package
+/// whose tests are asked for: `crash_recovery` stands for the node, and `charts` for the operator.
+fn programs(without_cluster: bool) -> Command {
+    let mut command = cargo(&["test", "--workspace", "--locked", "--no-run"]);
+    command.args(["--test", "two_versions", "--test", "crash_recovery"]);
+    if !without_cluster {
+        command.args(["--test", "scenarios", "--test", "charts"]);
+    }
+    command
 }
 
 /// Returns where the cache keeps the node of a commit.

@@ -66,7 +66,7 @@ async fn next_to_empty(cluster: &KvCluster, emptied: &[String]) -> Result<Option
         }
         let stalled = cluster.condition("Stalled").await?;
         let said = stalled.context("it has no status")?.message;
-        ensure!(said.contains("newer program"), "{said}");
+        ensure!(said.contains("give this node an empty directory"), "{said}");
         let mut names = cluster.pods().await?.into_iter().map(|pod| pod.name_any());
         let named = names.find(|name| said.contains(name) && !emptied.contains(name));
         named.map(Some).context(said)
