@@ -10,6 +10,7 @@
 //! | [`disk_pace`] | detecting disks that work, but slowly |
 //! | [`moves`] | this node's part in moving partitions between nodes |
 //! | [`membership`] | which other nodes are alive, as far as this one knows |
+//! | [`parts`] | the parts of a node that all of these work with |
 //! | [`peer`] | sending requests to other nodes |
 //! | [`placement`] | which node owns which partitions in each epoch, kept on this node's disk |
 //! | [`responder`] | answering requests from other nodes |
@@ -43,6 +44,7 @@ pub mod membership;
 pub mod moves;
 pub mod net;
 pub mod overload;
+pub mod parts;
 pub mod peer;
 pub mod placement;
 pub mod reaping;

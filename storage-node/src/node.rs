@@ -22,16 +22,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::ContextKey;
-use annulus_cluster::agreement::{Agreement, AgreementParts};
-use annulus_cluster::coordinator::{Coordinator, CoordinatorParts};
+use annulus_cluster::agreement::{Agreement, AgreementSettings};
 use annulus_cluster::disk_pace::DiskStanding;
 use annulus_cluster::hints::Hints;
 use annulus_cluster::membership::{
     Membership, MembershipMetrics, MembershipParts, MembershipView, OwnState,
 };
 use annulus_cluster::net::{Network, Resolver};
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, Peers, TonicTransport};
-use annulus_cluster::reaping::{Reaper, ReaperParts, ReapingStatus};
+use annulus_cluster::reaping::{Reaper, ReapingStatus};
 use annulus_cluster::rebuild::OtherCopies;
 use annulus_cluster::sites::OtherSites;
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
@@ -150,19 +150,10 @@ impl Background {
     }
 
     /// Starts the reaper, and returns its status.
-    fn reap(&self, parts: ReaperParts, sites: OtherSites) -> ReapingStatus {
-        let status = parts.status.clone();
-        let reaper = Reaper::new(parts).beside(sites);
+    fn reap(&self, reaper: Reaper) -> ReapingStatus {
+        let status = reaper.status();
         self.links.spawn(reaper.run(self.stop.clone()));
         status
-    }
-
-    /// Creates a coordinator and starts its background tasks.
-    fn coordinate(&self, parts: CoordinatorParts) -> Coordinator {
-        let coordinator = Coordinator::new(parts);
-        self.until_stopped(coordinator.clone().settle_forever());
-        self.until_stopped(coordinator.clone().watch_heat());
-        coordinator
     }
 }
 
@@ -252,42 +243,47 @@ impl Node {
             background.links.clone(),
             background.stop.clone(),
         );
-        let view = MembershipView::default();
         let peers = Peers::new(
             Arc::new(transport.clone()),
             data.placement.clone(),
             clock.clone(),
         );
+        let parts = NodeParts {
+            placement: data.placement.clone(),
+            keyspaces,
+            replica: data.replica.clone(),
+            peers,
+            membership: MembershipView::default(),
+            hints: data.hints.clone(),
+            site_notes: config.sites.notes(&data.replica),
+            overload: data.overload.clone(),
+            clock,
+            randomness,
+        };
         let disks = DiskStanding::registered(&mut registry);
-        let site_notes = config.sites.notes(&data.replica);
         let upkeep = Upkeep {
             config,
-            data: &data,
-            keyspaces: &keyspaces,
-            peers: &peers,
-            membership: &view,
+            parts: &parts,
+            dir: data.dir.as_ref(),
             disks: &disks,
-            site_notes: &site_notes,
-            clock: &clock,
-            randomness: &randomness,
         };
         let anti_entropy = upkeep.start(&background, &mut registry);
         let moves = upkeep.moves(&background, &mut registry);
         let coordinator = upkeep.coordinator(&background, &mut registry);
         let reaper = upkeep.reaper(&coordinator, &mut registry);
-        let (sites, other_sites) = sites.serve(&upkeep, &reaper, &background, &mut registry);
-        let agreement = agree(&upkeep, &context_key);
-        let others = upkeep.other_copies();
+        let (sites, other_sites) = sites.serve(&upkeep, &coordinator, &background, &mut registry);
+        let agreement = agree(config, &parts, &data, &context_key);
+        let others = OtherCopies(parts.clone());
         let membership = Membership::new(MembershipParts {
             options: config.gossip.clone(),
             placement: data.placement.clone(),
-            peers,
-            view,
+            peers: parts.peers.clone(),
+            view: parts.membership.clone(),
             own,
             clock: clocks.clone(),
-            randomness,
+            randomness: parts.randomness.clone(),
             tasks: background.links.clone(),
-            metrics: membership_metrics(&mut registry),
+            metrics: MembershipMetrics::registered(&mut registry),
         });
         let metrics = Metrics::complete(registry, &config.data_dir);
         if let Some(sites) = sites {
@@ -297,11 +293,12 @@ impl Node {
         let phase = Arc::new(PhaseSetter::new());
         let core = Core {
             data,
+            parts,
             coordinator,
             membership: membership.clone(),
             anti_entropy,
             transport,
-            reaping: background.reap(reaper, other_sites),
+            reaping: background.reap(reaper.beside(other_sites)),
             moves,
             disks,
             vouches,
@@ -445,23 +442,16 @@ async fn client_certificate(config: &Config) -> Result<Option<ClientCertificate>
 }
 
 /// Creates this node's part in the agreement on the ring's keyspaces.
-fn agree(around: &Upkeep<'_>, secret: &ContextKey) -> Agreement {
-    let Upkeep { config, data, .. } = around;
-    let parts = AgreementParts {
+fn agree(config: &Config, parts: &NodeParts, data: &Data, secret: &ContextKey) -> Agreement {
+    let settings = AgreementSettings {
         home: data.agreed.0.clone(),
-        keyspaces: around.keyspaces.clone(),
         configured: config
             .first_keyspaces()
             .expect("the configuration was validated before anything was started"),
         levels: config.consistency.levels(),
         secret: secret.clone(),
-        placement: data.placement.clone(),
-        peers: around.peers.clone(),
-        view: around.membership.clone(),
-        clock: around.clock.clone(),
-        randomness: around.randomness.clone(),
     };
-    Agreement::new(parts, data.agreed.1.clone())
+    Agreement::new(parts, settings, data.agreed.1.clone())
 }
 
 /// Starts gossip, and the task that follows the keyspaces that the ring agrees on.
@@ -485,10 +475,4 @@ fn begin_to_vouch(
     let in_flight = move || u32::try_from(load.requests_in_flight()).unwrap_or(u32::MAX);
     let own = own_state(&data.replica, &data.hints, keyspaces, in_flight, verdicts);
     (own, vouches)
-}
-
-fn membership_metrics(registry: &mut Registry) -> MembershipMetrics {
-    let metrics = MembershipMetrics::default();
-    metrics.register(registry);
-    metrics
 }

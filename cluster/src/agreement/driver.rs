@@ -24,6 +24,7 @@ use super::sealed;
 use super::tried::Tried;
 use super::vote::{Answer, Ballot, Record, Tally, Vote};
 use crate::membership::MembershipView;
+use crate::parts::NodeParts;
 use crate::peer::{PeerFailure, Peers};
 use crate::placement::PlacementStore;
 
@@ -40,29 +41,17 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// is longer if attempts take longer: on slow disks they would otherwise keep obstructing each other.
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Everything that `Agreement` is built from.
+/// What a node brings to the agreement on keyspaces.
 #[derive(Debug)]
-pub struct AgreementParts {
+pub struct AgreementSettings {
     /// Where the document and this node's vote are stored durably.
     pub home: Home,
-    /// The keyspaces of this node, which are updated from the document.
-    pub keyspaces: Arc<Keyspaces>,
     /// The keyspaces in this node's configuration. They become the first document if this node founds a ring.
     pub configured: Vec<(KeyspaceName, KeyspaceRules)>,
     /// Default consistency levels, used where neither the request nor the keyspace sets any.
     pub levels: Levels,
     /// Secret with which messages between nodes are authenticated.
     pub secret: ContextKey,
-    /// The placement, which names the ring's nodes.
-    pub placement: PlacementStore,
-    /// Connections to the other nodes.
-    pub peers: Peers,
-    /// Liveness of the other nodes.
-    pub view: MembershipView,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-    /// Source of randomness.
-    pub randomness: Arc<dyn Randomness>,
 }
 
 /// This node's part in agreeing on the document of keyspaces. Clones share the same state.
@@ -71,7 +60,8 @@ pub struct Agreement(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    parts: AgreementParts,
+    parts: NodeParts,
+    settings: AgreementSettings,
     /// The document and this node's vote, as they are on disk.
     record: Mutex<Record>,
     in_use: ArcSwapOption<Document>,
@@ -104,10 +94,11 @@ enum Attempt {
 
 impl Agreement {
     /// Starts with the record that was read from disk.
-    pub fn new(parts: AgreementParts, record: Record) -> Self {
+    pub fn new(parts: &NodeParts, settings: AgreementSettings, record: Record) -> Self {
         let document = record.document.clone();
         let agreement = Self(Arc::new(Inner {
-            parts,
+            parts: parts.clone(),
+            settings,
             record: Mutex::new(record),
             in_use: ArcSwapOption::empty(),
             changes: Semaphore::new(MAX_CHANGES),
@@ -120,18 +111,17 @@ impl Agreement {
         agreement
     }
 
-    pub(super) fn parts(&self) -> &AgreementParts {
+    pub(super) fn parts(&self) -> &NodeParts {
         &self.0.parts
+    }
+
+    pub(super) fn settings(&self) -> &AgreementSettings {
+        &self.0.settings
     }
 
     /// Returns the keyspaces that this node knows.
     pub fn keyspaces(&self) -> &Keyspaces {
         &self.0.parts.keyspaces
-    }
-
-    /// Returns the keyspaces that this node knows, for callers that keep a reference.
-    pub fn shared_keyspaces(&self) -> Arc<Keyspaces> {
-        self.0.parts.keyspaces.clone()
     }
 
     /// Returns the document in use; `None`: there is none yet.
@@ -143,7 +133,7 @@ impl Agreement {
     pub fn list(&self) -> Result<(Vec<Listed>, u64), RequestError> {
         let document = self.document().ok_or_else(unknown)?;
         let listed = document.entries().map(|(name, entry)| {
-            let keyspace = entry.keyspace(name.clone(), self.0.parts.levels);
+            let keyspace = entry.keyspace(name.clone(), self.0.settings.levels);
             Listed {
                 rules: keyspace.ok().map(|keyspace| KeyspaceRules::of(&keyspace)),
                 managed_by: entry.managed_by.clone(),
@@ -334,7 +324,7 @@ impl Agreement {
         let own = parts.placement.node();
         let own_vote = self.vote(vote.clone()).await?;
         tally.hear(own, own_vote);
-        let asked = sealed::seal(&parts.secret, vote);
+        let asked = sealed::seal(&self.0.settings.secret, vote);
         let until = deadline.min(parts.clock.now() + VOTE_TIMEOUT);
         let others = members.union(&vote.base.voters).copied();
         let mut answers: FuturesUnordered<_> = others
@@ -349,10 +339,12 @@ impl Agreement {
             && let Some((node, answer)) = answers.next().await
         {
             match answer {
-                Ok(answer) => match sealed::open(&parts.secret, "answer", answer.as_ref()) {
-                    Ok(answer) => tally.hear(node, answer),
-                    Err(error) => tracing::warn!(peer = %node, %error, "a vote can't be read"),
-                },
+                Ok(answer) => {
+                    match sealed::open(&self.0.settings.secret, "answer", answer.as_ref()) {
+                        Ok(answer) => tally.hear(node, answer),
+                        Err(error) => tracing::warn!(peer = %node, %error, "a vote can't be read"),
+                    }
+                }
                 Err(error) => tracing::debug!(peer = %node, %error, "no vote on keyspaces"),
             }
         }
@@ -404,7 +396,7 @@ impl Agreement {
         if next == *held {
             return Ok(answer);
         }
-        self.0.parts.home.write(&next).await?;
+        self.0.settings.home.write(&next).await?;
         let is_new = next.document != held.document;
         *held = next;
         if let Some(document) = held.document.as_ref().filter(|_| is_new) {
@@ -414,12 +406,10 @@ impl Agreement {
     }
 
     fn put_in_use(&self, document: &Document) {
-        let AgreementParts {
-            keyspaces,
-            configured,
-            levels,
-            ..
-        } = &self.0.parts;
+        let AgreementSettings {
+            configured, levels, ..
+        } = &self.0.settings;
+        let keyspaces = &self.0.parts.keyspaces;
         let is_first = self.document().is_none();
         self.0.in_use.store(Some(Arc::new(document.clone())));
         keyspaces.follow(document, *levels);
@@ -436,7 +426,7 @@ impl Agreement {
 
     /// Handles a document that a peer sends. The later one is put in use; if that is this node's own, it is returned.
     pub async fn shared(&self, shared: ShareKeyspaces) -> Result<Option<Sealed>, RequestError> {
-        let secret = &self.0.parts.secret;
+        let secret = &self.0.settings.secret;
         let theirs = match &shared.document {
             Some(document) => Some(read(secret, document)?),
             None => None,
@@ -451,7 +441,7 @@ impl Agreement {
 
     /// Handles a peer's request for this node's vote.
     pub async fn asked(&self, asked: VoteKeyspaces) -> Result<Sealed, RequestError> {
-        let secret = &self.0.parts.secret;
+        let secret = &self.0.settings.secret;
         let vote: Vote = sealed::open(secret, "vote", asked.vote.as_ref())?;
         let version = vote.base.version.saturating_add(1);
         let follows = |next: &Document| next.version == version;
@@ -467,11 +457,11 @@ impl Agreement {
     pub(super) async fn share_with(&self, node: NodeId, deadline: Instant) -> bool {
         let Inner { parts, .. } = &*self.0;
         let own = self.document();
-        let own = own.map(|own| sealed::seal(&parts.secret, &*own));
+        let own = own.map(|own| sealed::seal(&self.0.settings.secret, &*own));
         match parts.peers.share_keyspaces(node, own, deadline).await {
             Ok(None) => true,
             Ok(Some(document)) => {
-                let learned = match read(&parts.secret, &document) {
+                let learned = match read(&self.0.settings.secret, &document) {
                     Ok(document) => self.learn(document).await,
                     Err(refused) => Err(refused.into()),
                 };

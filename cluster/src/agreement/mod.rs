@@ -24,6 +24,6 @@ mod vote;
 #[cfg(test)]
 mod vote_test;
 
-pub use driver::{Agreement, AgreementParts, Listed};
+pub use driver::{Agreement, AgreementSettings, Listed};
 pub use home::Home;
 pub use vote::Record;

@@ -83,7 +83,9 @@ impl Agreement {
             return Vec::new();
         };
         let others = others(&placement, parts.placement.node());
-        others.filter(|node| !parts.view.is_down(*node)).collect()
+        others
+            .filter(|node| !parts.membership.is_down(*node))
+            .collect()
     }
 
     /// Keeps this node's document up to date for as long as the node runs.
@@ -134,7 +136,7 @@ impl Agreement {
         let begins = placement.epoch() == RingEpoch::FIRST;
         if self.document().is_none() && (begins || 2 * have_none > nodes) {
             let voters = Ring::of(placement).staying;
-            let first = Document::first(voters, parts.configured.iter().cloned());
+            let first = Document::first(voters, self.settings().configured.iter().cloned());
             if let Err(error) = self.learn(first).await {
                 tracing::error!(%error, "the ring's first keyspaces could not be written");
             }
@@ -154,7 +156,7 @@ impl Agreement {
     async fn follow_members(&self, placement: &Placement, document: &Document) {
         let parts = self.parts();
         let own = parts.placement.node();
-        let is_there = |node: &NodeId| *node == own || !parts.view.is_down(*node);
+        let is_there = |node: &NodeId| *node == own || !parts.membership.is_down(*node);
         let first = placement.nodes().iter().map(|node| node.id).find(is_there);
         if document.voters == Ring::of(placement).staying || first != Some(own) {
             return;

@@ -32,6 +32,6 @@ mod scrub;
 
 pub use comparison::{Comparison, ComparisonError, Purpose};
 pub use metrics::AntiEntropyMetrics;
-pub use runner::{AntiEntropy, AntiEntropyParts, Settings};
+pub use runner::{AntiEntropy, Settings};
 pub use schedule::{ComparisonStatus, Reason};
-pub use scrub::{Scrub, ScrubMetrics, ScrubParts, ScrubSettings};
+pub use scrub::{Scrub, ScrubMetrics, ScrubSettings};

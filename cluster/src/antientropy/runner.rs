@@ -21,7 +21,8 @@ use super::metrics::{AntiEntropyMetrics, ComparisonLabels, LagCollector};
 use super::schedule::{ComparisonStatus, Next, PairId, Reason, Schedule, Timing};
 use crate::hints::{Hints, MarkNumber};
 use crate::membership::MembershipView;
-use crate::overload::{Allowance, Class, Overload, Throttle};
+use crate::overload::{Class, Pacer};
+use crate::parts::NodeParts;
 use crate::peer::{Peers, Reachability};
 use crate::placement::{PlacementStore, comparable, takes_writes};
 use crate::site_notes::SiteNotes;
@@ -52,34 +53,17 @@ pub struct Settings {
     pub leaves_per_round: usize,
 }
 
-/// Everything that `AntiEntropy` is built from.
-#[derive(Debug)]
-pub struct AntiEntropyParts {
-    pub settings: Settings,
-    pub placement: PlacementStore,
-    pub keyspaces: Arc<Keyspaces>,
-    pub replica: Replica,
-    pub peers: Peers,
-    pub membership: MembershipView,
-    pub hints: Hints,
-    /// Tells which keyspaces are shared with other sites.
-    pub site_notes: SiteNotes,
-    /// Decides how far anti-entropy gives way to clients' requests.
-    pub overload: Overload,
-    pub clock: Arc<dyn Clock>,
-    pub randomness: Arc<dyn Randomness>,
-    pub metrics: AntiEntropyMetrics,
-}
-
 /// Compares this node's replicas with those of the other owners. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct AntiEntropy(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    parts: AntiEntropyParts,
+    parts: NodeParts,
+    settings: Settings,
+    metrics: AntiEntropyMetrics,
     schedule: Mutex<Schedule>,
-    allowance: Mutex<Allowance>,
+    pacer: Pacer,
     asked: Notify,
     /// The pairs marked by dropped hints that the schedule already knows.
     marked: Mutex<BTreeSet<PairId>>,
@@ -98,43 +82,25 @@ pub struct Lag {
     pub pairs: usize,
 }
 
-impl Throttle for AntiEntropy {
-    async fn spend(&self, bytes: usize) {
-        let now = self.0.parts.clock.now();
-        let share = self.0.parts.overload.share(Class::AntiEntropy);
-        let wait = {
-            let mut allowance = self.0.allowance.lock();
-            allowance.spend(bytes as u64, share, now);
-            allowance.owed(now)
-        };
-        if !wait.is_zero() {
-            sleep(wait).await;
-        }
-    }
-}
-
 impl AntiEntropy {
     /// Creates anti-entropy, which does nothing until [`Self::run`].
-    pub fn new(parts: AntiEntropyParts) -> Self {
+    pub fn new(parts: &NodeParts, settings: Settings, metrics: AntiEntropyMetrics) -> Self {
         let Settings {
-            interval,
-            outage,
-            bytes_per_second,
-            ..
-        } = parts.settings;
-        let allowance = Allowance::new(bytes_per_second, SAVES, parts.clock.now());
+            interval, outage, ..
+        } = settings;
         Self(Arc::new(Inner {
             schedule: Mutex::new(Schedule::new(Timing { interval, outage })),
-            allowance: Mutex::new(allowance),
+            pacer: parts.pacer(Class::AntiEntropy, settings.bytes_per_second, SAVES),
             asked: Notify::new(),
             marked: Mutex::default(),
-            parts,
+            parts: parts.clone(),
+            settings,
+            metrics,
         }))
     }
 
     /// Registers the metrics of anti-entropy.
     pub fn register(&self, registry: &mut Registry) {
-        self.0.parts.metrics.register(registry);
         registry.register_collector(Box::new(LagCollector(self.clone())));
     }
 
@@ -151,7 +117,7 @@ impl AntiEntropy {
 
     /// Returns how overdue comparisons are.
     pub fn lag(&self) -> Lag {
-        let bound = self.0.parts.settings.bound;
+        let bound = self.0.settings.bound;
         let statuses = self.statuses();
         let lags = statuses.iter().map(|status| status.lag);
         Lag {
@@ -274,7 +240,7 @@ impl AntiEntropy {
             Err(error) => Err(error),
         };
         let took = parts.clock.now().saturating_duration_since(began);
-        parts.metrics.seconds.observe(took.as_secs_f64());
+        self.0.metrics.seconds.observe(took.as_secs_f64());
         let (well, outcome) = match &result {
             Ok(outcome) => (outcome.is_complete(), self.tell(pair, reason, outcome)),
             Err(error) => {
@@ -287,7 +253,7 @@ impl AntiEntropy {
             reason: reason.as_str(),
             outcome,
         };
-        parts.metrics.comparisons.get_or_create(&labels).inc();
+        self.0.metrics.comparisons.get_or_create(&labels).inc();
         let (now, draw) = (parts.clock.now(), parts.randomness.u64());
         self.0.schedule.lock().ended(pair, well, now, draw);
         if well {
@@ -297,7 +263,7 @@ impl AntiEntropy {
     }
 
     fn tell(&self, (partition, peer): PairId, reason: Reason, outcome: &Outcome) -> &'static str {
-        let metrics = &self.0.parts.metrics;
+        let metrics = &self.0.metrics;
         metrics.suspects.inc_by(outcome.suspects as u64);
         metrics.unreadable_leaves.inc_by(outcome.unreadable as u64);
         if outcome.keys > 0 || outcome.unreadable > 0 {
@@ -333,7 +299,7 @@ impl AntiEntropy {
 
     async fn compare_pair(&self, (partition, peer): PairId) -> Result<Outcome, ComparisonError> {
         let parts = &self.0.parts;
-        let settings = &parts.settings;
+        let settings = &self.0.settings;
         let comparison = Comparison {
             partition,
             peer,
@@ -344,7 +310,7 @@ impl AntiEntropy {
             keyspaces: &parts.keyspaces,
             site_notes: &parts.site_notes,
             clock: parts.clock.as_ref(),
-            metrics: &parts.metrics,
+            metrics: &self.0.metrics,
         };
         let limit = RoundLimit {
             leaves: settings.leaves_per_round,
@@ -353,7 +319,7 @@ impl AntiEntropy {
         let draw = parts.randomness.fraction();
         let share = SHORTEST_CONFIRM + (1.0 - SHORTEST_CONFIRM) * draw;
         let confirm_after = settings.confirm_after.mul_f64(share);
-        comparison.run(limit, confirm_after, self).await
+        comparison.run(limit, confirm_after, &self.0.pacer).await
     }
 }
 

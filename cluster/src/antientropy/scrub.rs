@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use annulus_replica::clock::{Clock, milliseconds};
 use annulus_replica::entropy::Randomness;
+use annulus_replica::metrics;
 use annulus_replica::replica::{Replica, ReplicaError};
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
@@ -19,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::runner::{AntiEntropy, SAVES};
 use super::schedule::Reason;
-use crate::overload::{Allowance, Class, Overload};
+use crate::overload::{Class, Pacer, Throttle as _};
+use crate::parts::NodeParts;
 use crate::placement::PlacementStore;
 
 /// Time between two checks whether a scrub is due.
@@ -34,27 +36,18 @@ pub struct ScrubSettings {
     pub bytes_per_second: u64,
 }
 
-/// Everything that the scrub is built from.
-#[derive(Debug)]
-pub struct ScrubParts {
-    pub settings: ScrubSettings,
-    pub placement: PlacementStore,
-    pub replica: Replica,
-    pub anti_entropy: AntiEntropy,
-    /// Decides how far the scrub gives way to clients' requests.
-    pub overload: Overload,
-    pub clock: Arc<dyn Clock>,
-    pub randomness: Arc<dyn Randomness>,
-    pub metrics: ScrubMetrics,
-}
-
-/// Metrics of the scrub. Clones share the same values.
-#[derive(Debug, Clone, Default)]
-pub struct ScrubMetrics {
-    vnodes: Counter,
-    bytes: Counter,
-    wrong_sums: Counter,
-    unreadable: Counter,
+metrics! {
+    /// Metrics of the scrub. Clones share the same values.
+    pub struct ScrubMetrics {
+        /// Vnodes read back whole.
+        vnodes: Counter as "scrubbed_vnodes",
+        /// Bytes of records read back.
+        bytes: Counter as "scrubbed" in Bytes,
+        /// Sums of hash trees that were not those of the data: a mistake or damage, alert on it.
+        wrong_sums: Counter as "scrub_wrong_sums",
+        /// Blocks of leaves with a record that could not be read back.
+        unreadable: Counter as "scrub_unreadable_blocks",
+    }
 }
 
 impl ScrubMetrics {
@@ -63,50 +56,35 @@ impl ScrubMetrics {
     pub fn found(&self) -> (u64, u64) {
         (self.vnodes.get(), self.wrong_sums.get())
     }
-
-    pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "scrubbed_vnodes",
-            "Vnodes read back whole",
-            self.vnodes.clone(),
-        );
-        registry.register_with_unit(
-            "scrubbed",
-            "Bytes of records read back",
-            Unit::Bytes,
-            self.bytes.clone(),
-        );
-        registry.register(
-            "scrub_wrong_sums",
-            "Sums of hash trees that were not those of the data: a mistake or damage, alert on it",
-            self.wrong_sums.clone(),
-        );
-        registry.register(
-            "scrub_unreadable_blocks",
-            "Blocks of leaves with a record that could not be read back",
-            self.unreadable.clone(),
-        );
-    }
 }
 
 /// Scrubs this node's vnodes, one at a time. See the module's description.
 #[derive(Debug)]
 pub struct Scrub {
-    parts: ScrubParts,
+    parts: NodeParts,
+    settings: ScrubSettings,
+    anti_entropy: AntiEntropy,
+    metrics: ScrubMetrics,
     /// When each vnode is due next, in milliseconds since 1970.
     due_ms: BTreeMap<PartitionId, u64>,
-    allowance: Allowance,
+    pacer: Pacer,
 }
 
 impl Scrub {
     /// Creates the scrub, which does nothing until [`Self::run`].
-    pub fn new(parts: ScrubParts) -> Self {
-        let rate = parts.settings.bytes_per_second;
-        let allowance = Allowance::new(rate, SAVES, parts.clock.now());
+    pub fn new(
+        parts: &NodeParts,
+        settings: ScrubSettings,
+        anti_entropy: AntiEntropy,
+        metrics: ScrubMetrics,
+    ) -> Self {
         Self {
-            parts,
+            pacer: parts.pacer(Class::Scrub, settings.bytes_per_second, SAVES),
+            parts: parts.clone(),
+            settings,
+            anti_entropy,
+            metrics,
             due_ms: BTreeMap::new(),
-            allowance,
         }
     }
 
@@ -144,7 +122,7 @@ impl Scrub {
         for partition in owned {
             if !self.due_ms.contains_key(&partition) {
                 let last_ms = self.last_ms(partition, now_ms).await?;
-                let interval = milliseconds(self.parts.settings.interval);
+                let interval = milliseconds(self.settings.interval);
                 self.due_ms
                     .insert(partition, last_ms.saturating_add(interval));
             }
@@ -161,7 +139,7 @@ impl Scrub {
             return Some(last_ms.min(now_ms));
         }
         let share = self.parts.randomness.fraction();
-        let ago = milliseconds(self.parts.settings.interval.mul_f64(share));
+        let ago = milliseconds(self.settings.interval.mul_f64(share));
         let last_ms = now_ms.saturating_sub(ago);
         replica.set_scrubbed_at_ms(partition, last_ms).await.ok()?;
         Some(last_ms)
@@ -177,9 +155,7 @@ impl Scrub {
         placement: &Placement,
         partition: PartitionId,
     ) -> Result<(), ReplicaError> {
-        let ScrubParts {
-            replica, metrics, ..
-        } = &self.parts;
+        let (replica, metrics) = (&self.parts.replica, &self.metrics);
         let (mut next, mut wrong) = (Some(0), 0);
         while let Some(first) = next {
             let part = replica
@@ -190,15 +166,7 @@ impl Scrub {
             metrics.unreadable.inc_by(part.unreadable as u64);
             wrong += part.wrong;
             next = part.next;
-            let (share, now) = (
-                self.parts.overload.share(Class::Scrub),
-                self.parts.clock.now(),
-            );
-            self.allowance.spend(part.bytes as u64, share, now);
-            let wait = self.allowance.owed(now);
-            if !wait.is_zero() {
-                sleep(wait).await;
-            }
+            self.pacer.spend(part.bytes).await;
         }
         metrics.vnodes.inc();
         if wrong > 0 {
@@ -207,17 +175,14 @@ impl Scrub {
         }
         let now_ms = self.parts.clock.wall_ms();
         replica.set_scrubbed_at_ms(partition, now_ms).await?;
-        self.put_off(partition, self.parts.settings.interval);
+        self.put_off(partition, self.settings.interval);
         Ok(())
     }
 
     fn compare_with_all(&self, placement: &Placement, partition: PartitionId) {
         for peer in placement.owner_ids(partition) {
             // For this node itself the request has no effect, since it is no pair with itself.
-            let _ = self
-                .parts
-                .anti_entropy
-                .request(partition, peer, Reason::Scrubbed);
+            let _ = self.anti_entropy.request(partition, peer, Reason::Scrubbed);
         }
     }
 }

@@ -103,6 +103,7 @@ use self::waiting_values::WaitingValues;
 use crate::disk_pace::DiskStanding;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
+use crate::parts::NodeParts;
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
@@ -124,36 +125,6 @@ const HEAT_WINDOW: Duration = Duration::from_secs(10);
 
 /// Longest wait for a newer placement that another node has reported; then the request is tried again anyway.
 const PLACEMENT_PATIENCE: Duration = Duration::from_millis(200);
-
-/// Components that a coordinator is built from.
-#[derive(Debug)]
-pub struct CoordinatorParts {
-    /// Store of the current placement, which says which nodes own which partitions.
-    pub placement: PlacementStore,
-    /// All keyspaces and their settings.
-    pub keyspaces: Arc<Keyspaces>,
-    /// This node's own replica of the data.
-    pub replica: Replica,
-    /// Connections to the other nodes.
-    pub peers: Peers,
-    /// View of which nodes are alive.
-    pub membership: MembershipView,
-    /// Knowledge of which nodes have slow disks.
-    pub disks: DiskStanding,
-    /// Hints: writes kept for owners that missed them.
-    pub hints: Hints,
-    /// Notes of keys whose latest writes other sites lack.
-    pub site_notes: SiteNotes,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-    /// Source of random numbers, for request ids and for pauses between retries.
-    pub randomness: Arc<dyn Randomness>,
-    /// Tracker of background tasks, which may go on after the client was answered. Wait for it when the node stops:
-    /// the tasks end by their requests' deadlines.
-    pub tasks: TaskTracker,
-    /// Metrics of the coordinator.
-    pub metrics: CoordinatorMetrics,
-}
 
 /// Coordinator of client requests. Cheap to clone; all clones share one state.
 #[derive(Debug, Clone)]
@@ -188,22 +159,26 @@ struct Inner {
 }
 
 impl Coordinator {
-    /// Creates a coordinator from its components.
-    pub fn new(parts: CoordinatorParts) -> Self {
-        let CoordinatorParts {
+    /// Creates a coordinator. `tasks` tracks the work that goes on after a client was answered. Wait for it when the node
+    /// stops: it ends by its requests' deadlines.
+    pub fn new(
+        parts: &NodeParts,
+        disks: DiskStanding,
+        tasks: TaskTracker,
+        metrics: CoordinatorMetrics,
+    ) -> Self {
+        let NodeParts {
             placement,
             keyspaces,
             replica,
             peers,
             membership,
-            disks,
             hints,
             site_notes,
             clock,
             randomness,
-            tasks,
-            metrics,
-        } = parts;
+            ..
+        } = parts.clone();
         Self(Arc::new(Inner {
             placement,
             keyspaces,

@@ -16,6 +16,7 @@ use super::comparison::Comparison;
 use super::standing::{DiskStanding, Known};
 use super::{GIVEN_UP_AFTER, SlowDiskRules};
 use crate::membership::MembershipView;
+use crate::parts::NodeParts;
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 
@@ -25,45 +26,30 @@ const ASKED_AT_MOST: usize = 16;
 /// Timeout for a node's report.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything that a `Comparer` is built from.
-#[derive(Debug)]
-pub struct ComparerParts {
-    /// This node's replicas, which measure the speed of its disk.
-    pub replica: Replica,
-    /// Connections to the other nodes.
-    pub peers: Peers,
-    /// Liveness of the other nodes.
-    pub membership: MembershipView,
-    /// The placement, which names the ring's nodes.
-    pub placement: PlacementStore,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-    /// Source of randomness.
-    pub randomness: Arc<dyn Randomness>,
-    /// Rules for when a disk counts as slow.
-    pub rules: SlowDiskRules,
-    /// Receives the verdicts.
-    pub standing: DiskStanding,
-}
-
 /// Compares the speed of this node's disk with that of the others.
 #[derive(Debug)]
 pub struct Comparer {
-    parts: ComparerParts,
+    parts: NodeParts,
+    rules: SlowDiskRules,
+    standing: DiskStanding,
     comparison: Comparison,
 }
 
 impl Comparer {
-    /// Creates a comparer.
-    pub fn new(parts: ComparerParts) -> Self {
-        let comparison = Comparison::new(parts.rules);
-        Self { parts, comparison }
+    /// Creates a comparer that puts its verdicts into `standing`.
+    pub fn new(parts: &NodeParts, rules: SlowDiskRules, standing: DiskStanding) -> Self {
+        Self {
+            parts: parts.clone(),
+            rules,
+            standing,
+            comparison: Comparison::new(rules),
+        }
     }
 
     /// Compares disks regularly until it is dropped, which is safe at any moment.
     pub async fn run(mut self) {
         loop {
-            sleep(self.parts.rules.every).await; // paced: figures of the last minute
+            sleep(self.rules.every).await; // paced: figures of the last minute
             if let Some(placement) = self.parts.placement.current() {
                 self.ask(&placement).await;
             }
@@ -117,7 +103,7 @@ impl Comparer {
     fn judge(&mut self) {
         let now = self.parts.clock.now();
         let pace = self.parts.replica.disk_pace(now);
-        let was_slow = self.parts.standing.own().is_slow;
+        let was_slow = self.standing.own().is_slow;
         let is_slow = self.comparison.judge(pace, now);
         if is_slow && !was_slow {
             tracing::warn!(?pace, "this node's disk is slow beside the others'");
@@ -126,6 +112,6 @@ impl Comparer {
         }
         let slow_others: BTreeSet<_> = self.comparison.slow_others().collect();
         let own = DiskReport { pace, is_slow };
-        self.parts.standing.set(Known { own, slow_others });
+        self.standing.set(Known { own, slow_others });
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use annulus_replica::config_fields as fields;
 use serde::Deserialize;
 
-pub use driver::{Comparer, ComparerParts};
+pub use driver::Comparer;
 pub use standing::DiskStanding;
 
 /// Time without any completed write to the disk after which the node gives up and ends.

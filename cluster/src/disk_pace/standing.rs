@@ -5,6 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use annulus_replica::disk_meter::DiskReport;
+use annulus_replica::metrics::gauged;
+use annulus_replica::metrics::report_gauge;
 use annulus_ring::NodeId;
 use arc_swap::ArcSwap;
 use prometheus_client::collector::Collector;
@@ -76,12 +78,10 @@ impl Collector for DiskStanding {
             (
                 "disk_slow_others",
                 "Other nodes whose disks are known to be slow",
-                i64::try_from(slow_others.len()).unwrap_or(i64::MAX),
+                gauged(slow_others.len()),
             ),
         ] {
-            let gauge = ConstGauge::new(figure);
-            let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(metric)?;
+            report_gauge(&mut encoder, name, help, figure)?;
         }
         for (name, help, figure) in [
             (

@@ -1,10 +1,12 @@
 //! Metrics of hints.
 
+use annulus_replica::metrics;
+use annulus_replica::metrics::gauged;
+use annulus_replica::metrics::report;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -34,40 +36,21 @@ struct TargetLabels {
     target: String,
 }
 
-/// Counters of hints. Clones share the same values.
-#[derive(Debug, Clone, Default)]
-pub struct HintMetrics {
-    stored: Family<KindLabels, Counter>,
-    dropped: Family<ReasonLabels, Counter>,
-    delivered: Counter,
-    received: Family<OutcomeLabels, Counter>,
+metrics! {
+    /// Counters of hints. Clones share the same values.
+    pub struct HintMetrics {
+        /// Writes kept for owners that were away; sloppy ones were counted for an acknowledgement.
+        stored: Family<KindLabels, Counter> as "hints_stored",
+        /// Writes that are not kept, or no more; their partitions are marked for repair.
+        dropped: Family<ReasonLabels, Counter> as "hints_dropped",
+        /// Kept writes that their owners have taken.
+        delivered: Counter as "hints_delivered",
+        /// Writes that others had kept for this node, by what became of them.
+        received: Family<OutcomeLabels, Counter> as "hints_received",
+    }
 }
 
 impl HintMetrics {
-    /// Registers the counters in a registry whose prefix is `annulus_node`.
-    pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "hints_stored",
-            "Writes kept for owners that were away; sloppy ones were counted for an acknowledgement",
-            self.stored.clone(),
-        );
-        registry.register(
-            "hints_dropped",
-            "Writes that are not kept, or no more; their partitions are marked for repair",
-            self.dropped.clone(),
-        );
-        registry.register(
-            "hints_delivered",
-            "Kept writes that their owners have taken",
-            self.delivered.clone(),
-        );
-        registry.register(
-            "hints_received",
-            "Writes that others had kept for this node, by what became of them",
-            self.received.clone(),
-        );
-    }
-
     pub(super) fn stored(&self, sloppy: bool) {
         let kind = if sloppy { "sloppy" } else { "ordinary" };
         self.stored.get_or_create(&KindLabels { kind }).inc();
@@ -123,11 +106,11 @@ impl Collector for BacklogCollector {
                 (&bytes, kept.bytes),
                 (&age, age_ms / 1000),
             ] {
-                family.get_or_create(&labels).set(as_gauge(figure));
+                family.get_or_create(&labels).set(gauged(figure));
             }
         }
         let marks = Gauge::<i64>::default();
-        marks.set(as_gauge(self.hints.repairs_needed().len() as u64));
+        marks.set(gauged(self.hints.repairs_needed().len() as u64));
         for (name, help, family) in [
             (
                 "hints_pending",
@@ -141,22 +124,13 @@ impl Collector for BacklogCollector {
                 &age,
             ),
         ] {
-            family.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+            report(&mut encoder, name, help, family)?;
         }
         let help = "Partitions at other nodes that lack writes which nobody keeps";
-        marks.encode(encoder.encode_descriptor(
-            "hints_repairs_needed",
-            help,
-            None,
-            MetricType::Gauge,
-        )?)
+        report(&mut encoder, "hints_repairs_needed", help, &marks)
     }
 }
 
 fn gauges() -> Family<TargetLabels, Gauge> {
     Family::default()
-}
-
-fn as_gauge(figure: u64) -> i64 {
-    i64::try_from(figure).unwrap_or(i64::MAX)
 }

@@ -104,8 +104,8 @@ impl Moves {
             metrics: &metrics,
         };
         for _ in 0..ROUNDS {
-            let pace = parts.pace.towards(direction);
-            let (limit, pause) = (RoundLimit::default(), parts.options.confirm_after);
+            let pace = self.0.pace.towards(direction);
+            let (limit, pause) = (RoundLimit::default(), self.0.options.confirm_after);
             let outcome = comparison.run(limit, pause, &pace).await;
             let outcome = outcome.map_err(|error| Obstacle::Comparison { node, error })?;
             if wanted(&outcome) {

@@ -19,6 +19,7 @@ use super::duty::{Duty, duty};
 use super::findings::Board;
 use super::report::{self, MoveReport};
 use super::{MoveMetrics, MoveOptions, MovePace};
+use crate::parts::NodeParts;
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 
@@ -31,26 +32,16 @@ const GATHERED: usize = 64;
 /// Time without a further deletion after which that space is reclaimed in any case.
 const GATHERED_FOR: Duration = Duration::from_secs(2);
 
-/// Everything that `Moves` is built from.
-#[derive(Debug)]
-pub struct MovesParts {
-    pub placement: PlacementStore,
-    pub replica: Replica,
-    pub peers: Peers,
-    pub keyspaces: Arc<Keyspaces>,
-    pub pace: MovePace,
-    pub clock: Arc<dyn Clock>,
-    pub options: MoveOptions,
-    pub metrics: MoveMetrics,
-}
-
 /// This node's part in moves. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Moves(pub(super) Arc<Inner>);
 
 #[derive(Debug)]
 pub(super) struct Inner {
-    pub(super) parts: MovesParts,
+    pub(super) parts: NodeParts,
+    pub(super) options: MoveOptions,
+    pub(super) pace: MovePace,
+    pub(super) metrics: MoveMetrics,
     pub(super) board: Board,
     /// Replicas that are no longer held, but kept because too little proves that they may be deleted.
     pub(super) aside: Mutex<BTreeSet<PartitionId>>,
@@ -105,20 +96,34 @@ pub(super) struct Job {
 }
 
 impl Moves {
-    /// Creates this node's part in moves, which does nothing until [`Self::run`].
-    pub fn new(parts: MovesParts) -> Self {
-        let board = Board::default();
-        let aside = Mutex::default();
+    /// Creates this node's part in moves, which does nothing until [`Self::run`]. `bytes_per_second` is the rate limit
+    /// that it begins with.
+    pub fn new(
+        parts: &NodeParts,
+        options: MoveOptions,
+        bytes_per_second: u64,
+        metrics: MoveMetrics,
+    ) -> Self {
+        let (overload, clock) = (parts.overload.clone(), parts.clock.clone());
         Self(Arc::new(Inner {
-            parts,
-            board,
-            aside,
+            pace: MovePace::new(
+                bytes_per_second,
+                options.streams,
+                overload,
+                clock,
+                metrics.clone(),
+            ),
+            parts: parts.clone(),
+            options,
+            metrics,
+            board: Board::default(),
+            aside: Mutex::default(),
         }))
     }
 
     /// Returns the rate limit of moves, which applies in each direction.
     pub fn pace(&self) -> &MovePace {
-        &self.0.parts.pace
+        &self.0.pace
     }
 
     /// Returns the results for each move that concerns this node, under the placement in use.
@@ -145,7 +150,7 @@ impl Moves {
             let (seen, losses) = (parts.placement.epoch(), parts.replica.losses());
             if let Some(placement) = parts.placement.current() {
                 board.keep(&placement);
-                parts
+                self.0
                     .metrics
                     .show(&placement, parts.placement.own_index(&placement));
             }
@@ -173,7 +178,7 @@ impl Moves {
                     under_way.remove(&id);
                     let now = parts.clock.now();
                     // Finished work is no longer in the list of jobs, so the pause only affects unfinished work.
-                    resting.insert(id, now + parts.options.retry);
+                    resting.insert(id, now + self.0.options.retry);
                     if matches!(id, JobId::Erase(_)) && parts.replica.taking_space() < GATHERED {
                         resting.insert(JobId::GiveSpaceBack, now + GATHERED_FOR);
                     }
@@ -189,7 +194,7 @@ impl Moves {
     /// Returns whether a job may start: its slot has room, and no other job for the same partition is running.
     fn has_room_for(&self, (id, slot): (JobId, Slot), under_way: &BTreeMap<JobId, Slot>) -> bool {
         let limit = match slot {
-            Slot::Streams => self.0.parts.options.streams,
+            Slot::Streams => self.0.options.streams,
             Slot::Comparisons => COMPARISONS,
             Slot::Erasures => 1,
         };
@@ -225,7 +230,7 @@ impl Moves {
             .map(|at| (JobId::Erase(at), Work::Erase(placement.clone(), at)))
             .collect();
         let aside = i64::try_from(jobs.len()).unwrap_or(i64::MAX);
-        self.0.parts.metrics.aside.set(aside);
+        self.0.metrics.aside.set(aside);
         if self.0.parts.replica.taking_space() > 0 {
             jobs.insert(JobId::GiveSpaceBack, Work::GiveSpaceBack);
         }
@@ -269,7 +274,7 @@ impl Moves {
     }
 
     async fn perform(self, id: JobId, work: Work) -> JobId {
-        let metrics = &self.0.parts.metrics;
+        let metrics = &self.0.metrics;
         match work {
             Work::Duty(job) => {
                 let id = job.it.id;

@@ -25,14 +25,10 @@ impl Moves {
     /// Deletes a replica. If it has to stay, the reason is logged once, and shown in the report of the partition's
     /// move.
     pub(super) async fn try_to_end(&self, placement: &Placement, partition: PartitionId) {
-        let Inner {
-            parts,
-            board,
-            aside,
-        } = &*self.0;
+        let Inner { board, aside, .. } = &*self.0;
         let ended = self.end_copy(placement, partition).await;
         if let Ok(true) = ended {
-            parts.metrics.erased.inc();
+            self.0.metrics.erased.inc();
         }
         let obstacle = ended.err().map(|obstacle| obstacle.to_string());
         if let Some(obstacle) = &obstacle {

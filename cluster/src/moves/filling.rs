@@ -25,8 +25,8 @@ impl Moves {
             peers: &peers,
             keyspaces: &parts.keyspaces,
             clock: parts.clock.as_ref(),
-            page_bytes: parts.pace.page_bytes(parts.options.page_bytes),
-            counters: (&parts.metrics.filled.0, &parts.metrics.filled.1),
+            page_bytes: self.0.pace.page_bytes(self.0.options.page_bytes),
+            counters: (&self.0.metrics.filled_keys, &self.0.metrics.filled_bytes),
         };
         let copy = Copy {
             placement: job.placement.clone(),
@@ -44,7 +44,7 @@ impl Moves {
                 obstacle = Some(Obstacle::Source { node: *node, why });
                 continue;
             }
-            let pace = parts.pace.towards(Direction::In);
+            let pace = self.0.pace.towards(Direction::In);
             if let Pulled::Part(why) = puller.pull(&copy, *node, &mut rebuilding, &pace).await? {
                 obstacle = Some(Obstacle::Source { node: *node, why });
             }
@@ -114,7 +114,7 @@ impl Moves {
         } else {
             board.about(&job.it, vnode, |found| *found.lost_at.get_or_insert(now))
         };
-        if now < seen + parts.options.longest_request {
+        if now < seen + self.0.options.longest_request {
             return Err(Obstacle::NotQuiet);
         }
         Ok(())

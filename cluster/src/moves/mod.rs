@@ -43,7 +43,7 @@ use annulus_ring::NodeId;
 
 use crate::antientropy::ComparisonError;
 
-pub use driver::{Moves, MovesParts};
+pub use driver::Moves;
 pub use metrics::MoveMetrics;
 pub use pace::{Direction, MovePace};
 pub use report::MoveReport;

@@ -41,7 +41,7 @@ use self::latencies::Latencies;
 pub use self::limit::Bounds;
 use self::limit::ConcurrencyLimit;
 use self::metrics::OverloadMetrics;
-pub use self::throttle::Throttle;
+pub use self::throttle::{Pacer, Throttle};
 use self::usual::Usual;
 
 /// Shortest window of time that is evaluated.
@@ -101,7 +101,7 @@ impl fmt::Debug for Overload {
 impl Overload {
     pub fn new(bounds: Bounds, clock: Arc<dyn Clock>, registry: &mut Registry) -> Self {
         let state = State::new(bounds, clock.now());
-        let metrics = OverloadMetrics::register(registry);
+        let metrics = OverloadMetrics::registered(registry);
         metrics.set(&state);
         Self(Arc::new(Parts {
             admission: Arc::new(Semaphore::new(bounds.highest)),

@@ -17,7 +17,7 @@ impl Reaper {
             self.pay_for_changes(some.len()).await;
             let deadline = self.deadline();
             let updates = some.iter().map(|(keyspace, key)| {
-                self.parts.coordinator.update(Update {
+                self.coordinator.update(Update {
                     keyspace: keyspace.clone(),
                     steps: Step::delete_emptied(key),
                     read: None,

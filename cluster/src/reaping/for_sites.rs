@@ -20,8 +20,9 @@ use futures::stream::{self, StreamExt as _};
 
 use super::owners::Owners;
 use super::phases::{Confirmation, confirm};
-use super::reaper::ReaperParts;
+use super::reaper::Pace;
 use super::tally::{Blocked, Reason};
+use crate::parts::NodeParts;
 use crate::peer::NamedTombstone;
 use crate::peer::reclaiming::read_digest;
 use crate::site_notes::{Group, Obstacle, same_group};
@@ -43,12 +44,17 @@ struct Part {
 #[derive(Debug)]
 pub struct ForSites {
     own_name: String,
-    parts: ReaperParts,
+    parts: NodeParts,
+    pace: Pace,
 }
 
 impl ForSites {
-    pub fn new(own_name: String, parts: ReaperParts) -> Self {
-        Self { own_name, parts }
+    pub fn new(own_name: String, parts: NodeParts, pace: Pace) -> Self {
+        Self {
+            own_name,
+            parts,
+            pace,
+        }
     }
 
     /// Says for each tombstone whether all owners here hold it (phase 1).
@@ -61,7 +67,7 @@ impl ForSites {
         };
         ConfirmTombstonesResponse {
             verdicts: verdicts.into_iter().map(write_verdict).collect(),
-            pause_ms: milliseconds(self.parts.pace.settle_sites),
+            pause_ms: milliseconds(self.pace.settle_sites),
             receipt,
         }
     }
@@ -197,7 +203,10 @@ impl ForSites {
     }
 
     fn owners(&self) -> Owners<'_> {
-        Owners { parts: &self.parts }
+        Owners {
+            parts: &self.parts,
+            timeout: self.pace.request_timeout,
+        }
     }
 }
 

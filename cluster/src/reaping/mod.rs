@@ -45,5 +45,5 @@ mod site_lives_test;
 
 pub use for_sites::ForSites;
 pub use metrics::ReapingMetrics;
-pub use reaper::{Pace, Reaper, ReaperParts};
+pub use reaper::{Pace, Reaper};
 pub use tally::{ReapingReport, ReapingStatus};

@@ -8,19 +8,22 @@ use annulus_replica::replica::{
 };
 use annulus_ring::{NodeId, PartitionId, Placement};
 use futures::future::join_all;
+use std::time::Duration;
 use tokio::time::Instant;
 
 use super::phases::OwnerAnswer;
-use super::reaper::ReaperParts;
 use super::site_phases::same_sites;
 use super::tally::{Blocked, Reason};
 use crate::coordinator::merge_replies;
+use crate::parts::NodeParts;
 use crate::peer::{NamedTombstone, PeerFailure, Reachability};
 use crate::site_notes::Obstacle;
 
 /// The way to the owners of this site's partitions.
 pub(super) struct Owners<'a> {
-    pub(super) parts: &'a ReaperParts,
+    pub(super) parts: &'a NodeParts,
+    /// Timeout for one request.
+    pub(super) timeout: Duration,
 }
 
 impl Owners<'_> {
@@ -65,7 +68,7 @@ impl Owners<'_> {
 
     /// Returns the deadline for a request that starts now.
     pub(super) fn deadline(&self) -> Instant {
-        self.parts.clock.now() + self.parts.pace.request_timeout
+        self.parts.clock.now() + self.timeout
     }
 
     /// Asks all owners at the same time to confirm the tombstones (phase 1).

@@ -32,6 +32,7 @@ use crate::coordinator::Coordinator;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
 use crate::overload::{Allowance, Class, Overload};
+use crate::parts::NodeParts;
 use crate::peer::{MAX_TOMBSTONES, Peers};
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
@@ -71,30 +72,14 @@ pub struct Pace {
     pub slice: Duration,
 }
 
-/// Everything that a `Reaper` is built from.
-#[derive(Debug, Clone)]
-pub struct ReaperParts {
-    pub placement: PlacementStore,
-    pub keyspaces: Arc<Keyspaces>,
-    pub replica: Replica,
-    /// Deletes keys whose members are all removed.
-    pub coordinator: Coordinator,
-    pub peers: Peers,
-    pub membership: MembershipView,
-    pub hints: Hints,
-    /// Tells which keyspaces are shared with other sites.
-    pub site_notes: SiteNotes,
-    /// Decides how far the scan gives way to clients' requests.
-    pub overload: Overload,
-    pub clock: Arc<dyn Clock>,
-    pub pace: Pace,
-    pub status: ReapingStatus,
-    pub metrics: ReapingMetrics,
-}
-
 /// Removes tombstones and expired values. See the module's description.
 pub struct Reaper {
-    pub(super) parts: ReaperParts,
+    pub(super) parts: NodeParts,
+    /// Deletes keys whose members are all removed.
+    pub(super) coordinator: Coordinator,
+    pub(super) pace: Pace,
+    status: ReapingStatus,
+    metrics: ReapingMetrics,
     pub(super) sites: OtherSites,
     rounds: VecDeque<Round>,
     unfinished: Unfinished,
@@ -128,16 +113,30 @@ struct Scan {
 }
 
 impl Reaper {
-    pub fn new(parts: ReaperParts) -> Self {
+    pub fn new(
+        parts: &NodeParts,
+        coordinator: Coordinator,
+        pace: Pace,
+        metrics: ReapingMetrics,
+    ) -> Self {
         let now = parts.clock.now();
         Self {
             sites: OtherSites::default(),
             rounds: VecDeque::new(),
             unfinished: Unfinished::default(),
-            scanning: Allowance::new(parts.pace.scan_bytes_per_second, SAVES, now),
-            changing: Allowance::new(parts.pace.keys_per_second, SAVES, now),
-            parts,
+            scanning: Allowance::new(pace.scan_bytes_per_second, SAVES, now),
+            changing: Allowance::new(pace.keys_per_second, SAVES, now),
+            parts: parts.clone(),
+            coordinator,
+            pace,
+            status: ReapingStatus::default(),
+            metrics,
         }
+    }
+
+    /// Returns what the reaper finds from now on.
+    pub fn status(&self) -> ReapingStatus {
+        self.status.clone()
     }
 
     /// Gives the reaper its connections to other sites. Without them, it keeps the tombstones of shared keyspaces.
@@ -157,7 +156,7 @@ impl Reaper {
         let mut seen = keyspaces.deletions();
         loop {
             self.pass().await;
-            let next_pass = self.parts.clock.now() + self.parts.pace.interval;
+            let next_pass = self.parts.clock.now() + self.pace.interval;
             loop {
                 let due = match self.unfinished.first() {
                     Some(_) => Some(self.parts.clock.now()),
@@ -181,7 +180,7 @@ impl Reaper {
                 self.finish_rounds().await;
                 if let Some(partition) = self.unfinished.first() {
                     self.visit(partition).await;
-                    self.parts.metrics.show(&self.parts.status.report());
+                    self.metrics.show(&self.status.report());
                 }
             }
         }
@@ -194,8 +193,8 @@ impl Reaper {
         for partition in &partitions {
             self.visit(*partition).await;
         }
-        self.parts.status.passed(&partitions);
-        self.parts.metrics.show(&self.parts.status.report());
+        self.status.passed(&partitions);
+        self.metrics.show(&self.status.report());
     }
 
     /// Scans a partition for one slice of time, from where it was left. Meanwhile its owners may have changed.
@@ -228,7 +227,7 @@ impl Reaper {
             return self.unfinished.leave(partition, progress);
         }
         let tally = (place == 0).then_some(tally);
-        self.parts.status.looked_at(partition, tally);
+        self.status.looked_at(partition, tally);
     }
 
     /// Scans on from the cursor, until the partition ends or its changes have taken their slice of time.
@@ -255,7 +254,7 @@ impl Reaper {
                 next,
                 ..
             } = page;
-            self.parts.metrics.scanned.inc_by(bytes as u64);
+            self.metrics.scanned.inc_by(bytes as u64);
             let begun = self.parts.clock.now();
             for finding in findings {
                 self.look_at(scan, finding).await;
@@ -271,7 +270,7 @@ impl Reaper {
             sleep(self.scanning.owed(now)).await;
             self.finish_rounds().await;
             scan.cursor = next;
-            if scan.cursor.is_none() || changing >= self.parts.pace.slice {
+            if scan.cursor.is_none() || changing >= self.pace.slice {
                 break;
             }
         }
@@ -311,7 +310,7 @@ impl Reaper {
         let ended_ms = finding.state.ended_at_ms().unwrap_or(now_ms);
         let overdue =
             Duration::from_millis(now_ms.saturating_sub(ended_ms)).saturating_sub(rule.age);
-        let a_pass = self.parts.pace.interval + self.parts.pace.settle;
+        let a_pass = self.pace.interval + self.pace.settle;
         let patience = a_pass * PASSES_OF_PATIENCE;
         // Sites take turns as owners do, since each removes a tombstone from all of them.
         let place = scan.place + if is_shared { self.sites.place() } else { 0 };
@@ -345,9 +344,9 @@ impl Reaper {
         self.pay_for_changes(1).await;
         if let Ok(Reclaimed::Dropped { values, bytes }) = self.parts.replica.reclaim(reclaim).await
         {
-            self.parts.metrics.values_dropped.inc_by(values as u64);
-            self.parts.metrics.bytes_dropped.inc_by(bytes as u64);
-            self.parts.status.dropped(values as u64);
+            self.metrics.values_dropped.inc_by(values as u64);
+            self.metrics.bytes_dropped.inc_by(bytes as u64);
+            self.status.dropped(values as u64);
         }
     }
 
@@ -368,7 +367,7 @@ impl Reaper {
         };
         match self.parts.replica.reclaim(reclaim).await {
             Ok(_) => {
-                self.parts.metrics.forgotten.inc();
+                self.metrics.forgotten.inc();
             }
             Err(error) => tracing::debug!(%error, "a deleted keyspace's key stays for now"),
         }
@@ -471,7 +470,7 @@ impl Reaper {
                 self.parts.placement.node(),
                 found.vnodes.clone(),
                 candidates.iter().map(|it| it.named()).collect(),
-                (self.parts.clock.now(), self.parts.pace.settle),
+                (self.parts.clock.now(), self.pace.settle),
             )
         });
         if !shared.is_empty() {
@@ -573,8 +572,8 @@ impl Reaper {
             });
         }
         let reaped: u64 = left.iter().map(|named| named.records as u64).sum();
-        self.parts.metrics.reaped.inc_by(reaped);
-        self.parts.status.reaped(reaped);
+        self.metrics.reaped.inc_by(reaped);
+        self.status.reaped(reaped);
     }
 
     /// Returns the deadline for a request that starts now.
@@ -583,6 +582,9 @@ impl Reaper {
     }
 
     pub(super) fn owners(&self) -> Owners<'_> {
-        Owners { parts: &self.parts }
+        Owners {
+            parts: &self.parts,
+            timeout: self.pace.request_timeout,
+        }
     }
 }

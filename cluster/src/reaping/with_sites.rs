@@ -29,7 +29,7 @@ impl Reaper {
         let group = self.parts.site_notes.group(own);
         let named = (&asked[..], &*self.parts.keyspaces);
         let answers = self.sites.confirm(group, named).await;
-        round.not_before = self.parts.clock.now() + pause(self.parts.pace.settle_sites, &answers);
+        round.not_before = self.parts.clock.now() + pause(self.pace.settle_sites, &answers);
         self.complete_at_sites(placement, &asked, &answers).await;
         let mut verdicts = Vec::with_capacity(asked.len());
         for (place, named) in asked.into_iter().enumerate() {

@@ -13,32 +13,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Copy, Pulled, Puller, RebuildMetrics, RebuildOptions};
-use crate::overload::{Allowance, Class, Overload, Throttle};
+use crate::overload::{Class, Pacer};
+use crate::parts::NodeParts;
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
-
-/// Everything that a `Rebuilder` is built from.
-#[derive(Debug, Clone)]
-pub struct RebuilderParts {
-    /// This node's replicas.
-    pub replica: Replica,
-    /// Connections to the other nodes.
-    pub peers: Peers,
-    /// The placement, which says which node owns what.
-    pub placement: PlacementStore,
-    /// The keyspaces.
-    pub keyspaces: Arc<Keyspaces>,
-    /// Decides how far rebuilding gives way to clients' requests.
-    pub overload: Overload,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-    /// Source of randomness, so that nodes that attempt the same thing at the same time don't retry at the same time.
-    pub randomness: Arc<dyn Randomness>,
-    /// Settings of rebuilding.
-    pub options: RebuildOptions,
-    /// Metrics of rebuilding.
-    pub metrics: RebuildMetrics,
-}
 
 /// Most vnodes of a lost disk that are without their data at a time. The others serve their undamaged data meanwhile.
 const MOST_GIVEN_UP: usize = 16;
@@ -46,8 +24,10 @@ const MOST_GIVEN_UP: usize = 16;
 /// Rebuilds this node's vnodes.
 #[derive(Debug)]
 pub struct Rebuilder {
-    parts: RebuilderParts,
-    pace: StreamPace,
+    parts: NodeParts,
+    options: RebuildOptions,
+    metrics: RebuildMetrics,
+    pace: Pacer,
     /// For each vnode that lost data, its incarnation, and when this run first noticed the loss.
     lost_at: BTreeMap<PartitionId, (u64, Instant)>,
     /// Vnodes that gave up damaged data in this run and are not complete yet. Those that gave it up in an earlier run
@@ -64,41 +44,17 @@ struct Job {
     others: Vec<NodeId>,
 }
 
-/// Rate limit for copying, reduced to the share that clients' requests leave.
-#[derive(Debug)]
-struct StreamPace {
-    allowance: Mutex<Allowance>,
-    overload: Overload,
-    clock: Arc<dyn Clock>,
-}
-
-impl Throttle for StreamPace {
-    async fn spend(&self, bytes: usize) {
-        let (share, now) = (self.overload.share(Class::Stream), self.clock.now());
-        let owed = {
-            let mut allowance = self.allowance.lock();
-            allowance.spend(bytes as u64, share, now);
-            allowance.owed(now)
-        };
-        sleep(owed).await; // paced: the rate of rebuilding
-    }
-}
-
 impl Rebuilder {
     /// Creates a rebuilder.
-    pub fn new(parts: RebuilderParts) -> Self {
-        let (rate, now) = (parts.options.bytes_per_second, parts.clock.now());
-        let pace = StreamPace {
-            allowance: Mutex::new(Allowance::new(rate, Duration::ZERO, now)),
-            overload: parts.overload.clone(),
-            clock: parts.clock.clone(),
-        };
+    pub fn new(parts: &NodeParts, options: RebuildOptions, metrics: RebuildMetrics) -> Self {
         Self {
-            pace,
+            pace: parts.pacer(Class::Stream, options.bytes_per_second, Duration::ZERO),
             lost_at: BTreeMap::new(),
             given_up: BTreeSet::new(),
             distrusts_disk: false,
-            parts,
+            parts: parts.clone(),
+            options,
+            metrics,
         }
     }
 
@@ -122,7 +78,7 @@ impl Rebuilder {
     async fn mend_all(&mut self) -> bool {
         let mut unsound = self.parts.replica.unsound();
         let count = |vnodes: &[Unsound]| i64::try_from(vnodes.len()).unwrap_or(i64::MAX);
-        self.parts.metrics.unsound.set(count(&unsound));
+        self.metrics.unsound.set(count(&unsound));
         let Some(placement) = self.parts.placement.current() else {
             return false; // its coming wakes us up
         };
@@ -134,8 +90,7 @@ impl Rebuilder {
         for vnode in unsound {
             left |= !self.mend(&placement, vnode).await;
         }
-        self.parts
-            .metrics
+        self.metrics
             .unsound
             .set(count(&self.parts.replica.unsound()));
         left
@@ -156,14 +111,14 @@ impl Rebuilder {
         };
         let damaged = unsound.iter().filter(met_damage).filter(is_held_elsewhere);
         let damaged = damaged.count();
-        if self.distrusts_disk || damaged <= self.parts.options.most_damaged {
+        if self.distrusts_disk || damaged <= self.options.most_damaged {
             return false;
         }
         tracing::error!(
             damaged,
             "the disk counts as lost: all of its vnodes are rebuilt"
         );
-        self.parts.metrics.disks_lost.inc();
+        self.metrics.disks_lost.inc();
         self.distrusts_disk = true;
         true
     }
@@ -241,7 +196,7 @@ impl Rebuilder {
         }
         given_up?;
         self.given_up.insert(partition);
-        self.parts.metrics.given_up.inc();
+        self.metrics.given_up.inc();
         Ok(false)
     }
 
@@ -284,7 +239,7 @@ impl Rebuilder {
         if seen.0 != incarnation {
             *seen = (incarnation, now);
         }
-        now >= seen.1 + self.parts.options.longest_request
+        now >= seen.1 + self.options.longest_request
     }
 
     fn puller(&self) -> Puller<'_> {
@@ -294,8 +249,8 @@ impl Rebuilder {
             peers: &parts.peers,
             keyspaces: &parts.keyspaces,
             clock: parts.clock.as_ref(),
-            page_bytes: parts.options.page_bytes,
-            counters: (&parts.metrics.keys, &parts.metrics.bytes),
+            page_bytes: self.options.page_bytes,
+            counters: (&self.metrics.keys, &self.metrics.bytes),
         }
     }
 
@@ -313,13 +268,13 @@ impl Rebuilder {
         let replica = &self.parts.replica;
         replica.serve(copy.partition, copy.incarnation).await?;
         self.given_up.remove(&copy.partition);
-        self.parts.metrics.made_whole.inc();
+        self.metrics.made_whole.inc();
         Ok(true)
     }
 
     /// Returns the pause before the next attempt: a random time between 0.5 and 1.5 times the configured one.
     fn retry(&self) -> Duration {
-        let retry = self.parts.options.retry;
+        let retry = self.options.retry;
         let share = u32::try_from(self.parts.randomness.u64() % 1000).expect("below 1000");
         retry / 2 + retry * share / 1000
     }

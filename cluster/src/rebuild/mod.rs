@@ -29,12 +29,13 @@ mod spared;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_replica::metrics;
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-pub use driver::{Rebuilder, RebuilderParts};
+pub use driver::Rebuilder;
 pub use pull::{Pulled, Puller};
 pub use spared::OtherCopies;
 
@@ -61,50 +62,20 @@ pub struct Copy {
     pub incarnation: u64,
 }
 
-/// Metrics of rebuilding. Clones share the same values.
-#[derive(Debug, Clone, Default)]
-pub struct RebuildMetrics {
-    unsound: Gauge,
-    given_up: Counter,
-    disks_lost: Counter,
-    made_whole: Counter,
-    keys: Counter,
-    bytes: Counter,
-}
-
-impl RebuildMetrics {
-    /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "vnodes_unsound",
-            "Vnodes that are damaged, or being filled, and do not answer for all of their keys",
-            self.unsound.clone(),
-        );
-        registry.register(
-            "vnodes_given_up",
-            "Vnodes that gave up damaged data",
-            self.given_up.clone(),
-        );
-        registry.register(
-            "disks_lost",
-            "Times that so many vnodes were damaged that all are rebuilt",
-            self.disks_lost.clone(),
-        );
-        registry.register(
-            "vnodes_made_whole",
-            "Vnodes that serve after they were filled",
-            self.made_whole.clone(),
-        );
-        registry.register(
-            "rebuild_keys",
-            "Keys taken from other owners",
-            self.keys.clone(),
-        );
-        registry.register_with_unit(
-            "rebuild",
-            "Bytes of states taken from other owners",
-            Unit::Bytes,
-            self.bytes.clone(),
-        );
+metrics! {
+    /// Metrics of rebuilding. Clones share the same values.
+    pub struct RebuildMetrics {
+        /// Vnodes that are damaged, or being filled, and do not answer for all of their keys.
+        unsound: Gauge as "vnodes_unsound",
+        /// Vnodes that gave up damaged data.
+        given_up: Counter as "vnodes_given_up",
+        /// Times that so many vnodes were damaged that all are rebuilt.
+        disks_lost: Counter as "disks_lost",
+        /// Vnodes that serve after they were filled.
+        made_whole: Counter as "vnodes_made_whole",
+        /// Keys taken from other owners.
+        keys: Counter as "rebuild_keys",
+        /// Bytes of states taken from other owners.
+        bytes: Counter as "rebuild" in Bytes,
     }
 }

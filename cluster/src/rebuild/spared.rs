@@ -5,19 +5,16 @@
 //! then. So if two nodes check at the same time, each sees that the other has stopped, and neither gives up what the
 //! other needs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::peer::v1::ScanStates;
-use annulus_replica::clock::Clock;
-use annulus_replica::replica::{Replica, owners_needed};
+use annulus_replica::replica::owners_needed;
 use annulus_ring::{NodeIndex, PartitionId, Placement};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
 
-use crate::peer::Peers;
-use crate::placement::PlacementStore;
+use crate::parts::NodeParts;
 
 /// Time after which a node that has not answered counts as not serving.
 const ASKED_FOR_AT_MOST: Duration = Duration::from_secs(5);
@@ -27,30 +24,21 @@ const AT_ONCE: usize = 32;
 
 /// Checks whether the other owners serve this node's partitions.
 #[derive(Debug, Clone)]
-pub struct OtherCopies {
-    /// This node's replicas.
-    pub replica: Replica,
-    /// Connections to the other nodes.
-    pub peers: Peers,
-    /// The placement, which says which node owns what.
-    pub placement: PlacementStore,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-}
+pub struct OtherCopies(pub NodeParts);
 
 impl OtherCopies {
     /// Stops serving, and returns whether each partition that this node holds is served by N-W+1 other owners.
     pub async fn serve_all(&self) -> bool {
-        for vnode in self.replica.vnodes() {
-            self.replica.set_suspended(vnode.partition, true);
+        for vnode in self.0.replica.vnodes() {
+            self.0.replica.set_suspended(vnode.partition, true);
         }
-        let Some(placement) = self.placement.current() else {
+        let Some(placement) = self.0.placement.current() else {
             return false;
         };
-        let Some(own) = self.placement.own_index(&placement) else {
+        let Some(own) = self.0.placement.own_index(&placement) else {
             return false;
         };
-        let deadline = self.clock.now() + ASKED_FOR_AT_MOST;
+        let deadline = self.0.clock.now() + ASKED_FOR_AT_MOST;
         let held = placement.partitions_held_by(own);
         let asked: Vec<_> = held
             .map(|partition| self.serve(&placement, (partition, own), deadline))
@@ -80,7 +68,7 @@ impl OtherCopies {
                 limit_bytes: 0,
             };
             let (to, epoch) = (placement.node(**other).id, placement.epoch());
-            let answer = self.peers.states(to, epoch, question, deadline).await;
+            let answer = self.0.peers.states(to, epoch, question, deadline).await;
             serving += usize::from(answer.is_ok_and(|page| page.serving));
         }
         serving >= owners_needed(others.len())

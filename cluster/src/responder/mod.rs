@@ -44,6 +44,7 @@ use crate::disk_pace::DiskStanding;
 use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::moves::MovePace;
+use crate::parts::NodeParts;
 use crate::peer::{ForwardedWrite, wire};
 use crate::placement::{InstallError, PlacementRefused, PlacementStore};
 
@@ -78,14 +79,19 @@ struct Inner {
 impl Responder {
     /// Creates a responder from the parts of a node.
     pub fn new(
-        placement: PlacementStore,
-        (keyspaces, agreement): (Arc<Keyspaces>, Option<Agreement>),
-        replica: Replica,
+        parts: &NodeParts,
         coordinator: Coordinator,
-        hints: Hints,
+        agreement: Option<Agreement>,
         (membership, disks, move_pace): (Membership, DiskStanding, MovePace),
-        clock: Arc<dyn Clock>,
     ) -> Self {
+        let NodeParts {
+            placement,
+            keyspaces,
+            replica,
+            hints,
+            clock,
+            ..
+        } = parts.clone();
         let forwarded_writes = Semaphore::new(MAX_FORWARDED_WRITES);
         let tree_reads = Semaphore::new(tree::MAX_TREE_READS);
         let inner = Inner {

@@ -76,10 +76,13 @@ pub(super) struct Comparer {
 
 impl Comparer {
     pub(super) fn new(parts: SitesParts, site: Arc<SiteLacks>, way: Way) -> Self {
-        let (rate, now) = (parts.settings.compare_bytes_per_second, parts.clock.now());
-        let notes = parts.notes.clone();
+        let (rate, now) = (
+            parts.settings.compare_bytes_per_second,
+            parts.node.clock.now(),
+        );
+        let notes = parts.node.site_notes.clone();
         Self {
-            changed: parts.replica.watch_leaves(move |it| notes.ships(it)),
+            changed: parts.node.replica.watch_leaves(move |it| notes.ships(it)),
             parts,
             site,
             way,
@@ -98,7 +101,7 @@ impl Comparer {
     pub(super) async fn run(mut self) {
         loop {
             // Until then no copy counts as held, so none would be marked, and the lag would be 0.
-            while !self.parts.replica.vouches() {
+            while !self.parts.node.replica.vouches() {
                 sleep(LOOK_EVERY / 10).await;
             }
             let next = self.look_around();
@@ -114,7 +117,7 @@ impl Comparer {
                     Err(WayError::Own(ReplicaError::Unrecognised { .. })) => break,
                     Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
                         tracing::debug!(%partition, %error, "a copy is compared with another site later");
-                        self.due.postpone(partition, self.parts.clock.now());
+                        self.due.postpone(partition, self.parts.node.clock.now());
                     }
                     Err(error) => {
                         sleep(self.way.pause(&error)).await;
@@ -137,11 +140,14 @@ impl Comparer {
     /// Returns the partitions to compare as a whole, marked ones first.
     fn look_around(&mut self) -> Vec<PartitionId> {
         let copies = self.copies();
-        let membership = &self.parts.membership;
+        let membership = &self.parts.node.membership;
         let lost = self
             .due
             .newly_due(&copies, |owner| membership.is_down(owner));
-        let (own, now) = (self.parts.placement.node(), self.parts.clock.now());
+        let (own, now) = (
+            self.parts.node.placement.node(),
+            self.parts.node.clock.now(),
+        );
         for partition in lost {
             let mut others = copies[&partition].iter();
             let is_before = |other: &NodeId| *other < own && !membership.is_down(*other);
@@ -153,7 +159,7 @@ impl Comparer {
         self.changed.retain(|held| copies.contains_key(&held));
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();
         let (mut next, rest): (Vec<_>, Vec<_>) = copies.into_keys().partition(is_marked);
-        if let Some(placement) = self.parts.placement.current() {
+        if let Some(placement) = self.parts.node.placement.current() {
             next.sort_by_cached_key(|partition| turn(&placement, own, *partition));
         }
         next.extend(rest.into_iter().filter(|it| !self.due.is_known(*it, now)));
@@ -163,11 +169,11 @@ impl Comparer {
 
     /// Returns this node's serving replicas, each with the partition's other owners.
     fn copies(&self) -> Copies {
-        let Some(placement) = self.parts.placement.current() else {
+        let Some(placement) = self.parts.node.placement.current() else {
             return BTreeMap::new();
         };
-        let own = self.parts.placement.node();
-        let vnodes = self.parts.replica.vnodes().into_iter();
+        let own = self.parts.node.placement.node();
+        let vnodes = self.parts.node.replica.vnodes().into_iter();
         let serving = vnodes.filter(|vnode| vnode.is_serving);
         let others = |partition| {
             let owners = placement.owner_ids(partition);
@@ -179,14 +185,14 @@ impl Comparer {
 
     /// Asks which keyspaces the site does not accept. Nothing of those is sent, so that they don't hold up others.
     async fn ask_what_it_takes(&mut self) -> Result<(), WayError> {
-        let now = self.parts.clock.now();
+        let now = self.parts.node.clock.now();
         let every = ASK_EVERY.min(self.parts.settings.compare_interval);
         if self.asked.is_some_and(|asked| now < asked + every) && !self.site.has_failed() {
             return Ok(());
         }
-        let named = self.parts.notes.named(&self.parts.keyspaces);
+        let named = self.parts.node.site_notes.named(&self.parts.node.keyspaces);
         let asked = named.iter().map(|keyspace| shared_keyspace(keyspace));
-        let placement = self.parts.placement.current();
+        let placement = self.parts.node.placement.current();
         let own = placement.map_or_else(String::new, |it| it.cluster_id().to_string());
         let (places, answer) = self.way.share(asked.collect(), own).await?;
         let made = answer.made.clone().into_iter().chain(repeat(0));
@@ -263,7 +269,7 @@ impl Comparer {
         }
         self.cluster = answer.cluster_id;
         self.site.met(&self.cluster);
-        let own = self.parts.notes.names(&self.parts.settings.name);
+        let own = self.parts.node.site_notes.names(&self.parts.settings.name);
         let theirs = answer.sites.into_iter().collect();
         self.site.set_names(&theirs, &own);
         let obstacle = self.site.obstacle();
@@ -295,7 +301,7 @@ impl Comparer {
         if compared.is_err() {
             self.due.interrupt(partition, begun);
         } else if !begun.has_refusals {
-            self.due.compared(partition, self.parts.clock.now());
+            self.due.compared(partition, self.parts.node.clock.now());
             self.site.clear(&self.cluster, partition, begun.seen);
         }
         compared
@@ -306,7 +312,7 @@ impl Comparer {
         self.due.begin_anew(partition);
         self.changed.forget(partition);
         // A key is marked before its write is in the log, so this waits for the log.
-        self.parts.replica.settled().await?;
+        self.parts.node.replica.settled().await?;
         Ok(Begun {
             seen,
             after: None,
@@ -319,7 +325,7 @@ impl Comparer {
         let mut refusals = Vec::new();
         loop {
             let after = begun.after.clone();
-            let page = self.parts.replica.digests(partition, after).await?;
+            let page = self.parts.node.replica.digests(partition, after).await?;
             let found = page.digests.into_iter();
             let shared: Vec<_> = found.filter_map(|it| self.named(partition, it)).collect();
             refusals.append(&mut self.level(&shared, Check::Thorough).await?);
@@ -352,11 +358,13 @@ impl Comparer {
 
     /// Returns the address of a record, and its digest for the site; `None`: its keyspace is not shared with the site.
     fn named(&self, partition: PartitionId, found: KeyDigest) -> Option<Named> {
-        let keyspace = self.parts.keyspaces.get(&found.keyspace).ok()?;
-        if !self.parts.notes.ships(&keyspace) || !self.site.takes(&keyspace.name, partition) {
+        let keyspace = self.parts.node.keyspaces.get(&found.keyspace).ok()?;
+        if !self.parts.node.site_notes.ships(&keyspace)
+            || !self.site.takes(&keyspace.name, partition)
+        {
             return None;
         }
-        let placement = self.parts.placement.current()?;
+        let placement = self.parts.node.placement.current()?;
         let address = KeyAddress::of(&placement, keyspace, found.key);
         let digest = RecordDigest {
             record: Some(record(address.keyspace(), address.key())),
@@ -368,9 +376,9 @@ impl Comparer {
     /// Sends the states of these records, each given with whether the site has none.
     async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<Refusal>, WayError> {
         let (mut states, mut bytes, mut refusals) = (Vec::new(), 0, Vec::new());
-        let mut read_at = self.parts.clock.now();
+        let mut read_at = self.parts.node.clock.now();
         for (address, is_absent) in records {
-            if let Some(state) = self.parts.replica.read(address).await?
+            if let Some(state) = self.parts.node.replica.read(address).await?
                 && !(is_absent && self.is_being_reaped(address, &state))
             {
                 let state = state.encode();
@@ -378,10 +386,10 @@ impl Comparer {
                 let record = Some(record(address.keyspace(), address.key()));
                 states.push((address.partition(), RecordState { record, state }));
             }
-            if bytes >= MOST_BYTES || self.parts.clock.now() >= read_at + LONGEST_READING {
+            if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
                 let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
                 refusals.append(&mut self.merge(full, read_at).await?);
-                read_at = self.parts.clock.now();
+                read_at = self.parts.node.clock.now();
             }
         }
         refusals.append(&mut self.merge((states, bytes), read_at).await?);
@@ -392,10 +400,15 @@ impl Comparer {
     /// to be removed again. If the site never had it, the reaper sends it; a site that may be joining can't wait for
     /// that, since another owner may send it the deleted value.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
-        let rule = self.parts.replica.tombstone_rule();
-        rule.is_due(state, self.parts.clock.wall_ms())
+        let rule = self.parts.node.replica.tombstone_rule();
+        rule.is_due(state, self.parts.node.clock.wall_ms())
             && self.site.is_filled(address.partition())
-            && self.parts.notes.obstacle(address.keyspace()).is_none()
+            && self
+                .parts
+                .node
+                .site_notes
+                .obstacle(address.keyspace())
+                .is_none()
     }
 
     async fn merge(
@@ -420,8 +433,8 @@ impl Comparer {
     }
 
     async fn pay(&mut self, bytes: usize) {
-        let share = self.parts.overload.share(Class::AntiEntropy);
-        let now = self.parts.clock.now();
+        let share = self.parts.node.overload.share(Class::AntiEntropy);
+        let now = self.parts.node.clock.now();
         self.sending.spend(bytes as u64, share, now);
         sleep(self.sending.owed(now)).await;
     }

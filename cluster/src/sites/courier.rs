@@ -41,7 +41,7 @@ impl Courier {
             state: awaited.state.clone(),
         });
         let deadlines = taken.iter().map(|awaited| awaited.deadline);
-        let deadline = deadlines.fold(self.parts.clock.now(), Ord::max);
+        let deadline = deadlines.fold(self.parts.node.clock.now(), Ord::max);
         let ends = taken.iter().map(|awaited| awaited.read_at + STATE_LIFETIME);
         let deadline = ends.fold(deadline, Ord::min);
         match self.way.merge_awaited(states.collect(), deadline).await {

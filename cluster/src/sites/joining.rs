@@ -27,7 +27,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until this site has the data of another one, stores that, and lets clients in.
 pub(super) async fn join(parts: SitesParts, mut ways: Vec<Way>) {
-    let gate = parts.notes.gate();
+    let gate = parts.node.site_notes.gate();
     while gate.is_joining() {
         match try_to_join(&parts, &mut ways).await {
             Ok(()) => {
@@ -46,7 +46,7 @@ pub(super) async fn join(parts: SitesParts, mut ways: Vec<Way>) {
 
 /// Stores that the site has joined if it has, or returns what it waits for.
 async fn try_to_join(parts: &SitesParts, ways: &mut [Way]) -> Result<(), String> {
-    let placement = parts.placement.current();
+    let placement = parts.node.placement.current();
     let placement = placement.ok_or("this node has not been told its placement yet")?;
     // A node that is added later must not depend on other sites.
     let members = ask_members(parts, &placement).await;
@@ -58,13 +58,16 @@ async fn try_to_join(parts: &SitesParts, ways: &mut [Way]) -> Result<(), String>
             return Err(waits.join("; "));
         }
     }
-    let stored = parts.replica.set_site_has_joined().await;
+    let stored = parts.node.replica.set_site_has_joined().await;
     stored.map_err(|error| format!("this node can't store that it has joined: {error}"))
 }
 
 /// Succeeds if a site has sent everything, or returns how far it is.
 async fn ask_site(parts: &SitesParts, placement: &Placement, way: &mut Way) -> Result<(), String> {
-    let (site, keyspaces) = (way.site_name().to_owned(), parts.notes.keyspaces());
+    let (site, keyspaces) = (
+        way.site_name().to_owned(),
+        parts.node.site_notes.keyspaces(),
+    );
     let request = GetFillingRequest {
         cluster_id: placement.cluster_id().to_string(),
         keyspaces: keyspaces.iter().cloned().collect(),
@@ -95,12 +98,16 @@ async fn ask_site(parts: &SitesParts, placement: &Placement, way: &mut Way) -> R
 
 /// Returns what the other nodes of this ring know of sites, as far as they answer.
 async fn ask_members(parts: &SitesParts, placement: &Placement) -> BTreeMap<NodeId, KnownSites> {
-    let deadline = parts.clock.now() + MEMBERS_TIMEOUT;
+    let deadline = parts.node.clock.now() + MEMBERS_TIMEOUT;
     let members = placement.nodes().iter().map(|node| node.id);
-    let is_asked =
-        |node: &NodeId| *node != parts.placement.node() && !parts.membership.is_down(*node);
+    let is_asked = |node: &NodeId| {
+        *node != parts.node.placement.node() && !parts.node.membership.is_down(*node)
+    };
     let asked = members.filter(is_asked).map(|node| async move {
-        let asked = parts.peers.known_sites(node, placement.epoch(), deadline);
+        let asked = parts
+            .node
+            .peers
+            .known_sites(node, placement.epoch(), deadline);
         Some((node, asked.await.ok()??))
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -111,17 +118,17 @@ pub async fn tell_filling(
     parts: &SitesParts,
     request: &GetFillingRequest,
 ) -> Result<GetFillingResponse, Status> {
-    if parts.notes.gate().is_joining() {
+    if parts.node.site_notes.gate().is_joining() {
         let why = "it is joining, too (remove `join` only from a site that has all data)";
         return Err(Status::unavailable(why));
     }
-    let placement = parts.placement.require();
+    let placement = parts.node.placement.require();
     let placement = placement.map_err(|error| Status::unavailable(error.message))?;
     let members = ask_members(parts, &placement).await.into_iter();
     let mut told: BTreeMap<_, _> = members.map(|(node, known)| (node, known.filled)).collect();
-    told.insert(parts.placement.node(), parts.notes.filled());
+    told.insert(parts.node.placement.node(), parts.node.site_notes.filled());
     let mut wanted = request.keyspaces.clone();
-    for own in parts.notes.named(&parts.keyspaces) {
+    for own in parts.node.site_notes.named(&parts.node.keyspaces) {
         wanted.retain(|name| name != own.name.given() || can_be_shared(&own));
     }
     Ok(filling(&placement, &told, (&request.cluster_id, &wanted)))

@@ -42,7 +42,10 @@ impl Link {
     /// Sends changed keys as they appear, until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            let taken = self.site.take(MOST_KEYS, self.parts.clock.as_ref()).await;
+            let taken = self
+                .site
+                .take(MOST_KEYS, self.parts.node.clock.as_ref())
+                .await;
             match self.send(taken).await {
                 Ok(()) => self.way.succeeded(),
                 Err(WayError::Own(error)) => {
@@ -59,16 +62,16 @@ impl Link {
 
     async fn send(&mut self, taken: Vec<Sent>) -> Result<(), WayError> {
         // A key is noted before its new state is in the log, so this waits for the log.
-        if let Err(error) = self.parts.replica.settled().await {
+        if let Err(error) = self.parts.node.replica.settled().await {
             for key in &taken {
                 self.site.put_back(key);
             }
             return Err(error.into());
         }
         let (mut sent, mut states, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let read_at = self.parts.clock.now();
+        let read_at = self.parts.node.clock.now();
         for key in taken {
-            if bytes >= MOST_BYTES || self.parts.clock.now() >= read_at + LONGEST_READING {
+            if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
                 self.site.put_back(&key);
                 continue;
             }
@@ -78,10 +81,10 @@ impl Link {
                     states.push(state);
                     sent.push(key);
                 }
-                Ok(None) => self.site.settle(&key, self.parts.clock.now()),
+                Ok(None) => self.site.settle(&key, self.parts.node.clock.now()),
                 Err(error) => {
                     tracing::debug!(%error, "a key for another site can't be read now");
-                    self.site.refuse(&key, self.parts.clock.now());
+                    self.site.refuse(&key, self.parts.node.clock.now());
                 }
             }
         }
@@ -99,7 +102,7 @@ impl Link {
         };
         let metrics = &self.parts.metrics;
         metrics.sent(self.site.name(), bytes);
-        let now = self.parts.clock.now();
+        let now = self.parts.node.clock.now();
         for (key, refusal) in sent.iter().zip(refusals) {
             if refusal.is_empty() {
                 self.site.settle(key, now);
@@ -119,17 +122,17 @@ async fn read(
     key: &Sent,
 ) -> Result<Option<RecordState>, ReplicaError> {
     let named = key_encoding::decode(&key.key);
-    let (Some(named), Some(placement)) = (named, parts.placement.current()) else {
+    let (Some(named), Some(placement)) = (named, parts.node.placement.current()) else {
         return Ok(None);
     };
-    let Ok(keyspace) = parts.keyspaces.get(&named.keyspace) else {
+    let Ok(keyspace) = parts.node.keyspaces.get(&named.keyspace) else {
         return Ok(None); // it was deleted
     };
     if !site.takes(&keyspace.name, named.partition) {
         return Ok(None); // it is found by comparing, once the site does
     }
     let address = KeyAddress::of(&placement, keyspace, named.key);
-    let state = match parts.replica.read(&address).await {
+    let state = match parts.node.replica.read(&address).await {
         // The present owner compares its whole partition with the other sites.
         Err(ReplicaError::NotOwner { .. }) => None,
         read => read?,

@@ -6,9 +6,10 @@ use std::sync::atomic::AtomicU64;
 
 use annulus_proto::model::ErrorCode;
 use annulus_replica::clock::Clock;
+use annulus_replica::metrics::gauged;
+use annulus_replica::metrics::report;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -91,19 +92,22 @@ impl Collector for LagCollector {
             behind.get_or_create(&labels).set(lag.behind.as_secs_f64());
             let away = lag.unreached.as_secs_f64();
             unreached.get_or_create(&labels).set(away);
-            notes.get_or_create(&labels).set(as_gauge(lag.notes));
-            marks.get_or_create(&labels).set(as_gauge(lag.marks));
-            refused.get_or_create(&labels).set(as_gauge(lag.refused));
+            notes.get_or_create(&labels).set(gauged(lag.notes));
+            marks.get_or_create(&labels).set(gauged(lag.marks));
+            refused.get_or_create(&labels).set(gauged(lag.refused));
         }
         let help = "1 while this site joins the others, and refuses requests in shared keyspaces";
-        let joining = encoder.encode_descriptor("site_joining", help, None, MetricType::Gauge)?;
-        ConstGauge::new(i64::from(self.notes.gate().is_joining())).encode(joining)?;
+        report(
+            &mut encoder,
+            "site_joining",
+            help,
+            &ConstGauge::new(i64::from(self.notes.gate().is_joining())),
+        )?;
         let help = "Age of the oldest write of this node that another site may lack; 0: it has all";
-        let lag = encoder.encode_descriptor("site_lag_seconds", help, None, MetricType::Gauge)?;
-        behind.encode(lag)?;
+        report(&mut encoder, "site_lag_seconds", help, &behind)?;
         let help = "For how long another site has not been reached; 0: it is";
         let name = "site_unreached_seconds";
-        unreached.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+        report(&mut encoder, name, help, &unreached)?;
         for (name, help, family) in [
             (
                 "site_pending_keys",
@@ -121,7 +125,7 @@ impl Collector for LagCollector {
                 &refused,
             ),
         ] {
-            family.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+            report(&mut encoder, name, help, family)?;
         }
         Ok(())
     }
@@ -133,8 +137,4 @@ fn seconds() -> Family<SiteLabels, Gauge<f64, AtomicU64>> {
 
 fn gauges() -> Family<SiteLabels, Gauge> {
     Family::default()
-}
-
-fn as_gauge(figure: usize) -> i64 {
-    i64::try_from(figure).unwrap_or(i64::MAX)
 }

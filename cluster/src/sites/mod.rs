@@ -31,12 +31,8 @@ mod tombstones;
 mod way;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::Clock;
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
 use annulus_tls::SiteCertificates;
 use futures::future::BoxFuture;
 
@@ -49,12 +45,8 @@ pub use self::record::{read_keyspace, read_record};
 pub use self::time::OwnTime;
 pub use self::tombstones::{OtherSites, SiteAnswer, write_verdict};
 use self::way::Way;
-use crate::membership::MembershipView;
 use crate::net::Network;
-use crate::overload::Overload;
-use crate::peer::Peers;
-use crate::placement::PlacementStore;
-use crate::site_notes::SiteNotes;
+use crate::parts::NodeParts;
 
 /// Most records in one call.
 pub const MOST_RECORDS: usize = 1024;
@@ -94,16 +86,9 @@ pub struct Settings {
 #[derive(Debug, Clone)]
 pub struct SitesParts {
     pub settings: Settings,
-    pub notes: SiteNotes,
-    pub placement: PlacementStore,
-    pub keyspaces: Arc<Keyspaces>,
-    pub replica: Replica,
-    pub peers: Peers,
-    pub membership: MembershipView,
-    pub overload: Overload,
+    pub node: NodeParts,
     pub network: Network,
     pub certificates: Option<SiteCertificates>,
-    pub clock: Arc<dyn Clock>,
     pub metrics: SiteMetrics,
 }
 
@@ -111,7 +96,7 @@ pub struct SitesParts {
 pub fn work(parts: &SitesParts) -> Vec<BoxFuture<'static, ()>> {
     let mut work: Vec<BoxFuture<'static, ()>> = Vec::new();
     work.push(Box::pin(joining::join(parts.clone(), Way::to_each(parts))));
-    for site in parts.notes.sites() {
+    for site in parts.node.site_notes.sites() {
         for number in 0..LINKS {
             let way = Way::new(parts, site, number);
             work.push(Box::pin(Link::new(parts.clone(), site.clone(), way).run()));

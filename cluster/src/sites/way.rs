@@ -137,14 +137,14 @@ impl Way {
         Self {
             site: site.clone(),
             own_name: parts.settings.name.clone(),
-            placement: parts.placement.clone(),
+            placement: parts.node.placement.clone(),
             addresses: addresses.cloned().unwrap_or_default(),
             next: first,
             failures: 0,
             was_refused: false,
             network: parts.network.clone(),
             certificates: parts.certificates.clone(),
-            clock: parts.clock.clone(),
+            clock: parts.node.clock.clone(),
             connected: None,
             heard: None,
         }
@@ -152,7 +152,7 @@ impl Way {
 
     /// Creates a connection to each other site.
     pub(super) fn to_each(parts: &SitesParts) -> Vec<Self> {
-        let sites = parts.notes.sites().iter();
+        let sites = parts.node.site_notes.sites().iter();
         sites.map(|site| Self::new(parts, site, 0)).collect()
     }
 

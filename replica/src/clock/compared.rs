@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::metrics::report_gauge;
 use annulus_ring::NodeId;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
@@ -116,9 +117,7 @@ impl Collector for ComparedClock {
         let name = "clock_doubtful";
         let help =
             "1 while this node's clock is no good for stamps: it mints no writes and drops nothing";
-        let gauge = ConstGauge::new(i64::from(doubt.is_some()));
-        let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-        gauge.encode(metric)?;
+        report_gauge(&mut encoder, name, help, i64::from(doubt.is_some()))?;
         let help =
             "How far this node's clock is ahead of the middle one of the ring; negative: behind";
         #[expect(clippy::cast_precision_loss, reason = "exact for 285,000 years")]

@@ -13,6 +13,9 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::error::ReplicaError;
 use crate::clock::Clock;
+use crate::metrics;
+use crate::metrics::gauged;
+use crate::metrics::{report, report_gauge};
 use crate::storage::Engine;
 use crate::storage::free_space::{FreeSpace, Room};
 
@@ -27,17 +30,26 @@ struct RoomLabels {
     state: &'static str,
 }
 
-/// Metrics of the replica. Cheap to clone.
-#[derive(Debug, Clone)]
-pub(super) struct ReplicaMetrics {
-    operations: Family<OperationLabels, Counter>,
-    pub(super) log_sync_seconds: Histogram,
-    pub(super) log_bytes: Counter,
-    pub(super) group_operations: Histogram,
-    pub(super) queued_operations: Gauge,
-    pub(super) disk_reads: Counter,
-    pub(super) corrupt_records: Counter,
-    pub(super) forgotten_events: Counter,
+metrics! {
+    /// Metrics of the replica. Cheap to clone.
+    pub(super) struct ReplicaMetrics {
+        /// Operations on this node's copies; outcome is ok or the error code.
+        operations: Family<OperationLabels, Counter> as "replica_operations",
+        /// Time of a synced log write (fsync included).
+        pub(super) log_sync_seconds: Histogram as "log_sync" in Seconds = Histogram::new(exponential_buckets(0.00005, 2.0, 16)),
+        /// Bytes of keys and records written to the log.
+        pub(super) log_bytes: Counter as "log" in Bytes,
+        /// Operations in one group commit.
+        pub(super) group_operations: Histogram as "log_group_operations" = Histogram::new(exponential_buckets(1.0, 2.0, 11)),
+        /// Operations that were queued when the last one was put in.
+        pub(super) queued_operations: Gauge as "replica_queued_operations",
+        /// Reads that memory alone could not answer.
+        pub(super) disk_reads: Counter as "replica_disk_reads",
+        /// Records that could not be read back intact.
+        pub(super) corrupt_records: Counter as "replica_corrupt_records",
+        /// Merges that knew events of this node's own which it had forgotten.
+        pub(super) forgotten_events: Counter as "replica_forgotten_events",
+    }
 }
 
 impl ReplicaMetrics {
@@ -48,68 +60,12 @@ impl ReplicaMetrics {
         free_space: Option<Arc<FreeSpace>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let metrics = Self {
-            operations: Family::default(),
-            // Buckets from 50 microseconds to 1.6 seconds.
-            log_sync_seconds: Histogram::new(exponential_buckets(0.00005, 2.0, 16)),
-            log_bytes: Counter::default(),
-            group_operations: Histogram::new(exponential_buckets(1.0, 2.0, 11)),
-            queued_operations: Gauge::default(),
-            disk_reads: Counter::default(),
-            corrupt_records: Counter::default(),
-            forgotten_events: Counter::default(),
-        };
-        metrics.register_into(registry);
+        let metrics = Self::registered(registry);
         registry.register_collector(Box::new(EngineCollector(engine)));
         if let Some(space) = free_space {
             registry.register_collector(Box::new(RoomCollector { space, clock }));
         }
         metrics
-    }
-
-    fn register_into(&self, registry: &mut Registry) {
-        registry.register(
-            "replica_operations",
-            "Operations on this node's copies; outcome is ok or the error code",
-            self.operations.clone(),
-        );
-        registry.register_with_unit(
-            "log_sync",
-            "Time of a synced log write (fsync included)",
-            Unit::Seconds,
-            self.log_sync_seconds.clone(),
-        );
-        registry.register_with_unit(
-            "log",
-            "Bytes of keys and records written to the log",
-            Unit::Bytes,
-            self.log_bytes.clone(),
-        );
-        registry.register(
-            "log_group_operations",
-            "Operations in one group commit",
-            self.group_operations.clone(),
-        );
-        registry.register(
-            "replica_queued_operations",
-            "Operations that were queued when the last one was put in",
-            self.queued_operations.clone(),
-        );
-        registry.register(
-            "replica_disk_reads",
-            "Reads that memory alone could not answer",
-            self.disk_reads.clone(),
-        );
-        registry.register(
-            "replica_corrupt_records",
-            "Records that could not be read back intact",
-            self.corrupt_records.clone(),
-        );
-        registry.register(
-            "replica_forgotten_events",
-            "Merges that knew events of this node's own which it had forgotten",
-            self.forgotten_events.clone(),
-        );
     }
 
     /// Counts one operation, with its outcome.
@@ -140,8 +96,7 @@ impl Collector for RoomCollector {
             gauge.set(i64::from(room == now));
         }
         let help = "1 for how much room there is on the disk, 0 for the other states";
-        let metric = encoder.encode_descriptor("disk_room", help, None, rooms.metric_type())?;
-        rooms.encode(metric)
+        report(&mut encoder, "disk_room", help, &rooms)
     }
 }
 
@@ -196,16 +151,14 @@ impl Collector for EngineCollector {
                 u64::from(figures.write_stalled),
             ),
         ] {
-            let gauge = ConstGauge::new(i64::try_from(figure).unwrap_or(i64::MAX));
-            let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(metric)?;
+            report_gauge(&mut encoder, name, help, gauged(figure))?;
         }
         let errors = ConstCounter::new(figures.background_errors);
-        errors.encode(encoder.encode_descriptor(
+        report(
+            &mut encoder,
             "storage_background_errors",
             "Errors of flushes and compactions",
-            None,
-            errors.metric_type(),
-        )?)
+            &errors,
+        )
     }
 }

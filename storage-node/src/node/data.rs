@@ -134,8 +134,7 @@ pub(super) fn hint_parts(
     registry: &mut Registry,
     (keyspaces, tasks): (&Arc<Keyspaces>, &TaskTracker),
 ) -> HintParts {
-    let metrics = HintMetrics::default();
-    metrics.register(registry);
+    let metrics = HintMetrics::registered(registry);
     HintParts {
         limits: config.hints.clone(),
         disk_bytes: None,

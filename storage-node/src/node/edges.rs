@@ -11,6 +11,7 @@ use annulus_cluster::disk_pace::DiskStanding;
 use annulus_cluster::membership::Membership;
 use annulus_cluster::moves::Moves;
 use annulus_cluster::net::Network;
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, TonicTransport};
 use annulus_cluster::placement::PlacementStore;
 use annulus_cluster::reaping::ReapingStatus;
@@ -123,6 +124,7 @@ pub(super) async fn bind(
 /// The parts of the node that its ports need.
 pub(super) struct Core {
     pub(super) data: Data,
+    pub(super) parts: NodeParts,
     pub(super) coordinator: Coordinator,
     pub(super) membership: Membership,
     pub(super) anti_entropy: AntiEntropy,
@@ -316,22 +318,13 @@ fn client_edge(
 
 fn serve_peers(listener: Listener, core: &Core, config: &Config) {
     let Background { links, stop, .. } = &core.background;
-    let responder = Responder::new(
-        core.data.placement.clone(),
-        (
-            core.agreement.shared_keyspaces(),
-            Some(core.agreement.clone()),
-        ),
-        core.data.replica.clone(),
-        core.coordinator.clone(),
-        core.data.hints.clone(),
-        (
-            core.membership.clone(),
-            core.disks.clone(),
-            core.moves.pace().clone(),
-        ),
-        Arc::new(core.clock.clone()),
+    let asked = (
+        core.membership.clone(),
+        core.disks.clone(),
+        core.moves.pace().clone(),
     );
+    let agreement = Some(core.agreement.clone());
+    let responder = Responder::new(&core.parts, core.coordinator.clone(), agreement, asked);
     let name = ClusterName::new(&config.cluster_name);
     let service = PeerService::new(responder, name, links.clone(), stop.clone());
     let metrics = core.metrics.requests.clone();

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::net::Network;
-use annulus_cluster::reaping::{ForSites, ReaperParts};
+use annulus_cluster::reaping::ForSites;
 use annulus_cluster::sites::{self, OtherSites, OwnTime, SiteMetrics, SitesParts};
 use annulus_tls::SiteCertificates;
 use prometheus_client::registry::Registry;
@@ -57,7 +58,7 @@ impl SitesPort {
     pub(super) fn serve(
         self,
         around: &Upkeep<'_>,
-        reaper: &ReaperParts,
+        coordinator: &Coordinator,
         background: &Background,
         registry: &mut Registry,
     ) -> (Option<SitesServing>, OtherSites) {
@@ -65,19 +66,12 @@ impl SitesPort {
             return (None, OtherSites::default());
         };
         let metrics = SiteMetrics::default();
-        metrics.register(registry, around.site_notes, around.clock);
+        metrics.register(registry, &around.parts.site_notes, &around.parts.clock);
         let parts = SitesParts {
             settings: around.config.sites.settings(),
-            notes: around.site_notes.clone(),
-            placement: around.data.placement.clone(),
-            keyspaces: around.keyspaces.clone(),
-            replica: around.data.replica.clone(),
-            peers: around.peers.clone(),
-            membership: around.membership.clone(),
-            overload: around.data.overload.clone(),
+            node: around.parts.clone(),
             network: open.network,
             certificates: open.certificates.clone(),
-            clock: around.clock.clone(),
             metrics,
         };
         for work in sites::work(&parts) {
@@ -88,9 +82,13 @@ impl SitesPort {
         }
         tracing::info!(address = %open.address, "listening for other sites");
         let door = SitesDoor {
-            coordinator: reaper.coordinator.clone(),
-            reaping: ForSites::new(around.config.sites.name.clone(), reaper.clone()),
-            time: OwnTime::new(around.randomness.u64(), around.clock.now()),
+            coordinator: coordinator.clone(),
+            reaping: ForSites::new(
+                around.config.sites.name.clone(),
+                parts.node.clone(),
+                around.config.reaping.pace(&around.config.limits),
+            ),
+            time: OwnTime::new(around.parts.randomness.u64(), around.parts.clock.now()),
             recent: around.config.hints.ttl,
             sites: parts.clone(),
         };

@@ -4,22 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::antientropy::{
-    AntiEntropy, AntiEntropyMetrics, AntiEntropyParts, Scrub, ScrubMetrics, ScrubParts,
-};
-use annulus_cluster::coordinator::{Coordinator, CoordinatorMetrics, CoordinatorParts};
-use annulus_cluster::disk_pace::{Comparer, ComparerParts, DiskStanding};
+use annulus_cluster::antientropy::{AntiEntropy, AntiEntropyMetrics, Scrub, ScrubMetrics};
+use annulus_cluster::coordinator::{Coordinator, CoordinatorMetrics};
+use annulus_cluster::disk_pace::{Comparer, DiskStanding};
 use annulus_cluster::hints::{Replayer, ReplayerParts};
 use annulus_cluster::membership::MembershipView;
-use annulus_cluster::moves::{MoveMetrics, MovePace, Moves, MovesParts};
+use annulus_cluster::moves::{MoveMetrics, MovePace, Moves};
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::Peers;
-use annulus_cluster::reaping::{ReaperParts, ReapingMetrics, ReapingStatus};
-use annulus_cluster::rebuild::{OtherCopies, RebuildMetrics, Rebuilder, RebuilderParts};
+use annulus_cluster::reaping::{Reaper, ReapingMetrics};
+use annulus_cluster::rebuild::{OtherCopies, RebuildMetrics, Rebuilder};
 use annulus_cluster::site_notes::SiteNotes;
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::storage::lost_database;
+use annulus_replica::storage::{DataDir, lost_database};
 use prometheus_client::registry::Registry;
 use tokio::time::sleep;
 
@@ -38,53 +37,33 @@ const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 /// The parts that maintenance tasks are built from.
 pub(super) struct Upkeep<'a> {
     pub(super) config: &'a Config,
-    pub(super) data: &'a Data,
-    pub(super) keyspaces: &'a Arc<Keyspaces>,
-    pub(super) peers: &'a Peers,
-    pub(super) membership: &'a MembershipView,
+    pub(super) parts: &'a NodeParts,
+    /// The data directory; `None` in simulations.
+    pub(super) dir: Option<&'a Arc<DataDir>>,
     pub(super) disks: &'a DiskStanding,
-    pub(super) site_notes: &'a SiteNotes,
-    pub(super) clock: &'a Arc<dyn Clock>,
-    pub(super) randomness: &'a Arc<dyn Randomness>,
 }
 
 impl Upkeep<'_> {
     /// Starts hint delivery, anti-entropy, scrubs, rebuilding and the disk checks. They end at the background's `stop`.
     pub(super) fn start(&self, background: &Background, registry: &mut Registry) -> AntiEntropy {
+        let Self { config, parts, .. } = self;
         self.deliver_hints(background);
-        background.until_stopped(self.rebuilder(registry).run());
-        background.until_stopped(self.comparer().run());
+        let options = config
+            .storage
+            .rebuild_options(config.limits.max_request_timeout);
+        let rebuilder = Rebuilder::new(parts, options, RebuildMetrics::registered(registry));
+        background.until_stopped(rebuilder.run());
+        let comparer = Comparer::new(parts, config.storage.slow_disk, self.disks.clone());
+        background.until_stopped(comparer.run());
         self.remove_damaged_databases(background);
         self.watch_directory(background);
         self.bound_caches(background);
-        let settings = &self.config.anti_entropy;
-        let anti_entropy = AntiEntropy::new(AntiEntropyParts {
-            settings: settings.settings(),
-            placement: self.data.placement.clone(),
-            keyspaces: self.keyspaces.clone(),
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            membership: self.membership.clone(),
-            hints: self.data.hints.clone(),
-            site_notes: self.site_notes.clone(),
-            overload: self.data.overload.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
-            metrics: AntiEntropyMetrics::default(),
-        });
+        let settings = &config.anti_entropy;
+        let metrics = AntiEntropyMetrics::registered(registry);
+        let anti_entropy = AntiEntropy::new(parts, settings.settings(), metrics);
         anti_entropy.register(registry);
-        let metrics = ScrubMetrics::default();
-        metrics.register(registry);
-        let scrub = Scrub::new(ScrubParts {
-            settings: settings.scrub(),
-            placement: self.data.placement.clone(),
-            replica: self.data.replica.clone(),
-            anti_entropy: anti_entropy.clone(),
-            overload: self.data.overload.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
-            metrics,
-        });
+        let metrics = ScrubMetrics::registered(registry);
+        let scrub = Scrub::new(parts, settings.scrub(), anti_entropy.clone(), metrics);
         let Background { links, stop, .. } = background;
         links.spawn(anti_entropy.clone().run(stop.clone()));
         links.spawn(scrub.run(stop.clone()));
@@ -97,61 +76,40 @@ impl Upkeep<'_> {
         background: &Background,
         registry: &mut Registry,
     ) -> Coordinator {
-        let metrics = CoordinatorMetrics::default();
-        metrics.register(registry);
-        background.coordinate(CoordinatorParts {
-            placement: self.data.placement.clone(),
-            keyspaces: self.keyspaces.clone(),
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            membership: self.membership.clone(),
-            disks: self.disks.clone(),
-            hints: self.data.hints.clone(),
-            site_notes: self.site_notes.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
-            tasks: background.coordinator.clone(),
-            metrics,
-        })
+        let (tasks, metrics) = (
+            background.coordinator.clone(),
+            CoordinatorMetrics::registered(registry),
+        );
+        let coordinator = Coordinator::new(self.parts, self.disks.clone(), tasks, metrics);
+        background.until_stopped(coordinator.clone().settle_forever());
+        background.until_stopped(coordinator.clone().watch_heat());
+        coordinator
     }
 
-    /// Returns the parts of the reaper, which removes tombstones of deleted keys.
-    pub(super) fn reaper(&self, coordinator: &Coordinator, registry: &mut Registry) -> ReaperParts {
-        let metrics = ReapingMetrics::default();
-        metrics.register(registry);
-        ReaperParts {
-            placement: self.data.placement.clone(),
-            keyspaces: self.keyspaces.clone(),
-            replica: self.data.replica.clone(),
-            coordinator: coordinator.clone(),
-            peers: self.peers.clone(),
-            membership: self.membership.clone(),
-            hints: self.data.hints.clone(),
-            site_notes: self.site_notes.clone(),
-            overload: self.data.overload.clone(),
-            clock: self.clock.clone(),
-            pace: self.config.reaping.pace(&self.config.limits),
-            status: ReapingStatus::default(),
-            metrics,
-        }
+    /// Creates the reaper, which removes tombstones of deleted keys.
+    pub(super) fn reaper(&self, coordinator: &Coordinator, registry: &mut Registry) -> Reaper {
+        let pace = self.config.reaping.pace(&self.config.limits);
+        Reaper::new(
+            self.parts,
+            coordinator.clone(),
+            pace,
+            ReapingMetrics::registered(registry),
+        )
     }
 
     /// Starts this node's part in moving partitions between nodes. It ends at the background's `stop`.
     pub(super) fn moves(&self, background: &Background, registry: &mut Registry) -> Moves {
-        let metrics = MoveMetrics::default();
-        metrics.register(registry);
-        let (config, overload) = (&self.config.moves, self.data.overload.clone());
-        let (rate, streams, clock) = (config.bytes_per_second, config.streams, self.clock.clone());
-        let moves = Moves::new(MovesParts {
-            placement: self.data.placement.clone(),
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            keyspaces: self.keyspaces.clone(),
-            pace: MovePace::new(rate, streams, overload, clock, metrics.clone()),
-            clock: self.clock.clone(),
-            options: config.options(&self.config.anti_entropy, &self.config.limits),
-            metrics,
-        });
+        let Config {
+            moves,
+            anti_entropy,
+            limits,
+            ..
+        } = self.config;
+        let (options, metrics) = (
+            moves.options(anti_entropy, limits),
+            MoveMetrics::registered(registry),
+        );
+        let moves = Moves::new(self.parts, options, moves.bytes_per_second, metrics);
         let Background { links, stop, .. } = background;
         links.spawn(moves.clone().run(stop.clone()));
         moves
@@ -159,52 +117,24 @@ impl Upkeep<'_> {
 
     fn deliver_hints(&self, background: &Background) {
         let replayer = Replayer::new(ReplayerParts {
-            hints: self.data.hints.clone(),
-            peers: self.peers.clone(),
-            membership: self.membership.clone(),
-            placement: self.data.placement.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
+            hints: self.parts.hints.clone(),
+            peers: self.parts.peers.clone(),
+            membership: self.parts.membership.clone(),
+            placement: self.parts.placement.clone(),
+            clock: self.parts.clock.clone(),
+            randomness: self.parts.randomness.clone(),
             tasks: background.links.clone(),
             stop: background.stop.clone(),
         });
         replayer.start();
     }
 
-    /// Creates the task that rebuilds copies that lost their data.
-    fn rebuilder(&self, registry: &mut Registry) -> Rebuilder {
-        let metrics = RebuildMetrics::default();
-        metrics.register(registry);
-        let longest_request = self.config.limits.max_request_timeout;
-        Rebuilder::new(RebuilderParts {
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            placement: self.data.placement.clone(),
-            keyspaces: self.keyspaces.clone(),
-            overload: self.data.overload.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
-            options: self.config.storage.rebuild_options(longest_request),
-            metrics,
-        })
-    }
-
-    /// Returns access to the other copies, which the node asks before it gives up its whole database.
-    pub(super) fn other_copies(&self) -> OtherCopies {
-        OtherCopies {
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            placement: self.data.placement.clone(),
-            clock: self.clock.clone(),
-        }
-    }
-
     /// Ends the node when its data directory no longer exists.
     fn watch_directory(&self, background: &Background) {
-        let Some(dir) = self.data.dir.clone() else {
+        let Some(dir) = self.dir.cloned() else {
             return;
         };
-        let replica = self.data.replica.clone();
+        let replica = self.parts.replica.clone();
         background.until_stopped(async move {
             while dir.is_in_place() {
                 sleep(DIRECTORY_LOOKED_AT_EVERY).await;
@@ -219,12 +149,12 @@ impl Upkeep<'_> {
     /// Keeps cache keyspaces within the bounds of their rules and of the disk. Simulations have no caches and no real
     /// disk, so nothing happens there.
     fn bound_caches(&self, background: &Background) {
-        let Some(dir) = &self.data.dir else {
+        let Some(dir) = self.dir else {
             return;
         };
         let bounds = Bounds {
-            keyspaces: self.keyspaces.clone(),
-            replica: self.data.replica.clone(),
+            keyspaces: self.parts.keyspaces.clone(),
+            replica: self.parts.replica.clone(),
             data_dir: dir.path().to_owned(),
             background_percent: self.config.storage.free_space.background_percent,
         };
@@ -234,10 +164,10 @@ impl Upkeep<'_> {
     /// Removes databases that were set aside as damaged, once they are old enough and all copies are complete, so that
     /// nothing in them can still be needed.
     fn remove_damaged_databases(&self, background: &Background) {
-        let Some(dir) = self.data.dir.clone() else {
+        let Some(dir) = self.dir.cloned() else {
             return;
         };
-        let (replica, clock) = (self.data.replica.clone(), self.clock.clone());
+        let (replica, clock) = (self.parts.replica.clone(), self.parts.clock.clone());
         let keep = self.config.storage.rebuild.keep_damaged;
         background.until_stopped(async move {
             loop {
@@ -257,19 +187,5 @@ impl Upkeep<'_> {
                 sleep(DAMAGED_LOOKED_AT_EVERY).await; // paced: files get old slowly
             }
         });
-    }
-
-    /// Creates the task that detects whether this node's disk is slow compared with the others.
-    fn comparer(&self) -> Comparer {
-        Comparer::new(ComparerParts {
-            replica: self.data.replica.clone(),
-            peers: self.peers.clone(),
-            membership: self.membership.clone(),
-            placement: self.data.placement.clone(),
-            clock: self.clock.clone(),
-            randomness: self.randomness.clone(),
-            rules: self.config.storage.slow_disk,
-            standing: self.disks.clone(),
-        })
     }
 }

@@ -114,7 +114,7 @@ impl SitesService {
                 self.parts.sites.settings.name
             )));
         }
-        let mut others = self.parts.sites.notes.sites().iter();
+        let mut others = self.parts.sites.node.site_notes.sites().iter();
         if let Some(site) = others.find(|site| site.name() == from) {
             site.met(cluster_id);
         }
@@ -132,7 +132,7 @@ impl SitesService {
             );
             return Err(Status::failed_precondition(message));
         }
-        let others = self.parts.sites.notes.sites();
+        let others = self.parts.sites.node.site_notes.sites();
         if !others.iter().any(|site| site.name() == from) {
             let message =
                 format!("site {from:?} is not among `sites.others` of site {to:?}: add it there");
@@ -142,7 +142,7 @@ impl SitesService {
             let message = format!("a call has {MOST_RECORDS} records at most");
             return Err(Status::invalid_argument(message));
         }
-        if self.parts.sites.replica.is_busy() {
+        if self.parts.sites.node.replica.is_busy() {
             return Err(busy());
         }
         Ok(())
@@ -150,13 +150,13 @@ impl SitesService {
 
     fn deadline(&self, within_ms: u32) -> Instant {
         let within = Duration::from_millis(within_ms.into());
-        self.parts.sites.clock.now() + within.min(CALL_TIMEOUT)
+        self.parts.sites.node.clock.now() + within.min(CALL_TIMEOUT)
     }
 
     /// Returns until when the states of a call may be merged; `None`: it is too late, or nobody can tell.
     fn merge_deadline(&self, request: &MergeRequest) -> Option<Instant> {
         let (now, deadline) = (
-            self.parts.sites.clock.now(),
+            self.parts.sites.node.clock.now(),
             self.deadline(request.within_ms),
         );
         let counts = !mistake::is_made(Mistake::LateStatesMerged);
@@ -173,7 +173,10 @@ impl SitesService {
         (sent, is_dated): (RecordState, bool),
         terms: (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
-        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
+        let known = (
+            &*self.parts.sites.node.keyspaces,
+            &self.parts.sites.node.site_notes,
+        );
         let record = read_record(sent.record, known)?;
         let state = KeyState::decode(&sent.state);
         let state = state.map_err(|error| {
@@ -189,7 +192,13 @@ impl SitesService {
     /// Refuses a state without a deadline unless it is as young as a hint may be. Then no tombstone of it is gone yet.
     fn check_recent(&self, state: &KeyState) -> Result<(), RequestError> {
         let written_ms = state.max_stamp().map_or(0, HlcStamp::ms);
-        let age_ms = self.parts.sites.clock.wall_ms().saturating_sub(written_ms);
+        let age_ms = self
+            .parts
+            .sites
+            .node
+            .clock
+            .wall_ms()
+            .saturating_sub(written_ms);
         if Duration::from_millis(age_ms) < self.parts.recent {
             return Ok(());
         }
@@ -204,7 +213,10 @@ impl SitesService {
         (sent, is_routine): (RecordDigest, bool),
         deadline: Instant,
     ) -> Result<Option<u64>, RequestError> {
-        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
+        let known = (
+            &*self.parts.sites.node.keyspaces,
+            &self.parts.sites.node.site_notes,
+        );
         let record = read_record(sent.record, known)?;
         let read = |level| {
             self.parts
@@ -236,7 +248,10 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.keyspaces.len())?;
-        let known = (&*self.parts.sites.keyspaces, &self.parts.sites.notes);
+        let known = (
+            &*self.parts.sites.node.keyspaces,
+            &self.parts.sites.node.site_notes,
+        );
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let (mut refused, mut made) = (Vec::new(), Vec::new());
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
@@ -255,12 +270,13 @@ impl Sites for SitesService {
         Ok(Response::new(ShareResponse {
             refused,
             made,
-            unwitnessed_start_ms: self.parts.sites.replica.renamed_at_ms(),
+            unwitnessed_start_ms: self.parts.sites.node.replica.renamed_at_ms(),
             cluster_id,
             sites: Vec::from_iter(
                 self.parts
                     .sites
-                    .notes
+                    .node
+                    .site_notes
                     .names(&self.parts.sites.settings.name),
             ),
         }))
@@ -274,7 +290,7 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.states.len())?;
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
-        let time = || Some(self.parts.time.tell(self.parts.sites.clock.now()));
+        let time = || Some(self.parts.time.tell(self.parts.sites.node.clock.now()));
         let Some(deadline) = self.merge_deadline(&request) else {
             return Ok(Response::new(MergeResponse {
                 time: time(),
@@ -286,7 +302,7 @@ impl Sites for SitesService {
         };
         let (by_majority, is_dated) = (request.by_majority, request.not_after.is_some());
         // What a site was sent while it joined must be seen by quorum reads, and must not wait for all owners.
-        let is_joining = self.parts.sites.notes.gate().is_joining();
+        let is_joining = self.parts.sites.node.site_notes.gate().is_joining();
         let level = (by_majority || is_joining).then_some(Consistency::Quorum);
         let merges = (0_u32..)
             .zip(request.states)

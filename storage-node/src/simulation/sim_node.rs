@@ -19,16 +19,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::antientropy::{AntiEntropyMetrics, ScrubMetrics, Settings};
-use annulus_cluster::coordinator::{
-    Coordinator, CoordinatorMetrics, CoordinatorParts, Delete, Get, Put,
-};
-use annulus_cluster::disk_pace::DiskStanding;
+use annulus_cluster::coordinator::{Coordinator, CoordinatorMetrics, Delete, Get, Put};
+use annulus_cluster::disk_pace::{Comparer, DiskStanding};
 use annulus_cluster::hints::{Hints, Replayer, ReplayerParts};
 use annulus_cluster::membership::{Membership, MembershipView};
-use annulus_cluster::moves::Moves;
+use annulus_cluster::moves::{MoveMetrics, Moves};
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::Peers;
 use annulus_cluster::placement::{Home, PlacementStore};
-use annulus_cluster::reaping::{Reaper, ReaperParts};
+use annulus_cluster::reaping::{Reaper, ReapingMetrics};
+use annulus_cluster::rebuild::{RebuildMetrics, Rebuilder};
 use annulus_cluster::responder::Responder;
 use annulus_cluster::site_notes::SiteNotes;
 use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome, RequestError};
@@ -44,6 +44,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::mending::{MOVE_RATE, MOVES, REBUILD, SLOW_DISKS};
 pub use self::snapshot::Snapshot;
 pub use self::terms::{Done, Seen, Terms};
 use self::twin::Twin;
@@ -51,6 +52,7 @@ pub use self::types::TypedChange;
 use super::chance::Chance;
 use super::disk::SimDisk;
 use super::network::{Network, SimTransport};
+use super::reclaiming;
 use super::sim_clock::SimClock;
 use super::trace::Trace;
 use crate::config::HintLimits;
@@ -97,7 +99,7 @@ struct Running {
     stop: CancellationToken,
     door: Responder,
     network_run: u64,
-    reaper: ReaperParts,
+    parts: NodeParts,
     moves: Moves,
     /// Whether clients are admitted.
     is_open: bool,
@@ -247,45 +249,32 @@ impl SimNode {
             stop: stop.clone(),
         });
         replayer.start();
-        let coordinator = Coordinator::new(CoordinatorParts {
+        let parts = NodeParts {
             placement: placement.clone(),
             keyspaces: self.keyspaces.clone(),
             replica: replica.clone(),
-            peers: peers.clone(),
-            membership: view.clone(),
-            disks: disks.clone(),
+            peers,
+            membership: view,
             hints: hints.clone(),
             site_notes: SiteNotes::default(),
-            clock: clock.clone(),
-            randomness: randomness.clone(),
-            tasks: background.clone(),
-            metrics: CoordinatorMetrics::default(),
-        });
+            overload: self.no_overload(),
+            clock,
+            randomness,
+        };
+        let metrics = CoordinatorMetrics::default();
+        let coordinator = Coordinator::new(&parts, disks.clone(), background.clone(), metrics);
         let died = CancellationToken::new();
         let held = self.placement.lock().clone();
         let (verdicts, _, acting) = vouching::begin(&replica, held.as_ref());
-        let membership = self.membership(
-            (&placement, &replica, &hints),
-            (peers.clone(), view.clone(), randomness.clone()),
-            verdicts,
-        );
+        let membership = self.membership(&parts, verdicts);
         tokio::spawn(membership.clone().run(died.clone()));
-        let with = (&replica, &peers, &placement);
-        let reaper = self.reaper(with, coordinator.clone(), view.clone(), hints.clone());
-        let rebuilder = self.rebuilder(with, randomness.clone());
-        let comparer = self.comparer(with, randomness, view.clone(), disks.clone());
-        let moves = self.moves(with);
-        let door = Responder::new(
-            placement.clone(),
-            (self.keyspaces.clone(), None),
-            replica.clone(),
-            coordinator.clone(),
-            hints.clone(),
-            (membership.clone(), disks.clone(), moves.pace().clone()),
-            clock,
-        );
+        let rebuilder = Rebuilder::new(&parts, REBUILD, RebuildMetrics::default());
+        let comparer = Comparer::new(&parts, SLOW_DISKS, disks.clone());
+        let moves = Moves::new(&parts, MOVES, MOVE_RATE, MoveMetrics::default());
+        let asked = (membership.clone(), disks.clone(), moves.pace().clone());
+        let door = Responder::new(&parts, coordinator.clone(), None, asked);
         let running = Running {
-            reaper,
+            parts,
             moves: moves.clone(),
             coordinator,
             placement,
@@ -300,7 +289,7 @@ impl SimNode {
             network_run,
             is_open: false,
         };
-        self.compare_copies(&running, peers, view, &stream);
+        self.compare_copies(&running, &stream);
         let moving = moves.clone().run(stop.clone());
         let settling = running.coordinator.clone().settle_forever();
         let mending =
@@ -325,7 +314,12 @@ impl SimNode {
         if let Some(running) = &mut *self.running.lock() {
             running.is_open = true;
             self.open_door(running);
-            let reaper = Reaper::new(running.reaper.clone());
+            let reaper = Reaper::new(
+                &running.parts,
+                running.coordinator.clone(),
+                reclaiming::pace(),
+                ReapingMetrics::default(),
+            );
             running.background.spawn(reaper.run(running.stop.clone()));
         }
     }

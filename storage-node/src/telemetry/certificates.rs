@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use annulus_replica::metrics::{report, report_gauge};
 use annulus_tls::{Certificates, ClientCertificate};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 /// Reports at every scrape when the current certificates expire.
@@ -33,16 +34,12 @@ impl Collector for CertificateCollector {
             ),
         ] {
             let Some(ends) = ends else { continue };
-            let gauge = ConstGauge::new(ends.as_secs_f64());
-            let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(metric)?;
+            report_gauge(&mut encoder, name, help, ends.as_secs_f64())?;
         }
         let own = self.own.as_ref().and_then(Certificates::refusal);
         let shown = self.shown.as_ref().and_then(ClientCertificate::refusal);
         let refused = ConstGauge::new(u32::from(own.is_some()) + u32::from(shown.is_some()));
         let help = "Certificates whose new files can't be used, so that earlier ones still are";
-        let metric =
-            encoder.encode_descriptor("certificates_refused", help, None, refused.metric_type())?;
-        refused.encode(metric)
+        report(&mut encoder, "certificates_refused", help, &refused)
     }
 }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use annulus_replica::metrics::gauged;
+use annulus_replica::metrics::report_gauge;
 use annulus_replica::storage::free_space::disk_space;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::encoding::DescriptorEncoder;
 
 /// Metrics of disk space, determined at every scrape.
 #[derive(Debug)]
@@ -40,9 +41,7 @@ impl Collector for DiskCollector {
                 space.total_bytes,
             ),
         ] {
-            let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
-            let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(metric)?;
+            report_gauge(&mut encoder, name, help, gauged(bytes))?;
         }
         Ok(())
     }

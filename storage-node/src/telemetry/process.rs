@@ -1,5 +1,6 @@
 //! Metrics of the process, under the standard names that most programs use: processor time, memory, open files, start.
 
+use annulus_replica::metrics::{report, report_gauge};
 use std::fmt;
 use std::fs;
 
@@ -7,7 +8,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::{SysconfVar, sysconf};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
@@ -19,23 +20,21 @@ impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         if let Some(seconds) = cpu_seconds() {
             let counter = ConstCounter::new(seconds);
-            let metric = encoder.encode_descriptor(
+            report(
+                &mut encoder,
                 "process_cpu_seconds",
                 "Processor time of the process, user and system",
-                None,
-                counter.metric_type(),
+                &counter,
             )?;
-            counter.encode(metric)?;
         }
         if let Some(seconds) = started() {
             let gauge = ConstGauge::new(seconds);
-            let metric = encoder.encode_descriptor(
+            report(
+                &mut encoder,
                 "process_start_time_seconds",
                 "Unix time of the process's start",
-                None,
-                gauge.metric_type(),
+                &gauge,
             )?;
-            gauge.encode(metric)?;
         }
         for (name, help, figure) in [
             (
@@ -46,9 +45,7 @@ impl Collector for ProcessCollector {
             ("process_open_fds", "Open file descriptors", open_files()),
         ] {
             let Some(figure) = figure else { continue };
-            let gauge = ConstGauge::new(figure);
-            let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(metric)?;
+            report_gauge(&mut encoder, name, help, figure)?;
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl Metrics {
     /// metrics of the process are in a registry of their own.
     pub(crate) fn complete(mut registry: Registry, data_dir: &Path) -> Self {
         let requests = RequestMetrics::register(&mut registry);
-        let ring = RingMetrics::register(&mut registry);
+        let ring = RingMetrics::registered(&mut registry);
         registry.register(
             "build",
             "The release that runs",

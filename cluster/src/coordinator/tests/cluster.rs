@@ -8,7 +8,6 @@ use annulus_causality::KeyState;
 use annulus_replica::clock::{Clock, SystemClock};
 use annulus_replica::replica::TombstoneRule;
 use annulus_ring::{Placement, PlacementDocument};
-use prometheus_client::registry::Registry;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -16,12 +15,10 @@ pub use super::ask::{Ask, shown};
 use super::hostile::any_message::AnyMessage;
 pub use super::network::Fault;
 use super::network::{MemoryTransport, Network};
-use super::node::BOUNDS;
 pub use super::node::TestNode;
-use crate::overload::Overload;
-use crate::peer::{Peers, Transport};
+use crate::peer::Transport;
 use crate::placement::examples::document_of;
-use crate::reaping::{Pace, Reaper, ReaperParts, ReapingMetrics, ReapingStatus};
+use crate::reaping::{Pace, Reaper, ReapingMetrics};
 use crate::rebuild::OtherCopies;
 use crate::site_notes::SiteNotes;
 
@@ -109,18 +106,7 @@ impl Cluster {
 
     /// Returns the check that a node makes at the others before it gives up its own database.
     pub fn other_copies(&self, node: usize) -> OtherCopies {
-        let node = &self.nodes[node];
-        OtherCopies {
-            replica: node.replica.clone(),
-            peers: self.peers_of(node),
-            placement: node.placement.clone(),
-            clock: Arc::new(SystemClock),
-        }
-    }
-
-    fn peers_of(&self, node: &TestNode) -> Peers {
-        let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(self.network.clone()));
-        Peers::new(transport, node.placement.clone(), Arc::new(SystemClock))
+        OtherCopies(self.nodes[node].parts.clone())
     }
 
     /// Reaps on all nodes from now on, with hardly a pause.
@@ -133,22 +119,8 @@ impl Cluster {
     /// Returns a node's reaper, which works once a test runs it.
     pub fn reaper(&self, node: usize, pace: Pace) -> Reaper {
         let node = &self.nodes[node];
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-        Reaper::new(ReaperParts {
-            placement: node.placement.clone(),
-            keyspaces: node.keyspaces.clone(),
-            replica: node.replica.clone(),
-            coordinator: node.coordinator.clone(),
-            peers: self.peers_of(node),
-            membership: node.view.clone(),
-            hints: node.hints.clone(),
-            site_notes: SiteNotes::default(),
-            overload: Overload::new(BOUNDS, clock.clone(), &mut Registry::default()),
-            clock,
-            pace,
-            status: ReapingStatus::default(),
-            metrics: ReapingMetrics::default(),
-        })
+        let metrics = ReapingMetrics::default();
+        Reaper::new(&node.parts, node.coordinator.clone(), pace, metrics)
     }
 
     pub fn fail(&self, node: usize, fault: Fault) {

@@ -20,10 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::ask::{Ask, cache, careful, delete_of, put_of, shown, strong_keyspace};
-use super::filling::Filling;
-use crate::coordinator::{
-    Coordinator, CoordinatorMetrics, CoordinatorParts, Deleted, Found, Get, Written,
-};
+use super::filling;
+use crate::coordinator::{Coordinator, CoordinatorMetrics, Deleted, Found, Get, Written};
 use crate::disk_pace::DiskStanding;
 use crate::hints::{HintLimits, HintMetrics, HintParts, Hints, Replayer, ReplayerParts};
 use crate::membership::{
@@ -32,6 +30,7 @@ use crate::membership::{
 };
 use crate::moves::Moves;
 use crate::overload::{Bounds, Overload};
+use crate::parts::NodeParts;
 use crate::peer::{Peers, Transport};
 use crate::placement::examples::memory_replica_with;
 use crate::placement::{Home, PlacementStore};
@@ -39,7 +38,7 @@ use crate::responder::Responder;
 use crate::site_notes::SiteNotes;
 
 /// Limits of requests that a node works on at once, as by default.
-pub(super) const BOUNDS: Bounds = Bounds {
+const BOUNDS: Bounds = Bounds {
     lowest: 128,
     highest: 4_096,
 };
@@ -68,6 +67,7 @@ impl Clock for SetClock {
 /// One node.
 pub struct TestNode {
     pub id: NodeId,
+    pub parts: NodeParts,
     pub coordinator: Coordinator,
     clock: Arc<SetClock>,
     pub placement: PlacementStore,
@@ -153,30 +153,26 @@ impl TestNode {
             tasks: tasks.clone(),
             stop: CancellationToken::new(),
         });
-        let moves = Filling {
-            replica: &replica,
-            peers: &peers,
-            placement: &placement,
-            keyspaces: &keyspaces,
-            overload,
-            clock: &clock,
-        }
-        .start(seed);
-        let set_clock = Arc::new(SetClock::default());
-        let coordinator = Coordinator::new(CoordinatorParts {
+        let parts = NodeParts {
             placement: placement.clone(),
             keyspaces: keyspaces.clone(),
             replica: replica.clone(),
             peers: peers.clone(),
+            membership: view.clone(),
             hints: hints.clone(),
             site_notes,
-            disks: disks.clone(),
-            membership: view.clone(),
+            overload,
+            clock: clock.clone(),
+            randomness: Arc::new(SeededRandomness::new(seed)),
+        };
+        let moves = filling::start(&parts);
+        let set_clock = Arc::new(SetClock::default());
+        let coordinating = NodeParts {
             clock: set_clock.clone(),
             randomness: Arc::new(SeededRandomness::new(seed)),
-            tasks: tasks.clone(),
-            metrics: metrics.clone(),
-        });
+            ..parts.clone()
+        };
+        let coordinator = Coordinator::new(&coordinating, disks.clone(), tasks, metrics.clone());
         // This node answers gossip, but sends none by itself: most tests set what the nodes believe.
         let membership = Membership::new(MembershipParts {
             options: GossipOptions::default(),
@@ -189,17 +185,11 @@ impl TestNode {
             tasks: TaskTracker::new(),
             metrics: MembershipMetrics::default(),
         });
-        let responder = Responder::new(
-            placement.clone(),
-            (keyspaces.clone(), None),
-            replica.clone(),
-            coordinator.clone(),
-            hints.clone(),
-            (membership.clone(), disks.clone(), moves.pace().clone()),
-            clock.clone(),
-        );
+        let asked = (membership.clone(), disks.clone(), moves.pace().clone());
+        let responder = Responder::new(&parts, coordinator.clone(), None, asked);
         Self {
             id,
+            parts,
             coordinator,
             clock: set_clock,
             placement,

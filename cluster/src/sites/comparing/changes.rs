@@ -22,16 +22,19 @@ const LONGEST_SWEEP: Duration = Duration::from_secs(5);
 impl Comparer {
     /// Compares the changed keys of the partitions whose turn has come, for some seconds at most.
     pub(super) async fn compare_changes(&mut self) -> Result<(), WayError> {
-        let Some(placement) = self.parts.placement.current() else {
+        let Some(placement) = self.parts.node.placement.current() else {
             return Ok(());
         };
-        let own = self.parts.placement.node();
-        let (interval, began) = (self.parts.settings.compare_interval, self.parts.clock.now());
+        let own = self.parts.node.placement.node();
+        let (interval, began) = (
+            self.parts.settings.compare_interval,
+            self.parts.node.clock.now(),
+        );
         let order = |partition| turn(&placement, own, partition);
         let mut partitions = self.due.in_turn(order, interval, began);
         partitions.retain(|partition| self.site.mark_of(*partition).is_none());
         self.sweep.add(partitions);
-        while self.parts.clock.now() < began + LONGEST_SWEEP {
+        while self.parts.node.clock.now() < began + LONGEST_SWEEP {
             let mut taken = self.changed.take(&mut self.sweep, MOST_RECORDS);
             if taken.is_empty() {
                 break;
@@ -63,7 +66,7 @@ impl Comparer {
         partitions: PartitionCount,
         taken: &TakenLeaves,
     ) -> Result<Vec<PartitionId>, WayError> {
-        self.parts.replica.settled().await?;
+        self.parts.node.replica.settled().await?;
         let (mut page, mut refusals, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         let steps = taken.iter().flat_map(|(partition, leaves)| {
             leaves
@@ -75,7 +78,7 @@ impl Comparer {
             let ranges = leaves.iter().map(|leaf| leaf.range(partitions, *partition));
             let mut left: Vec<_> = ranges.collect();
             while !left.is_empty() {
-                let Ok((found, rest)) = self.parts.replica.digests_in(*partition, left).await
+                let Ok((found, rest)) = self.parts.node.replica.digests_in(*partition, left).await
                 else {
                     failed.push(*partition);
                     break;

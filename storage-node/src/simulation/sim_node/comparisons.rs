@@ -4,12 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::antientropy::{
-    AntiEntropy, AntiEntropyParts, Scrub, ScrubParts, ScrubSettings,
-};
-use annulus_cluster::membership::MembershipView;
-use annulus_cluster::peer::Peers;
-use annulus_cluster::site_notes::SiteNotes;
+use annulus_cluster::antientropy::{AntiEntropy, Scrub, ScrubSettings};
+use annulus_cluster::parts::NodeParts;
 use annulus_replica::replica::ReplicaError;
 use annulus_replica::storage::Sum;
 use annulus_ring::PartitionId;
@@ -26,43 +22,19 @@ const SCRUBS: ScrubSettings = ScrubSettings {
 
 impl SimNode {
     /// Starts comparing this run's copies with other nodes' and scrubbing them, if the simulation has anti-entropy.
-    pub(super) fn compare_copies(
-        &self,
-        running: &Running,
-        peers: Peers,
-        membership: MembershipView,
-        stream: &str,
-    ) {
+    pub(super) fn compare_copies(&self, running: &Running, stream: &str) {
         let Some(settings) = self.anti_entropy else {
             return;
         };
         // A separate random stream, so that the rest of a run does not depend on how often this part draws.
-        let draws = Chance::new(self.seed, &format!("{stream} anti-entropy"));
-        let anti_entropy = AntiEntropy::new(AntiEntropyParts {
-            settings,
-            placement: running.placement.clone(),
-            keyspaces: self.keyspaces.clone(),
-            replica: running.replica.clone(),
-            peers,
-            membership,
-            hints: running.hints.clone(),
-            site_notes: SiteNotes::default(),
-            overload: self.no_overload(),
-            clock: Arc::new(self.compared_clock()),
-            randomness: Arc::new(draws),
-            metrics: self.anti_entropy_metrics.clone(),
-        });
-        let draws = Chance::new(self.seed, &format!("{stream} scrub"));
-        let scrub = Scrub::new(ScrubParts {
-            settings: SCRUBS,
-            placement: running.placement.clone(),
-            replica: running.replica.clone(),
-            anti_entropy: anti_entropy.clone(),
-            overload: self.no_overload(),
-            clock: Arc::new(self.compared_clock()),
-            randomness: Arc::new(draws),
-            metrics: self.scrub_metrics.clone(),
-        });
+        let parts = |name| NodeParts {
+            randomness: Arc::new(Chance::new(self.seed, &format!("{stream} {name}"))),
+            ..running.parts.clone()
+        };
+        let metrics = self.anti_entropy_metrics.clone();
+        let anti_entropy = AntiEntropy::new(&parts("anti-entropy"), settings, metrics);
+        let metrics = self.scrub_metrics.clone();
+        let scrub = Scrub::new(&parts("scrub"), SCRUBS, anti_entropy.clone(), metrics);
         let background = &running.background;
         background.spawn(anti_entropy.run(running.stop.clone()));
         background.spawn(scrub.run(running.stop.clone()));

@@ -1,17 +1,11 @@
 //! Gossip of a simulated node, and what it reports about itself.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use annulus_cluster::hints::Hints;
 use annulus_cluster::membership::{
-    GossipOptions, Liveness, Membership, MembershipMetrics, MembershipParts, MembershipView,
-    OwnState,
+    GossipOptions, Liveness, Membership, MembershipMetrics, MembershipParts, OwnState,
 };
-use annulus_cluster::peer::Peers;
-use annulus_cluster::placement::PlacementStore;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::replica::Replica;
+use annulus_cluster::parts::NodeParts;
 use annulus_ring::NodeId;
 use tokio_util::task::TaskTracker;
 
@@ -30,26 +24,27 @@ impl SimNode {
             .collect()
     }
 
-    pub(super) fn membership(
-        &self,
-        (placement, replica, hints): (&PlacementStore, &Replica, &Hints),
-        (peers, view, randomness): (Peers, MembershipView, Arc<dyn Randomness>),
-        verdicts: Verdicts,
-    ) -> Membership {
+    pub(super) fn membership(&self, parts: &NodeParts, verdicts: Verdicts) -> Membership {
         let disk = self.disk.clone();
         let own = OwnState {
             // Real nodes read this from a file next to the log; the simulated disk knows it.
             written: Box::new(move || disk.written()),
-            ..own_state(replica, hints, &self.keyspaces, || 0, verdicts)
+            ..own_state(
+                &parts.replica,
+                &parts.hints,
+                &self.keyspaces,
+                || 0,
+                verdicts,
+            )
         };
         Membership::new(MembershipParts {
             options: GossipOptions::default(),
-            placement: placement.clone(),
-            peers,
-            view,
+            placement: parts.placement.clone(),
+            peers: parts.peers.clone(),
+            view: parts.membership.clone(),
             own,
             clock: self.compared_clock(),
-            randomness,
+            randomness: parts.randomness.clone(),
             // These tasks end by their deadlines, and nobody waits for them.
             tasks: TaskTracker::new(),
             metrics: MembershipMetrics::default(),

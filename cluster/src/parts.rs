@@ -1,0 +1,56 @@
+//! The parts of a node that all of its components work with.
+//!
+//! The node, the simulation and the coordinator's tests each build one [`NodeParts`], and every component from it. So
+//! they can differ in disk, network, clock and settings, but not in which component uses which part.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_replica::clock::Clock;
+use annulus_replica::entropy::Randomness;
+use annulus_replica::keyspace::Keyspaces;
+use annulus_replica::replica::Replica;
+
+use crate::hints::Hints;
+use crate::membership::MembershipView;
+use crate::overload::{Allowance, Class, Overload, Pacer};
+use crate::peer::Peers;
+use crate::placement::PlacementStore;
+use crate::site_notes::SiteNotes;
+
+/// The parts of a node that all of its components work with. Clones share the same parts.
+#[derive(Debug, Clone)]
+pub struct NodeParts {
+    /// The placement, which says which nodes own which partitions.
+    pub placement: PlacementStore,
+    /// All keyspaces and their rules.
+    pub keyspaces: Arc<Keyspaces>,
+    /// This node's own copies.
+    pub replica: Replica,
+    /// Connections to the other nodes.
+    pub peers: Peers,
+    /// Which of the other nodes are alive.
+    pub membership: MembershipView,
+    /// Writes that are kept for owners that missed them.
+    pub hints: Hints,
+    /// Which keyspaces are shared with other sites, and what those lack.
+    pub site_notes: SiteNotes,
+    /// Decides how far background work gives way to clients' requests.
+    pub overload: Overload,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Source of randomness.
+    pub randomness: Arc<dyn Randomness>,
+}
+
+impl NodeParts {
+    /// Creates the pacer of one kind of background work. Its unused rate accumulates for `saves` at most.
+    pub(crate) fn pacer(&self, class: Class, bytes_per_second: u64, saves: Duration) -> Pacer {
+        Pacer {
+            class,
+            allowance: Allowance::new(bytes_per_second, saves, self.clock.now()).into(),
+            overload: self.overload.clone(),
+            clock: self.clock.clone(),
+        }
+    }
+}
