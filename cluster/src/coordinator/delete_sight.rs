@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::get::Read;
 use super::owners::OwnerFailure;
 use super::{Coordinator, RoundError};
-use crate::peer::ForwardedWrite;
+use crate::peer::QuorumWrite;
 
 /// Whether a delete has anything to remove.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Coordinator {
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        write: &ForwardedWrite,
+        write: &QuorumWrite,
         deadline: Instant,
     ) -> Result<Sight, RoundError> {
         let context = &write.context;
@@ -64,7 +64,7 @@ impl Coordinator {
 }
 
 /// Returns whether the local copy shows something that the context covers, or lacks part of what the context covers.
-fn sees_victim(local: Option<&KeyState>, write: &ForwardedWrite, now_ms: u64) -> bool {
+fn sees_victim(local: Option<&KeyState>, write: &QuorumWrite, now_ms: u64) -> bool {
     local.is_none_or(|local| {
         local.known_request(write.request_id).is_some()
             || !local.clock().descends(&write.context)
@@ -76,7 +76,7 @@ fn sees_victim(local: Option<&KeyState>, write: &ForwardedWrite, now_ms: u64) ->
 
 /// Decides from a read's state whether a delete has anything to remove. A retried delete that had taken effect finds
 /// its own tombstone, which counts as something to remove. It covers nothing more: there may be newer values.
-fn sight(state: &KeyState, write: &ForwardedWrite, now_ms: u64) -> Sight {
+fn sight(state: &KeyState, write: &QuorumWrite, now_ms: u64) -> Sight {
     let is_blind = write.context.is_empty();
     let is_retry = state.known_request(write.request_id).is_some();
     let unseen = !state.clock().descends(&write.context);
@@ -139,8 +139,8 @@ mod tests {
         state
     }
 
-    fn blind_delete(request_id: RequestId) -> ForwardedWrite {
-        ForwardedWrite {
+    fn blind_delete(request_id: RequestId) -> QuorumWrite {
+        QuorumWrite {
             keyspace: KeyspaceName::kv(),
             key: Key::new("k".to_owned()).unwrap(),
             value: None,

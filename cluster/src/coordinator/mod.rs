@@ -108,13 +108,14 @@ use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
 
+pub use crate::peer::Written;
 pub use channels::{Audience, Said};
 pub use hot_keys::HotKey;
 pub use key_copies::{KeyCopies, KeyCopy};
 pub use listing::{Cursor, List, Listed};
 pub use merge_replies::merge_replies;
 pub use metrics::CoordinatorMetrics;
-pub use request::{Delete, Deleted, Found, Get, Put, Written};
+pub use request::{Found, Get, WriteRequest};
 pub use together::{MOST_TOGETHER, Seen};
 
 /// Most rounds of one request: it starts a new one whenever the placement has changed meanwhile.

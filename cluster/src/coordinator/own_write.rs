@@ -20,7 +20,7 @@ use super::delete_sight::Sight;
 use super::get::Read;
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::{Coordinator, RoundError};
-use crate::peer::{ForwardedAnswer, ForwardedWrite, Reachability};
+use crate::peer::{QuorumWrite, Reachability, Written};
 
 impl Coordinator {
     /// Coordinates a write as one of the key's owners. If this fails because the placement is stale, nothing was
@@ -29,9 +29,9 @@ impl Coordinator {
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        write: &ForwardedWrite,
+        write: &QuorumWrite,
         deadline: Instant,
-    ) -> Result<ForwardedAnswer, RoundError> {
+    ) -> Result<Written, RoundError> {
         self.check_mints(placement, address)?;
         self.check_enough_reachable(placement, address, write, deadline)
             .await?;
@@ -45,7 +45,7 @@ impl Coordinator {
             let sight = self.look_for_victims(placement, address, &write, deadline);
             match Box::pin(sight).await? {
                 Sight::Nothing { clock } => {
-                    return Ok(ForwardedAnswer {
+                    return Ok(Written {
                         clock,
                         version: 0,
                         existed: false,
@@ -84,7 +84,7 @@ impl Coordinator {
         &self,
         placement: Arc<Placement>,
         job: OwnWrite,
-        verdict: oneshot::Sender<Result<ForwardedAnswer, RoundError>>,
+        verdict: oneshot::Sender<Result<Written, RoundError>>,
     ) {
         match self.mint(&placement, &job).await {
             Ok(minted) => self.spread(placement, job, minted, verdict).await,
@@ -165,7 +165,7 @@ impl Coordinator {
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        write: &ForwardedWrite,
+        write: &QuorumWrite,
         deadline: Instant,
     ) -> Result<(), RequestError> {
         let mut reachable = self.write_tally(placement, address, write.write_quorum);
@@ -260,7 +260,7 @@ pub(super) async fn verdict_in_time<T>(
 pub(super) struct OwnWrite {
     pub(super) address: KeyAddress,
     /// The write, with the context that it is minted with.
-    pub(super) write: ForwardedWrite,
+    pub(super) write: QuorumWrite,
     /// Time at which the write began, before it got its timestamp.
     pub(super) began: Instant,
     pub(super) deadline: Instant,
@@ -273,7 +273,7 @@ impl OwnWrite {
         write_quorum: usize,
         (began, deadline): (Instant, Instant),
     ) -> Self {
-        let write = ForwardedWrite {
+        let write = QuorumWrite {
             keyspace: address.keyspace().name.clone(),
             key: address.key().clone(),
             value: Some(Bytes::new()),

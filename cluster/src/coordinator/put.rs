@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use super::errand::Errand;
 use super::hot_keys::Use;
-use super::request::{Delete, Deleted, Found, Get, Put, Written};
+use super::request::{Found, Get, WriteRequest};
 use super::{Coordinator, RoundError, quorum_of};
-use crate::peer::{ForwardedAnswer, ForwardedWrite, PeerFailure};
+use crate::peer::{PeerFailure, QuorumWrite, Written};
 
-impl Errand for ForwardedWrite {
-    type Answer = ForwardedAnswer;
+impl Errand for QuorumWrite {
+    type Answer = Written;
 
     async fn here(
         &self,
@@ -27,7 +27,7 @@ impl Errand for ForwardedWrite {
         (placement, address): (&Arc<Placement>, &KeyAddress),
         is_again: bool,
         deadline: Instant,
-    ) -> Result<ForwardedAnswer, RoundError> {
+    ) -> Result<Written, RoundError> {
         let write = coordinator.next_try(self, is_again, deadline).await?;
         coordinator
             .write_as_owner(placement, address, &write, deadline)
@@ -40,7 +40,7 @@ impl Errand for ForwardedWrite {
         (node, epoch): (NodeId, RingEpoch),
         is_again: bool,
         deadline: Instant,
-    ) -> Result<ForwardedAnswer, PeerFailure> {
+    ) -> Result<Written, PeerFailure> {
         let write = coordinator.next_try(self, is_again, deadline).await;
         let write = write.map_err(PeerFailure::Refused)?;
         let peers = &coordinator.0.peers;
@@ -49,95 +49,53 @@ impl Errand for ForwardedWrite {
 }
 
 impl Coordinator {
-    /// Writes a key.
-    pub async fn put(&self, put: Put) -> Result<Written, RequestError> {
-        let keyspace = self.0.keyspaces.of_bytes(&put.keyspace)?;
-        self.0.heat.count(Use::Write, &put.keyspace, &put.key);
-        check_sloppy(&keyspace, put.sloppy)?;
+    /// Writes or deletes a key.
+    pub async fn write(&self, request: WriteRequest) -> Result<Written, RequestError> {
+        let (keyspace, deadline) = (&request.keyspace, request.deadline);
+        keyspace.check_has_bytes()?;
+        self.0.heat.count(Use::Write, &keyspace.name, &request.key);
+        check_sloppy(keyspace, request.sloppy)?;
         if keyspace.is_strong() {
             // On the heap, like everything rare: otherwise each write would be as large as all of this.
-            return Box::pin(self.put_agreed(&keyspace, put)).await;
+            return Box::pin(self.write_agreed(request)).await;
         }
-        check_unconditional(&keyspace, put.condition.as_ref())?;
-        let (key, tried) = ((&put.keyspace, &put.key), (put.request_id, put.tried_for));
-        let first_try = self.check_known(key, tried, put.deadline).await?;
-        let waits =
-            self.waits_for_sites(&keyspace, (put.write, put.sloppy), first_try.is_some())?;
-        let placement = self.0.placement.require()?;
-        let write = ForwardedWrite {
-            write_quorum: quorum_of("w", put.write.unwrap_or(keyspace.write), &placement)?,
-            read_quorum: quorum_of("r", keyspace.read, &placement)?,
-            keyspace: put.keyspace,
-            key: put.key,
-            value: Some(put.value),
-            context: with_first_try(put.context, first_try, &keyspace),
-            ttl: put.ttl,
-            request_id: put.request_id.unwrap_or_else(|| self.draw_request_id()),
-            sloppy: put.sloppy,
-        };
-        let answer = self
-            .entrust(&write, (&keyspace, &write.key), put.deadline)
-            .await?;
-        if waits {
-            let key = (&keyspace, &write.key);
-            Box::pin(self.bring_to_sites(key, &answer.clock, put.deadline)).await?;
-        }
-        Ok(Written {
-            clock: answer.clock,
-            version: answer.version,
-            sloppy: answer.sloppy,
-        })
-    }
-
-    /// Deletes a key.
-    pub async fn delete(&self, delete: Delete) -> Result<Deleted, RequestError> {
-        let keyspace = self.0.keyspaces.of_bytes(&delete.keyspace)?;
-        self.0.heat.count(Use::Write, &delete.keyspace, &delete.key);
-        check_sloppy(&keyspace, delete.sloppy)?;
-        if keyspace.is_strong() {
-            return Box::pin(self.delete_agreed(&keyspace, delete)).await;
-        }
-        check_unconditional(&keyspace, delete.condition.as_ref())?;
-        let key = (&delete.keyspace, &delete.key);
-        let tried = (delete.request_id, delete.tried_for);
-        let first_try = self.check_known(key, tried, delete.deadline).await?;
+        check_unconditional(keyspace, request.condition.as_ref())?;
+        let (key, tried) = (
+            (&keyspace.name, &request.key),
+            (request.request_id, request.tried_for),
+        );
+        let first_try = self.check_known(key, tried, deadline).await?;
         let waits = self.waits_for_sites(
-            &keyspace,
-            (delete.write, delete.sloppy),
+            keyspace,
+            (request.write, request.sloppy),
             first_try.is_some(),
         )?;
         let placement = self.0.placement.require()?;
-        let write = ForwardedWrite {
-            write_quorum: quorum_of("w", delete.write.unwrap_or(keyspace.write), &placement)?,
-            read_quorum: quorum_of("r", delete.read.unwrap_or(keyspace.read), &placement)?,
-            keyspace: delete.keyspace,
-            key: delete.key,
-            value: None,
-            context: with_first_try(delete.context.unwrap_or_default(), first_try, &keyspace),
-            ttl: None,
-            request_id: delete.request_id.unwrap_or_else(|| self.draw_request_id()),
-            sloppy: delete.sloppy,
+        let write = QuorumWrite {
+            write_quorum: quorum_of("w", request.write.unwrap_or(keyspace.write), &placement)?,
+            read_quorum: quorum_of("r", request.read.unwrap_or(keyspace.read), &placement)?,
+            keyspace: keyspace.name.clone(),
+            key: request.key,
+            value: request.value,
+            context: with_first_try(request.context, first_try, keyspace),
+            ttl: request.ttl,
+            request_id: request.request_id.unwrap_or_else(|| self.draw_request_id()),
+            sloppy: request.sloppy,
         };
-        let answer = self
-            .entrust(&write, (&keyspace, &write.key), delete.deadline)
-            .await?;
+        let key = (keyspace, &write.key);
+        let written = self.entrust(&write, key, deadline).await?;
         if waits {
-            let key = (&keyspace, &write.key);
-            Box::pin(self.bring_to_sites(key, &answer.clock, delete.deadline)).await?;
+            Box::pin(self.bring_to_sites(key, &written.clock, deadline)).await?;
         }
-        Ok(Deleted {
-            clock: answer.clock,
-            existed: answer.existed,
-            sloppy: answer.sloppy,
-        })
+        Ok(written)
     }
 
     /// Makes a write that another node has forwarded, because this node owns the key.
     pub async fn write_for_peer(
         &self,
-        write: ForwardedWrite,
+        write: QuorumWrite,
         deadline: Instant,
-    ) -> Result<ForwardedAnswer, RequestError> {
+    ) -> Result<Written, RequestError> {
         let keyspace = self.0.keyspaces.of_bytes(&write.keyspace)?;
         check_sloppy(&keyspace, write.sloppy)?;
         if keyspace.is_strong() {
@@ -174,10 +132,10 @@ impl Coordinator {
     /// Returns the write as the next owner is to get it. `is_again`: another owner may have made it already.
     async fn next_try<'a>(
         &self,
-        write: &'a ForwardedWrite,
+        write: &'a QuorumWrite,
         is_again: bool,
         deadline: Instant,
-    ) -> Result<Cow<'a, ForwardedWrite>, RequestError> {
+    ) -> Result<Cow<'a, QuorumWrite>, RequestError> {
         if !is_again {
             return Ok(Cow::Borrowed(write));
         }
@@ -202,7 +160,7 @@ impl Coordinator {
         } else {
             write.read_quorum
         };
-        Ok(Cow::Owned(ForwardedWrite {
+        Ok(Cow::Owned(QuorumWrite {
             context: with_first_try(write.context.clone(), first_try, &keyspace),
             read_quorum,
             ..write.clone()
@@ -256,7 +214,7 @@ fn with_first_try(
 
 /// Whether the write is made although too few owners say if they have it already. That is so if one owner is enough for
 /// it, or if reads may miss it anyway (R + W is not above N).
-fn needs_no_quorum(write: &ForwardedWrite, owners: usize) -> bool {
+fn needs_no_quorum(write: &QuorumWrite, owners: usize) -> bool {
     let may_be_missed = write.sloppy || write.read_quorum + write.write_quorum <= owners;
     write.write_quorum == 1 || may_be_missed
 }

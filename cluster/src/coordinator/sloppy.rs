@@ -15,7 +15,7 @@ use super::Coordinator;
 use super::owners::{OwnerFailure, too_few};
 use super::spread::Round;
 use crate::hints::fallbacks;
-use crate::peer::{ForwardedWrite, PeerFailure, Reachability};
+use crate::peer::{PeerFailure, QuorumWrite, Reachability};
 
 /// Approximate size of a key's state without its value, in bytes.
 const STATE_BYTES: usize = 256;
@@ -89,7 +89,7 @@ impl Coordinator {
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        write: &ForwardedWrite,
+        write: &QuorumWrite,
         missing: usize,
         deadline: Instant,
     ) -> Result<(), RequestError> {

@@ -22,9 +22,9 @@ use super::quorum::{Tally, Verdict};
 use super::sloppy::{Holder, StandingIn};
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
 use crate::hints::KeepFor;
-use crate::peer::ForwardedAnswer;
+use crate::peer::Written;
 
-type Answer = Result<ForwardedAnswer, RoundError>;
+type Answer = Result<Written, RoundError>;
 
 /// Channel that tells the client the result, once. The client may have gone.
 struct Client(Option<oneshot::Sender<Answer>>);
@@ -63,7 +63,7 @@ impl Coordinator {
         };
         // A delete only gets here if there was something to delete; a retry's answer is the first one's.
         let existed = existed || replayed || job.write.value.is_none();
-        let answer = ForwardedAnswer {
+        let answer = Written {
             clock,
             version,
             existed,
@@ -89,7 +89,7 @@ impl Coordinator {
             state,
             stamped: None,
         };
-        let answer = ForwardedAnswer {
+        let answer = Written {
             clock: VersionVector::new(),
             version: 0,
             existed: false,
@@ -111,7 +111,7 @@ impl Coordinator {
         &self,
         mut placement: Arc<Placement>,
         job: OwnWrite,
-        (state, answer, mut durable): (SharedState, ForwardedAnswer, Option<Durable>),
+        (state, answer, mut durable): (SharedState, Written, Option<Durable>),
         verdict: oneshot::Sender<Answer>,
     ) {
         let mut client = Client(Some(verdict));
@@ -180,7 +180,7 @@ impl Coordinator {
             match verdict {
                 Verdict::Pending => {}
                 Verdict::Reached => client.tell(|| {
-                    Ok(ForwardedAnswer {
+                    Ok(Written {
                         sloppy: by_owners.verdict() != Verdict::Reached,
                         ..round.answer.clone()
                     })
@@ -296,5 +296,5 @@ pub(super) struct Round<'a> {
     pub(super) placement: &'a Placement,
     pub(super) job: &'a OwnWrite,
     pub(super) state: &'a SharedState,
-    answer: &'a ForwardedAnswer,
+    answer: &'a Written,
 }

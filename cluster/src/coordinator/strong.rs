@@ -41,9 +41,10 @@ use annulus_ring::{NodeId, Placement, RingEpoch};
 use tokio::time::Instant;
 
 use super::errand::{Doubts, Errand};
-use super::request::{Delete, Deleted, Put, Written};
+use super::request::WriteRequest;
 use super::{Coordinator, RoundError};
 use crate::peer::PeerFailure;
+use crate::peer::Written;
 use crate::peer::intent::{Agreed, Change, Intent, Wanted};
 
 pub(super) use look::may_be_old;
@@ -104,51 +105,28 @@ fn once_more(wanted: &Wanted, is_again: bool) -> Wanted {
 }
 
 impl Coordinator {
-    /// Writes a key of a `strong` keyspace.
-    pub(super) async fn put_agreed(
+    /// Writes or deletes a key of a `strong` keyspace.
+    pub(super) async fn write_agreed(
         &self,
-        keyspace: &Arc<Keyspace>,
-        put: Put,
+        request: WriteRequest,
     ) -> Result<Written, RequestError> {
-        check_levels(keyspace, None, put.write)?;
-        check_no_context(keyspace, &put.context)?;
+        let keyspace = &request.keyspace;
+        check_levels(keyspace, request.read, request.write)?;
+        check_no_context(keyspace, &request.context)?;
+        let ttl = request.ttl.or(keyspace.default_ttl);
         let change = Change {
-            value: Some(put.value),
-            ttl: put.ttl.or(keyspace.default_ttl),
+            ttl: ttl.filter(|_| request.value.is_some()),
+            value: request.value,
             ends_at_ms: None,
-            condition: put.condition,
-            request_id: put.request_id.unwrap_or_else(|| self.draw_request_id()),
+            condition: request.condition,
+            request_id: request.request_id.unwrap_or_else(|| self.draw_request_id()),
         };
-        let place = (keyspace, put.key);
-        let changed = self.change(place, change, put.tried_for, put.deadline);
-        let (version, _) = changed.await?;
+        let place = (keyspace, request.key);
+        let changed = self.change(place, change, request.tried_for, request.deadline);
+        let (version, existed) = changed.await?;
         Ok(Written {
             clock: VersionVector::default(),
             version,
-            sloppy: false,
-        })
-    }
-
-    /// Deletes a key of a `strong` keyspace.
-    pub(super) async fn delete_agreed(
-        &self,
-        keyspace: &Arc<Keyspace>,
-        delete: Delete,
-    ) -> Result<Deleted, RequestError> {
-        check_levels(keyspace, delete.read, delete.write)?;
-        check_no_context(keyspace, &delete.context.unwrap_or_default())?;
-        let change = Change {
-            value: None,
-            ttl: None,
-            ends_at_ms: None,
-            condition: delete.condition,
-            request_id: delete.request_id.unwrap_or_else(|| self.draw_request_id()),
-        };
-        let place = (keyspace, delete.key);
-        let changed = self.change(place, change, delete.tried_for, delete.deadline);
-        let (_, existed) = changed.await?;
-        Ok(Deleted {
-            clock: VersionVector::default(),
             existed,
             sloppy: false,
         })

@@ -5,7 +5,7 @@
 //! | [`transport`] | the trait that sends one request to one node, and what a failure means |
 //! | [`peers`] | the requests, in the node's own types; what the caller does about differing epochs |
 //! | [`cluster_name`] | tells a copy of a ring from its original |
-//! | [`forwarded_write`] | a write that is forwarded to an owner, which assigns its dot |
+//! | [`quorum_write`] | a write that is forwarded to an owner, which assigns its dot |
 //! | [`intent`], [`ballot_calls`] | requests about keys with consensus; asking owners for their votes |
 //! | [`hint_calls`] | requests and answers about hints |
 //! | [`latency`] | estimates of how long peers take to answer (pure) |
@@ -23,13 +23,13 @@
 
 pub mod ballot_calls;
 mod cluster_name;
-mod forwarded_write;
 pub mod hint_calls;
 pub mod intent;
 mod latency;
 mod link;
 pub mod outbox;
 mod peers;
+mod quorum_write;
 pub mod reclaiming;
 mod tonic_transport;
 mod transport;
@@ -38,10 +38,10 @@ pub mod types_calls;
 pub mod wire;
 
 pub use cluster_name::ClusterName;
-pub use forwarded_write::{ForwardedAnswer, ForwardedWrite};
 pub use hint_calls::{Grant, Handover, Taken};
 pub use link::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
 pub use peers::{PeerFailure, Peers};
+pub use quorum_write::{QuorumWrite, Written};
 pub use reclaiming::{MAX_TOMBSTONES, NamedTombstone};
 pub use tonic_transport::TonicTransport;
 pub use transport::Reachability;

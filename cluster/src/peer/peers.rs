@@ -31,8 +31,8 @@ use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use super::forwarded_write::{ForwardedAnswer, ForwardedWrite};
 use super::latency::Latencies;
+use super::quorum_write::{QuorumWrite, Written};
 use super::transport::{Call, PeerCallError, Reachability, Transport};
 use super::wire;
 use crate::placement::PlacementStore;
@@ -226,9 +226,9 @@ impl Peers {
         &self,
         to: NodeId,
         epoch: RingEpoch,
-        write: &ForwardedWrite,
+        write: &QuorumWrite,
         deadline: Instant,
-    ) -> Result<ForwardedAnswer, PeerFailure> {
+    ) -> Result<Written, PeerFailure> {
         let quorum = |count: usize| u32::try_from(count).expect("at most 255 owners");
         let body = request::Body::Write(Write {
             key: Some(wire::key_ref(&write.keyspace, &write.key, None)),
@@ -242,7 +242,7 @@ impl Peers {
             sloppy: write.sloppy,
         });
         match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Write(reply) => Ok(ForwardedAnswer {
+            reply::Body::Write(reply) => Ok(Written {
                 clock: wire::read_clock(&reply.clock),
                 version: reply.version,
                 existed: reply.existed,

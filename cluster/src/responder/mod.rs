@@ -45,7 +45,7 @@ use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::moves::MovePace;
 use crate::parts::NodeParts;
-use crate::peer::{ForwardedWrite, wire};
+use crate::peer::{QuorumWrite, wire};
 use crate::placement::{InstallError, PlacementRefused, PlacementStore};
 
 /// Most writes that this node coordinates at a time on behalf of other nodes. More are refused at once. These writes
@@ -371,7 +371,7 @@ impl Responder {
             return Err(FieldRefused::invalid("member", "is written with its key").into());
         }
         let ttl = i64::try_from(write.ttl).unwrap_or(i64::MAX);
-        let write = ForwardedWrite {
+        let write = QuorumWrite {
             keyspace,
             key,
             value: write.value,

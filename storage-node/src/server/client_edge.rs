@@ -18,7 +18,7 @@ use annulus_causality::VersionVector;
 use annulus_cluster::access::{Access, Login, Right};
 use annulus_cluster::agreement::Agreement;
 use annulus_cluster::coordinator::{
-    Coordinator, Delete, Deleted, Found, Get, HotKey, KeyCopies, List, Listed, Put, Said, Written,
+    Coordinator, Found, Get, HotKey, KeyCopies, List, Listed, Said, WriteRequest, Written,
 };
 use annulus_cluster::overload::Overload;
 use annulus_proto::model::{
@@ -384,46 +384,33 @@ impl ClientEdge {
         listed
     }
 
-    /// Writes a value. If the client goes away its request ends here, but a write that has begun is completed: the
-    /// owner that creates the new version continues in a task of its own.
-    pub(crate) async fn put(
+    /// Writes or deletes a key. If the client goes away its request ends here, but a write that has begun is completed:
+    /// the owner that creates the new version continues in a task of its own.
+    pub(crate) async fn write(
         &self,
         admitted: Admitted,
-        keyspace: Arc<Keyspace>,
-        put: Put,
+        request: WriteRequest,
     ) -> Result<Written, RequestError> {
         self.ready()?;
-        self.may_compare(&keyspace, put.condition.as_ref())?;
-        let level = put.write.unwrap_or(keyspace.write);
-        let mut written = self.0.coordinator.put(put).await;
+        let (keyspace, is_delete) = (request.keyspace.clone(), request.value.is_none());
+        self.may_compare(&keyspace, request.condition.as_ref())?;
+        let level = request.write.unwrap_or(keyspace.write);
+        let mut written = self.0.coordinator.write(request).await;
         if let (Ok(written), ConflictPolicy::Siblings) = (&mut written, keyspace.conflict) {
             written.version = 0;
         }
-        let outcome = written
-            .as_ref()
-            .map_or_else(|error| error.code.as_str(), |_| "ok");
-        self.observe(&admitted, Operation::Put, &keyspace, level, outcome);
-        written
-    }
-
-    /// Deletes a key. Like [`Self::put`], a delete that has begun is finished even if its client goes away.
-    pub(crate) async fn delete(
-        &self,
-        admitted: Admitted,
-        keyspace: Arc<Keyspace>,
-        delete: Delete,
-    ) -> Result<Deleted, RequestError> {
-        self.ready()?;
-        self.may_compare(&keyspace, delete.condition.as_ref())?;
-        let level = delete.write.unwrap_or(keyspace.write);
-        let deleted = self.0.coordinator.delete(delete).await;
-        let outcome = match &deleted {
-            Ok(deleted) if deleted.existed => "ok",
-            Ok(_) => ErrorCode::NotFound.as_str(),
+        let outcome = match &written {
+            Ok(written) if is_delete && !written.existed => ErrorCode::NotFound.as_str(),
+            Ok(_) => "ok",
             Err(error) => error.code.as_str(),
         };
-        self.observe(&admitted, Operation::Delete, &keyspace, level, outcome);
-        deleted
+        let operation = if is_delete {
+            Operation::Delete
+        } else {
+            Operation::Put
+        };
+        self.observe(&admitted, operation, &keyspace, level, outcome);
+        written
     }
 
     /// Refuses conditions on a key's value for clients that may not read: they could find out the value by comparing.

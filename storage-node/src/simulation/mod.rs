@@ -52,6 +52,8 @@ pub use observer::{
 };
 pub use reclaiming::REAP_AGE;
 pub use sim_clock::{DRIFTS_BY_AT_MOST_MS, SimClock};
-pub use sim_node::{Done, Seen, SimNode, Snapshot, Terms, TypedChange};
+// Under other names, because the checker has a `Found` and a `Written`, too.
+pub use annulus_cluster::coordinator::{Found as Seen, Written as Done};
+pub use sim_node::{SimNode, Snapshot, Terms, TypedChange};
 pub use timeline::Timeline;
 pub use trace::Trace;

@@ -19,7 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::antientropy::{AntiEntropyMetrics, ScrubMetrics, Settings};
-use annulus_cluster::coordinator::{Coordinator, CoordinatorMetrics, Delete, Get, Put};
+use annulus_cluster::coordinator::{
+    Coordinator, CoordinatorMetrics, Found, Get, WriteRequest, Written,
+};
 use annulus_cluster::disk_pace::{Comparer, DiskStanding};
 use annulus_cluster::hints::{Hints, Replayer, ReplayerParts};
 use annulus_cluster::membership::{Membership, MembershipView};
@@ -46,7 +48,7 @@ use tokio_util::task::TaskTracker;
 
 use self::mending::{MOVE_RATE, MOVES, REBUILD, SLOW_DISKS};
 pub use self::snapshot::Snapshot;
-pub use self::terms::{Done, Seen, Terms};
+pub use self::terms::Terms;
 use self::twin::Twin;
 pub use self::types::TypedChange;
 use super::chance::Chance;
@@ -444,7 +446,7 @@ impl SimNode {
         keyspace: &KeyspaceName,
         key: &Key,
         terms: &Terms,
-    ) -> Result<Seen, RequestError> {
+    ) -> Result<Found, RequestError> {
         let get = Get {
             keyspace: keyspace.clone(),
             key: key.clone(),
@@ -452,12 +454,8 @@ impl SimNode {
             min_context: (!terms.context.is_empty()).then(|| terms.context.clone()),
             deadline: Instant::now() + terms.timeout,
         };
-        let found = self.serve(|coordinator| async move { coordinator.get(get).await });
-        let found = found.await?;
-        Ok(Seen {
-            state: found.state,
-            now_ms: found.now_ms,
-        })
+        self.serve(|coordinator| async move { coordinator.get(get).await })
+            .await
     }
 
     /// Writes a key through this node.
@@ -470,30 +468,17 @@ impl SimNode {
         key: &Key,
         value: Bytes,
         terms: &Terms,
-    ) -> Result<Done, RequestError> {
-        let put = Put {
-            keyspace: keyspace.clone(),
-            key: key.clone(),
-            value,
-            context: terms.context.clone(),
-            ttl: terms.ttl,
-            write: terms.write,
-            condition: terms.condition.clone(),
-            request_id: terms.request_id,
-            tried_for: terms.tried_for,
-            sloppy: terms.sloppy,
-            deadline: Instant::now() + terms.timeout,
-        };
+    ) -> Result<Written, RequestError> {
+        let put = self.to_write((keyspace, key), Some(value), terms)?;
         let twin = self.twin_in_turn();
         let process = twin.as_deref().unwrap_or(self);
-        let written = process.serve(|coordinator| async move { coordinator.put(put).await });
+        let written = process.serve(|coordinator| async move { coordinator.write(put).await });
         let written = written.await?;
-        Ok(Done {
-            clock: written.clock,
-            version: written.version,
+        Ok(Written {
             existed: true,
             // A write to the second process counts as sloppy, because no owner's disk has it.
             sloppy: written.sloppy || twin.is_some(),
+            ..written
         })
     }
 
@@ -506,26 +491,34 @@ impl SimNode {
         keyspace: &KeyspaceName,
         key: &Key,
         terms: &Terms,
-    ) -> Result<Done, RequestError> {
-        let delete = Delete {
-            keyspace: keyspace.clone(),
+    ) -> Result<Written, RequestError> {
+        let delete = self.to_write((keyspace, key), None, terms)?;
+        let deleted = self.serve(|coordinator| async move { coordinator.write(delete).await });
+        Ok(Written {
+            version: 0,
+            ..deleted.await?
+        })
+    }
+
+    fn to_write(
+        &self,
+        (keyspace, key): (&KeyspaceName, &Key),
+        value: Option<Bytes>,
+        terms: &Terms,
+    ) -> Result<WriteRequest, RequestError> {
+        Ok(WriteRequest {
+            keyspace: self.keyspaces.get(keyspace)?,
             key: key.clone(),
-            context: (!terms.context.is_empty()).then(|| terms.context.clone()),
-            read: terms.read,
+            context: terms.context.clone(),
+            ttl: terms.ttl.filter(|_| value.is_some()),
+            read: terms.read.filter(|_| value.is_none()),
+            value,
             write: terms.write,
             condition: terms.condition.clone(),
             request_id: terms.request_id,
             tried_for: terms.tried_for,
             sloppy: terms.sloppy,
             deadline: Instant::now() + terms.timeout,
-        };
-        let deleted = self.serve(|coordinator| async move { coordinator.delete(delete).await });
-        let deleted = deleted.await?;
-        Ok(Done {
-            clock: deleted.clock,
-            version: 0,
-            existed: deleted.existed,
-            sloppy: deleted.sloppy,
         })
     }
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use super::node::keyspaces;
 use annulus_causality::{RequestId, VersionVector};
 use annulus_proto::model::{Condition, Consistency, Key, KeyspaceName};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Eviction, Keyspace};
 use bytes::Bytes;
 
-use crate::coordinator::{Delete, Found, Put};
+use crate::coordinator::{Found, WriteRequest};
 
 /// Time for which a repeated request is said to have been tried.
 const TRIED_FOR: Duration = Duration::from_secs(1);
@@ -151,27 +152,21 @@ impl Ask {
     }
 }
 
-pub fn put_of(ask: &Ask, value: &str) -> Put {
-    Put {
-        keyspace: ask.keyspace.clone(),
-        key: ask.key.clone(),
-        value: Bytes::from(value.to_owned()),
-        context: ask.context.clone().unwrap_or_default(),
-        ttl: None,
-        write: ask.write,
-        condition: ask.condition.clone(),
-        request_id: ask.request_id,
-        tried_for: ask.is_again.then_some(TRIED_FOR),
-        sloppy: ask.sloppy,
-        deadline: SystemClock.now() + ask.timeout,
+pub fn put_of(ask: &Ask, value: &str) -> WriteRequest {
+    WriteRequest {
+        value: Some(Bytes::from(value.to_owned())),
+        read: None,
+        ..delete_of(ask)
     }
 }
 
-pub fn delete_of(ask: &Ask) -> Delete {
-    Delete {
-        keyspace: ask.keyspace.clone(),
+pub fn delete_of(ask: &Ask) -> WriteRequest {
+    WriteRequest {
+        keyspace: keyspaces().get(&ask.keyspace).unwrap(),
         key: ask.key.clone(),
-        context: ask.context.clone(),
+        value: None,
+        context: ask.context.clone().unwrap_or_default(),
+        ttl: None,
         read: ask.read,
         write: ask.write,
         condition: ask.condition.clone(),

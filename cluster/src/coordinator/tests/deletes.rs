@@ -4,7 +4,7 @@ use annulus_proto::model::TimeToLive;
 
 use super::ask::put_of;
 use super::cluster::{Ask, Cluster, Fault};
-use crate::coordinator::Put;
+use crate::coordinator::WriteRequest;
 
 #[tokio::test]
 async fn a_delete_without_context_removes_what_a_read_shows() {
@@ -91,11 +91,11 @@ async fn an_owner_that_missed_the_write_deletes_it_all_the_same() {
 async fn an_owner_whose_clock_may_be_wrong_takes_no_live_value_for_an_expired_one() {
     let cluster = Cluster::start(3).await;
     let ask = Ask::key("k");
-    let put = Put {
+    let put = WriteRequest {
         ttl: Some(TimeToLive::from_seconds(1_800).unwrap()),
         ..put_of(&ask, "value")
     };
-    cluster.nodes[1].coordinator.put(put).await.unwrap();
+    cluster.nodes[1].coordinator.write(put).await.unwrap();
     cluster.nodes[0].set_clock_ahead(Duration::from_secs(3_600));
     assert!(cluster.nodes[0].delete(&ask).await.unwrap().existed);
     assert!(cluster.nodes[1].values(&ask).await.is_empty());

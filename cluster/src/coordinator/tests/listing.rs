@@ -137,9 +137,9 @@ async fn listings_during_writes_deletes_a_move_and_an_absence_miss_nothing() {
             let ask = Ask::key(&format!("meanwhile-{}", turn % 50));
             let coordinator = &coordinators[turn % coordinators.len()];
             if turn % 100 < 50 {
-                coordinator.put(put_of(&ask, "value")).await.unwrap();
+                coordinator.write(put_of(&ask, "value")).await.unwrap();
             } else {
-                coordinator.delete(delete_of(&ask)).await.unwrap();
+                coordinator.write(delete_of(&ask)).await.unwrap();
             }
             sleep(Duration::from_millis(1)).await;
         }

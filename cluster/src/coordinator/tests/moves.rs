@@ -279,7 +279,7 @@ async fn a_partition_moves_under_writes_and_nothing_is_lost() {
                 break;
             }
             let put = super::ask::put_of(ask, "value");
-            nodes[turn % nodes.len()].put(put).await.unwrap();
+            nodes[turn % nodes.len()].write(put).await.unwrap();
             written.push(ask.clone());
             sleep(Duration::from_millis(2)).await; // paced: writes all through the move
         }

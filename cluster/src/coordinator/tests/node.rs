@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::ask::{Ask, cache, careful, delete_of, put_of, shown, strong_keyspace};
 use super::filling;
-use crate::coordinator::{Coordinator, CoordinatorMetrics, Deleted, Found, Get, Written};
+use crate::coordinator::{Coordinator, CoordinatorMetrics, Found, Get, Written};
 use crate::disk_pace::DiskStanding;
 use crate::hints::{HintLimits, HintMetrics, HintParts, Hints, Replayer, ReplayerParts};
 use crate::membership::{
@@ -327,7 +327,7 @@ impl TestNode {
     }
 
     pub async fn put(&self, ask: &Ask, value: &str) -> Result<Written, RequestError> {
-        self.coordinator.put(put_of(ask, value)).await
+        self.coordinator.write(put_of(ask, value)).await
     }
 
     pub async fn get(&self, ask: &Ask) -> Result<Found, RequestError> {
@@ -341,8 +341,8 @@ impl TestNode {
         self.coordinator.get(get).await
     }
 
-    pub async fn delete(&self, ask: &Ask) -> Result<Deleted, RequestError> {
-        self.coordinator.delete(delete_of(ask)).await
+    pub async fn delete(&self, ask: &Ask) -> Result<Written, RequestError> {
+        self.coordinator.write(delete_of(ask)).await
     }
 
     /// The values that a read shows.
@@ -362,7 +362,7 @@ fn hint_limits() -> HintLimits {
 
 /// `kv` allows sloppy writes; the owners of `locks` agree on each change; `pages` is a cache; reads of `careful` ask
 /// all owners.
-fn keyspaces() -> Keyspaces {
+pub(super) fn keyspaces() -> Keyspaces {
     let kv = Keyspace {
         allow_sloppy: true,
         ..Keyspace::new(KeyspaceName::kv(), ConflictPolicy::Siblings)

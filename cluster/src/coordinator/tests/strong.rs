@@ -258,7 +258,7 @@ async fn a_lock_that_is_not_held_on_to_is_free_for_all_at_once() {
     let ask = Ask::key("lock").strong();
     let mut lock = put_of(&ask, "mine");
     lock.ttl = Some(TimeToLive::from_seconds(1).unwrap());
-    let held = cluster.nodes[0].coordinator.put(lock).await.unwrap();
+    let held = cluster.nodes[0].coordinator.write(lock).await.unwrap();
     let taken = ask.clone().when(Condition::Absent);
     cluster.nodes[1].put(&taken, "yours").await.unwrap_err();
     sleep(Duration::from_millis(1_100)).await; // paced: the value's time has to pass

@@ -8,7 +8,7 @@ use super::ask::careful;
 use super::cluster::{Ask, Cluster, Fault};
 use crate::coordinator::Written;
 use crate::coordinator::errand::Errand as _;
-use crate::peer::ForwardedWrite;
+use crate::peer::QuorumWrite;
 
 fn verdict(error: &RequestError) -> (ErrorCode, Outcome) {
     (error.code, error.outcome)
@@ -282,8 +282,8 @@ async fn a_retry_at_an_owner_that_has_missed_the_first_try_replaces_no_newer_wri
 }
 
 /// Returns request 1 as a coordinator sends it to an owner.
-fn first_write(ask: &Ask, read_quorum: usize) -> ForwardedWrite {
-    ForwardedWrite {
+fn first_write(ask: &Ask, read_quorum: usize) -> QuorumWrite {
+    QuorumWrite {
         keyspace: ask.keyspace.clone(),
         key: ask.key.clone(),
         value: Some(Bytes::from_static(b"first")),

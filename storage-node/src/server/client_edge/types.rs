@@ -63,7 +63,7 @@ pub(crate) fn update_refused(step: usize, why: Refusal) -> RequestError {
 }
 
 impl ClientEdge {
-    /// Updates a typed value. Like [`Self::put`], an update that has begun is finished even if its client goes away.
+    /// Updates a typed value. Like [`Self::write`], an update that has begun is finished even if its client goes away.
     ///
     /// The client must also have the right to read: what an update answers, or why it is refused, tells what is there.
     pub(crate) async fn update(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_causality::{RequestId, VersionVector};
 use annulus_cluster::access::Right;
-use annulus_cluster::coordinator::{Delete, Get, List, Put};
+use annulus_cluster::coordinator::{Get, List, WriteRequest};
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::model::{
     Condition, Consistency, FieldRefused, Key, KeyspaceName, RequestError, TimeToLive,
@@ -50,16 +50,17 @@ pub(super) async fn put(
     edge: &ClientEdge,
     message: pb::PutRequest,
     deadline: Instant,
-) -> Result<Decoded<Put>, RequestError> {
+) -> Result<Decoded<WriteRequest>, RequestError> {
     let keyspace = KeyspaceName::from_wire(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let key = Key::new(message.key)?;
     check_value(&keyspace, message.value.len())?;
-    let request = Put {
-        keyspace: keyspace.name.clone(),
+    let request = WriteRequest {
+        keyspace: keyspace.clone(),
         context: context(edge, &keyspace, &key, "context", &message.context)?,
         key: key.clone(),
-        value: message.value,
+        value: Some(message.value),
+        read: None,
         ttl: message.ttl.map(TimeToLive::from_seconds).transpose()?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
         condition: message.condition.map(Condition::try_from).transpose()?,
@@ -79,15 +80,17 @@ pub(super) async fn delete(
     edge: &ClientEdge,
     message: pb::DeleteRequest,
     deadline: Instant,
-) -> Result<Decoded<Delete>, RequestError> {
+) -> Result<Decoded<WriteRequest>, RequestError> {
     let keyspace = KeyspaceName::from_wire(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let key = Key::new(message.key)?;
     let seen = context(edge, &keyspace, &key, "context", &message.context)?;
-    let request = Delete {
-        keyspace: keyspace.name.clone(),
+    let request = WriteRequest {
+        keyspace: keyspace.clone(),
         key: key.clone(),
-        context: Some(seen).filter(|clock| !clock.is_empty()),
+        value: None,
+        context: seen,
+        ttl: None,
         read: Consistency::from_wire("read_consistency", &message.read_consistency)?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
         condition: message.condition.map(Condition::try_from).transpose()?,

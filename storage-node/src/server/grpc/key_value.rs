@@ -146,7 +146,7 @@ pub(super) async fn put(
         key,
         request,
     } = decode::put(edge, message, deadline).await?;
-    let written = edge.put(admitted, keyspace.clone(), request).await?;
+    let written = edge.write(admitted, request).await?;
     let context = edge.contexts().opaque(&keyspace, &key, written.clock);
     Ok(pb::PutResponse {
         context,
@@ -167,7 +167,7 @@ pub(super) async fn delete(
         key,
         request,
     } = decode::delete(edge, message, deadline).await?;
-    let deleted = edge.delete(admitted, keyspace.clone(), request).await?;
+    let deleted = edge.write(admitted, request).await?;
     let context = edge.contexts().opaque(&keyspace, &key, deleted.clock);
     Ok(pb::DeleteResponse {
         deleted: deleted.existed,

@@ -4,7 +4,7 @@
 //! A value is stored as the JSON text that the client sent. A value that was written as raw bytes need not be JSON: it
 //! is returned as base64 in a separate field, so that it can't be mistaken for a string.
 
-use annulus_cluster::coordinator::{Delete, Put};
+use annulus_cluster::coordinator::WriteRequest;
 use annulus_proto::model::{FieldRefused, RequestError};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use axum::response::{IntoResponse, Response};
@@ -108,12 +108,12 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
         let condition = condition::only(raw.condition, body.condition)?;
         (value, body::check_ttl(body.ttl)?, condition)
     };
-    let put = Put {
+    let put = WriteRequest {
         ttl,
         condition,
-        ..call.to_put(value)
+        ..call.to_write(Some(value))
     };
-    let written = call.edge.put(call.admitted, call.keyspace, put).await?;
+    let written = call.edge.write(call.admitted, put).await?;
     let body = WrittenBody {
         version: written.version,
     };
@@ -133,14 +133,11 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
     } else {
         body::parse(&bytes)?
     };
-    let delete = Delete {
+    let delete = WriteRequest {
         condition: condition::only(raw.condition, body.condition)?,
-        ..call.to_delete()
+        ..call.to_write(None)
     };
-    let deleted = call
-        .edge
-        .delete(call.admitted, call.keyspace, delete)
-        .await?;
+    let deleted = call.edge.write(call.admitted, delete).await?;
     let response = StatusCode::NO_CONTENT.into_response();
     Ok(headers::mark_sloppy(response, deleted.sloppy))
 }

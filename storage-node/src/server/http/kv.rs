@@ -1,7 +1,7 @@
 //! Requests under `/kv/…`: values as base64 or raw bytes, with siblings and contexts.
 
 use annulus_causality::VersionVector;
-use annulus_cluster::coordinator::{Delete, Put};
+use annulus_cluster::coordinator::WriteRequest;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, RequestError};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
@@ -152,10 +152,10 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
     };
     check_value(&call.keyspace, value.len())?;
     let context = call.verified(context)?.unwrap_or_default();
-    let put = Put {
+    let put = WriteRequest {
         context,
         ttl,
-        ..call.to_put(value)
+        ..call.to_write(Some(value))
     };
     let Call {
         edge,
@@ -164,7 +164,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
         key,
         ..
     } = call;
-    let written = edge.put(admitted, keyspace.clone(), put).await?;
+    let written = edge.write(admitted, put).await?;
     let context = edge.contexts().readable(&keyspace, &key, written.clock);
     let body = JsonLine(WrittenBody {
         key: text(&key),
@@ -197,9 +197,9 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
         Some(_) => "there is nothing of what the context covers",
         None => "there is no such key",
     };
-    let delete = Delete {
-        context,
-        ..call.to_delete()
+    let delete = WriteRequest {
+        context: context.unwrap_or_default(),
+        ..call.to_write(None)
     };
     let Call {
         edge,
@@ -208,7 +208,7 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
         key,
         ..
     } = call;
-    let deleted = edge.delete(admitted, keyspace.clone(), delete).await?;
+    let deleted = edge.write(admitted, delete).await?;
     let (known, sloppy) = (!deleted.clock.is_empty(), deleted.sloppy);
     let context = edge.contexts().readable(&keyspace, &key, deleted.clock);
     if deleted.existed {

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use annulus_causality::VersionVector;
 use annulus_cluster::access::Right;
-use annulus_cluster::coordinator::{Delete, Get, Put};
+use annulus_cluster::coordinator::{Get, WriteRequest};
 use annulus_proto::model::{FieldRefused, Key, KeyspaceName, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use axum::Router;
@@ -206,28 +206,15 @@ impl Call {
         })
     }
 
-    fn to_put(&self, value: Bytes) -> Put {
-        Put {
-            keyspace: self.keyspace.name.clone(),
+    /// Returns the request to write this value; `None`: to delete the key.
+    fn to_write(&self, value: Option<Bytes>) -> WriteRequest {
+        WriteRequest {
+            keyspace: self.keyspace.clone(),
             key: self.key.clone(),
+            read: self.parameters.read.filter(|_| value.is_none()),
             value,
             context: VersionVector::new(),
             ttl: None,
-            write: self.parameters.write,
-            condition: None,
-            request_id: None,
-            tried_for: None,
-            sloppy: self.parameters.sloppy,
-            deadline: self.deadline(),
-        }
-    }
-
-    fn to_delete(&self) -> Delete {
-        Delete {
-            keyspace: self.keyspace.name.clone(),
-            key: self.key.clone(),
-            context: None,
-            read: self.parameters.read,
             write: self.parameters.write,
             condition: None,
             request_id: None,

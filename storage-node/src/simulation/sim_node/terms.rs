@@ -1,8 +1,8 @@
-//! Parameters and answers of a simulated client's requests.
+//! Parameters of a simulated client's requests.
 
 use std::time::Duration;
 
-use annulus_causality::{KeyState, RequestId, VersionVector};
+use annulus_causality::{RequestId, VersionVector};
 use annulus_proto::model::{Condition, Consistency, TimeToLive};
 
 /// Parameters of a client's request, besides its key and value.
@@ -26,26 +26,4 @@ pub struct Terms {
     pub ttl: Option<TimeToLive>,
     /// Timeout after which the client gives up.
     pub timeout: Duration,
-}
-
-/// Answer to a read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
-    /// The merged state.
-    pub state: KeyState,
-    /// Wall time of the answer, by the coordinator's clock, in milliseconds since 1970.
-    pub now_ms: u64,
-}
-
-/// Answer to a write or delete.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
-    /// Causal context of the answer.
-    pub clock: VersionVector,
-    /// Version of the key, in `lww` keyspaces.
-    pub version: u64,
-    /// For a delete: whether there was anything to delete.
-    pub existed: bool,
-    /// Whether other nodes hold the write for owners that are down.
-    pub sloppy: bool,
 }

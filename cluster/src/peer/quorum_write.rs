@@ -1,4 +1,4 @@
-//! A write that is forwarded to an owner, which assigns its dot, and the result.
+//! A write as its owner gets it, on this node or from another, and the answer that its client gets.
 
 use annulus_causality::{RequestId, VersionVector};
 use annulus_proto::model::{Key, KeyspaceName, TimeToLive};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// A write that an owner is to coordinate. Quorums are already resolved to numbers.
 #[derive(Debug, Clone)]
-pub struct ForwardedWrite {
+pub struct QuorumWrite {
     /// The keyspace.
     pub keyspace: KeyspaceName,
     /// The key.
@@ -27,12 +27,12 @@ pub struct ForwardedWrite {
     pub sloppy: bool,
 }
 
-/// The result of a forwarded write.
+/// Answer to a successful write or delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ForwardedAnswer {
+pub struct Written {
     /// The versions that the client has now seen.
     pub clock: VersionVector,
-    /// Version of the key, in `lww` keyspaces.
+    /// Version of the key, in `lww` and `strong` keyspaces.
     pub version: u64,
     /// For a delete: whether there was anything to delete.
     pub existed: bool,
