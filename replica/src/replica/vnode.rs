@@ -6,6 +6,7 @@
 //! not serve ([`super::stage`] changes that).
 
 mod all;
+mod state;
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use annulus_ring::{MoveId, PartitionId, RingEpoch};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::all::Vnodes;
+use self::state::{Damage, VnodeState};
 use super::crowds::Crowds;
 use super::deleted::DeletedKeys;
 use super::error::ReplicaError;
@@ -41,16 +43,9 @@ pub(super) struct Vnode {
     deleted: Mutex<DeletedKeys>,
     /// Member counts of keys.
     pub(super) crowds: Mutex<Crowds>,
-    /// A counter, from 1, that rises whenever the vnode's data is dropped or put in doubt.
-    incarnation: AtomicU64,
-    /// The incarnation that may answer requests; [`SERVES_NOT`] if none may.
+    state: Mutex<VnodeState>,
+    /// What [`VnodeState::serving`] returns, or [`SERVES_NOT`], so that reads need no lock.
     serving: AtomicU64,
-    /// Progress of filling the vnode; `None`: it is complete.
-    rebuilding: Mutex<Option<Rebuilding>>,
-    /// Whether it must be rebuilt, because damage was found in this incarnation or its disk counts as lost.
-    damaged: AtomicBool,
-    /// Whether damage was found in this incarnation.
-    met_damage: AtomicBool,
     /// The partition move that it was created for; `None`: none.
     joined: Option<MoveId>,
     /// Whether that move is still in progress and responsible for this replica; the node is no owner yet.
@@ -89,12 +84,7 @@ impl Vnode {
             rebuilding,
             joined,
         } = newcomer;
-        let first = 1;
-        let serving = if rebuilding.is_some() {
-            SERVES_NOT
-        } else {
-            first
-        };
+        let state = VnodeState::new(rebuilding);
         Arc::new(Self {
             partition,
             fence: AtomicU64::new(NOT_OWNED),
@@ -102,11 +92,8 @@ impl Vnode {
             root: Mutex::default(),
             deleted: Mutex::default(),
             crowds: Mutex::default(),
-            incarnation: AtomicU64::new(first),
-            serving: AtomicU64::new(serving),
-            rebuilding: Mutex::new(rebuilding),
-            damaged: AtomicBool::new(false),
-            met_damage: AtomicBool::new(false),
+            serving: AtomicU64::new(state.serving().unwrap_or(SERVES_NOT)),
+            state: Mutex::new(state),
             joined,
             joining: AtomicBool::new(false),
             tenures: AtomicU64::new(0),
@@ -152,7 +139,7 @@ impl Vnode {
     }
 
     pub(super) fn incarnation(&self) -> u64 {
-        self.incarnation.load(Ordering::Acquire)
+        self.state.lock().incarnation()
     }
 
     /// Returns an error while this node does not vouch for its disk.
@@ -193,59 +180,72 @@ impl Vnode {
         }
     }
 
-    pub(super) fn rebuilding(&self) -> Option<Rebuilding> {
-        self.rebuilding.lock().clone()
+    /// Changes the state. Reads see the result when this returns.
+    fn change<T>(&self, change: impl FnOnce(&mut VnodeState) -> T) -> T {
+        let mut state = self.state.lock();
+        let changed = change(&mut state);
+        let serving = state.serving().unwrap_or(SERVES_NOT);
+        self.serving.store(serving, Ordering::Release);
+        changed
     }
 
+    pub(super) fn rebuilding(&self) -> Option<Rebuilding> {
+        self.state.lock().rebuilding().cloned()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.state.lock().rebuilding().is_none()
+    }
+
+    /// Returns whether it must be rebuilt, because damage was found or its disk counts as lost.
     pub(super) fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Acquire)
+        self.state.lock().damage() != Damage::None
     }
 
     fn is_unsound(&self) -> bool {
         self.is_owned()
             && !self.joining.load(Ordering::Acquire)
-            && (self.is_damaged() || self.rebuilding.lock().is_some())
+            && (self.is_damaged() || !self.is_complete())
     }
 
     /// Returns whether some of its data could not be read, so that other nodes must not rely on it.
     pub(super) fn has_met_damage(&self) -> bool {
-        self.met_damage.load(Ordering::Acquire)
+        self.state.lock().damage() == Damage::Found
     }
 
     /// Notes that damage was found. The vnode is rebuilt when the other owners allow it.
     pub(super) fn note_damage(&self) {
-        self.met_damage.store(true, Ordering::Release);
-        self.distrust();
+        self.note(Damage::Found);
     }
 
     /// Marks the vnode for a rebuild, whatever it holds. It happens when the other owners allow it.
     pub(super) fn distrust(&self) {
-        if !self.damaged.swap(true, Ordering::AcqRel) {
+        self.note(Damage::Suspected);
+    }
+
+    fn note(&self, damage: Damage) {
+        if self.change(|state| state.note(damage)) {
             self.node.losses.change(|count| count + 1);
         }
     }
 
     /// Stops answering until the vnode is changed or [`Self::resume`]d. Its data stays.
     pub(super) fn suspend(&self) {
-        self.serving.store(SERVES_NOT, Ordering::Release);
+        self.change(VnodeState::suspend);
     }
 
     /// Answers requests again, if the vnode is complete.
     pub(super) fn resume(&self) {
-        let rebuilding = self.rebuilding.lock();
-        if rebuilding.is_none() {
-            self.serving.store(self.incarnation(), Ordering::Release);
-        }
+        self.change(VnodeState::resume);
     }
 
     /// Starts a new incarnation, after the data was dropped or turned out to lack acknowledged writes.
     pub(super) fn begin_again(&self, clock: VnodeClock, rebuilding: Rebuilding) {
-        *self.rebuilding.lock() = Some(rebuilding);
+        // Whoever sees the new id must see that it is being filled; whoever sees the new incarnation, the new id.
+        self.change(|state| state.fill(rebuilding));
         *self.clock.lock() = clock;
         *self.crowds.lock() = Crowds::default();
-        self.damaged.store(false, Ordering::Release);
-        self.met_damage.store(false, Ordering::Release);
-        self.incarnation.fetch_add(1, Ordering::AcqRel);
+        self.change(VnodeState::renew);
         self.node.losses.change(|count| count + 1);
     }
 
@@ -256,11 +256,10 @@ impl Vnode {
 
     /// Sets the progress of filling the vnode; `None`: it is complete and serves.
     pub(super) fn filled(&self, rebuilding: Option<Rebuilding>) {
-        let is_whole = rebuilding.is_none();
-        *self.rebuilding.lock() = rebuilding;
-        if is_whole {
-            self.resume();
-        }
+        self.change(|state| match rebuilding {
+            Some(rebuilding) => state.fill(rebuilding),
+            None => state.serve(),
+        });
     }
 
     /// Returns an error if operations of this epoch are no longer served.

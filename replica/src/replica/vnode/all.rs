@@ -98,7 +98,7 @@ impl Vnodes {
     /// Marks every vnode that is owned and has data for a rebuild, because the disk can't be trusted.
     pub(in crate::replica) fn distrust(&self) {
         let vnodes = self.by_partition.read();
-        let holding = |vnode: &&Arc<Vnode>| vnode.is_owned() && vnode.rebuilding.lock().is_none();
+        let holding = |vnode: &&Arc<Vnode>| vnode.is_owned() && vnode.is_complete();
         vnodes
             .values()
             .filter(holding)
