@@ -19,7 +19,7 @@ use crate::error::ClientError;
 use crate::login::Login;
 use crate::operation::Operation;
 use crate::pool::{Connection, Pool};
-use crate::retry::{Failure, Node, RetryPolicy, Standing, Verdict, decide};
+use crate::retry::{AttemptState, Failure, Node, RetryPolicy, Verdict, decide};
 use crate::ring_view::epoch_in;
 use crate::route::Address;
 
@@ -94,7 +94,7 @@ impl Attempts {
                 doubtful_since.get_or_insert(now);
             }
             let may_repeat = outcome == Outcome::Rejected || operation.may_repeat();
-            let standing = Standing {
+            let standing = AttemptState {
                 may_repeat,
                 attempts,
                 untried_nodes: tried < route.len(),

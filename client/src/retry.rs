@@ -53,7 +53,7 @@ pub(crate) enum Failure {
 
 /// State of a request after a failed attempt.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Standing {
+pub(crate) struct AttemptState {
     /// Whether another attempt would do no harm.
     pub(crate) may_repeat: bool,
     /// Number of attempts made, the failed one included.
@@ -87,7 +87,7 @@ pub(crate) enum Verdict {
 pub(crate) fn decide(
     policy: &RetryPolicy,
     failure: Failure,
-    standing: Standing,
+    standing: AttemptState,
     budget: &mut Budget,
     jitter: f64,
 ) -> Verdict {
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    const FRESH: Standing = Standing {
+    const FRESH: AttemptState = AttemptState {
         may_repeat: true,
         attempts: 1,
         untried_nodes: true,
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn what_would_do_harm_twice_is_not_repeated() {
-        let standing = Standing {
+        let standing = AttemptState {
             may_repeat: false,
             ..FRESH
         };
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn no_retry_begins_after_the_deadline() {
-        let late = Standing {
+        let late = AttemptState {
             remaining: Duration::from_millis(4),
             ..FRESH
         };
@@ -296,7 +296,7 @@ mod tests {
         #[test]
         fn attempts_and_pauses_stay_within_their_bounds(attempts in 1u32..100, jitter in 0.0f64..1.0) {
             let policy = RetryPolicy::default();
-            let standing = Standing { attempts, ..FRESH };
+            let standing = AttemptState { attempts, ..FRESH };
             match decide(&policy, Failure::Broken, standing, &mut Budget::default(), jitter) {
                 Verdict::GiveUp => prop_assert!(attempts >= policy.max_attempts),
                 Verdict::Retry { pause, .. } => {

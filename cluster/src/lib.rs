@@ -7,7 +7,7 @@
 //! | [`access`] | authentication and authorization: who may do what |
 //! | [`overload`] | admission control: how many requests are let in, and how far background work gives way |
 //! | [`coordinator`] | carrying out a request with a quorum of owners |
-//! | [`disk_pace`] | detecting disks that work, but slowly |
+//! | [`slow_disk`] | detecting disks that work, but slowly |
 //! | [`moves`] | this node's part in moving partitions between nodes |
 //! | [`membership`] | which other nodes are alive, as far as this one knows |
 //! | [`parts`] | the parts of a node that all of these work with |
@@ -38,7 +38,6 @@ pub mod access;
 pub mod agreement;
 pub mod antientropy;
 pub mod coordinator;
-pub mod disk_pace;
 pub mod hints;
 pub mod membership;
 pub mod moves;
@@ -52,3 +51,4 @@ pub mod rebuild;
 pub mod responder;
 pub mod site_notes;
 pub mod sites;
+pub mod slow_disk;

@@ -13,7 +13,7 @@ use annulus_replica::replica::Replica;
 
 use crate::hints::Hints;
 use crate::membership::MembershipView;
-use crate::overload::{Allowance, Class, Overload, Pacer};
+use crate::overload::{BackgroundClass, Overload, Pacer, RateLimiter};
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
@@ -45,10 +45,15 @@ pub struct NodeParts {
 
 impl NodeParts {
     /// Creates the pacer of one kind of background work. Its unused rate accumulates for `saves` at most.
-    pub(crate) fn pacer(&self, class: Class, bytes_per_second: u64, saves: Duration) -> Pacer {
+    pub(crate) fn pacer(
+        &self,
+        class: BackgroundClass,
+        bytes_per_second: u64,
+        saves: Duration,
+    ) -> Pacer {
         Pacer {
             class,
-            allowance: Allowance::new(bytes_per_second, saves, self.clock.now()).into(),
+            limiter: RateLimiter::new(bytes_per_second, saves, self.clock.now()).into(),
             overload: self.overload.clone(),
             clock: self.clock.clone(),
         }

@@ -8,7 +8,7 @@ use std::pin::pin;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// A value whose changes can be awaited: see the module.
+/// A value whose changes can be awaited.
 #[derive(Debug)]
 pub struct Watched<T> {
     value: Mutex<T>,

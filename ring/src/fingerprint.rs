@@ -66,15 +66,15 @@ pub(crate) fn of(content: &Content<'_>) -> u64 {
     hasher.digest()
 }
 
-fn add_move(hasher: &mut Xxh3, it: &Move) {
-    hasher.update(&it.id.epoch.0.to_le_bytes());
-    hasher.update(&it.partition().0.to_le_bytes());
-    for node in [it.add, it.remove] {
+fn add_move(hasher: &mut Xxh3, mv: &Move) {
+    hasher.update(&mv.id.epoch.0.to_le_bytes());
+    hasher.update(&mv.partition().0.to_le_bytes());
+    for node in [mv.add, mv.remove] {
         hasher.update(&node.unwrap_or(NodeIndex::VACANT).0.to_le_bytes());
     }
-    hasher.update(&[it.stage as u8]);
-    hasher.update(&it.since.0.to_le_bytes());
-    hasher.update(&[u8::from(it.lost)]);
+    hasher.update(&[mv.stage as u8]);
+    hasher.update(&mv.since.0.to_le_bytes());
+    hasher.update(&[u8::from(mv.lost)]);
 }
 
 fn add_node(hasher: &mut Xxh3, node: &Node) {

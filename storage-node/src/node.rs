@@ -8,13 +8,13 @@
 //!
 //! Leaves to others: everything that happens while the node runs.
 
+mod background_tasks;
 mod caches;
 mod data;
 mod edges;
 pub(crate) mod own_state;
 mod simulated;
 mod sites;
-mod upkeep;
 pub(crate) mod vouching;
 
 use std::net::SocketAddr;
@@ -23,17 +23,14 @@ use std::time::Duration;
 
 use annulus_causality::ContextKey;
 use annulus_cluster::agreement::{Agreement, AgreementSettings};
-use annulus_cluster::disk_pace::DiskStanding;
 use annulus_cluster::hints::Hints;
-use annulus_cluster::membership::{
-    Membership, MembershipMetrics, MembershipParts, MembershipView, OwnState,
-};
+use annulus_cluster::membership::{Membership, MembershipView, OwnState};
 use annulus_cluster::net::{Network, Resolver};
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, Peers, TonicTransport};
 use annulus_cluster::reaping::{Reaper, ReapingStatus};
 use annulus_cluster::rebuild::OtherCopies;
-use annulus_cluster::sites::OtherSites;
+use annulus_cluster::slow_disk::DiskStanding;
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
 use annulus_replica::entropy::{Randomness, SystemRandomness};
 use annulus_replica::keyspace::Keyspaces;
@@ -47,11 +44,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::background_tasks::BackgroundTasks;
 use self::data::Data;
 use self::edges::{Core, Edges, Listeners};
 use self::own_state::own_state;
 use self::sites::SitesPort;
-use self::upkeep::Upkeep;
 use crate::config::{Config, ConfigError};
 use crate::server::contexts::Contexts;
 use crate::server::phase::{Phase, PhaseSetter};
@@ -158,7 +155,7 @@ impl Background {
 }
 
 /// The node's environment (clocks, randomness, network) and its opened data.
-struct Surroundings {
+struct Environment {
     clocks: ComparedClock,
     randomness: Arc<dyn Randomness>,
     network: Network,
@@ -204,7 +201,7 @@ impl Node {
         if let Some(shown) = shown {
             background.until_stopped(shown.follow(CERTIFICATES_READ_EVERY));
         }
-        let around = Surroundings {
+        let around = Environment {
             clocks,
             randomness,
             network,
@@ -219,8 +216,8 @@ impl Node {
     }
 
     /// Builds the node from its parts, and begins to serve.
-    fn compose(config: &Config, listeners: Listeners, around: Surroundings) -> Self {
-        let Surroundings {
+    fn compose(config: &Config, listeners: Listeners, around: Environment) -> Self {
+        let Environment {
             clocks,
             randomness,
             network,
@@ -261,30 +258,20 @@ impl Node {
             randomness,
         };
         let disks = DiskStanding::registered(&mut registry);
-        let upkeep = Upkeep {
+        let tasks = BackgroundTasks {
             config,
             parts: &parts,
             dir: data.dir.as_ref(),
             disks: &disks,
         };
-        let anti_entropy = upkeep.start(&background, &mut registry);
-        let moves = upkeep.moves(&background, &mut registry);
-        let coordinator = upkeep.coordinator(&background, &mut registry);
-        let reaper = upkeep.reaper(&coordinator, &mut registry);
-        let (sites, other_sites) = sites.serve(&upkeep, &coordinator, &background, &mut registry);
+        let anti_entropy = tasks.start(&background, &mut registry);
+        let moves = tasks.moves(&background, &mut registry);
+        let coordinator = tasks.coordinator(&background, &mut registry);
+        let reaper = tasks.reaper(&coordinator, &mut registry);
+        let (sites, other_sites) = sites.serve(&tasks, &coordinator, &background, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
         let others = OtherCopies(parts.clone());
-        let membership = Membership::new(MembershipParts {
-            options: config.gossip.clone(),
-            placement: data.placement.clone(),
-            peers: parts.peers.clone(),
-            view: parts.membership.clone(),
-            own,
-            clock: clocks.clone(),
-            randomness: parts.randomness.clone(),
-            tasks: background.links.clone(),
-            metrics: MembershipMetrics::registered(&mut registry),
-        });
+        let membership = tasks.membership(own, &clocks, &background, &mut registry);
         let metrics = Metrics::complete(registry, &config.data_dir);
         if let Some(sites) = sites {
             sites.begin(config, &metrics, &background);
@@ -444,7 +431,7 @@ async fn client_certificate(config: &Config) -> Result<Option<ClientCertificate>
 /// Creates this node's part in the agreement on the ring's keyspaces.
 fn agree(config: &Config, parts: &NodeParts, data: &Data, secret: &ContextKey) -> Agreement {
     let settings = AgreementSettings {
-        home: data.agreed.0.clone(),
+        storage: data.agreed.0.clone(),
         configured: config
             .first_keyspaces()
             .expect("the configuration was validated before anything was started"),

@@ -8,8 +8,6 @@ use std::time::Duration;
 use annulus_causality::ContextKey;
 use annulus_proto::model::{ErrorCode, FieldRefused, KeyspaceName, Outcome, RequestError};
 use annulus_proto::peer::v1::{Sealed, ShareKeyspaces, VoteKeyspaces};
-use annulus_replica::clock::Clock;
-use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Keyspaces, Levels};
@@ -19,14 +17,12 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::home::{Home, HomeError};
 use super::sealed;
+use super::storage::{VoteStorage, VoteStorageError};
 use super::tried::Tried;
 use super::vote::{Answer, Ballot, Record, Tally, Vote};
-use crate::membership::MembershipView;
 use crate::parts::NodeParts;
-use crate::peer::{PeerFailure, Peers};
-use crate::placement::PlacementStore;
+use crate::peer::PeerFailure;
 
 /// Most changes that this node carries out or queues at a time. More are refused at once.
 const MAX_CHANGES: usize = 16;
@@ -45,7 +41,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct AgreementSettings {
     /// Where the document and this node's vote are stored durably.
-    pub home: Home,
+    pub storage: VoteStorage,
     /// The keyspaces in this node's configuration. They become the first document if this node founds a ring.
     pub configured: Vec<(KeyspaceName, KeyspaceRules)>,
     /// Default consistency levels, used where neither the request nor the keyspace sets any.
@@ -389,14 +385,14 @@ impl Agreement {
     async fn write_to_the_end<T>(
         &self,
         change: impl FnOnce(&mut Record) -> T,
-    ) -> Result<T, HomeError> {
+    ) -> Result<T, VoteStorageError> {
         let mut held = self.0.record.lock().await;
         let mut next = held.clone();
         let answer = change(&mut next);
         if next == *held {
             return Ok(answer);
         }
-        self.0.settings.home.write(&next).await?;
+        self.0.settings.storage.write(&next).await?;
         let is_new = next.document != held.document;
         *held = next;
         if let Some(document) = held.document.as_ref().filter(|_| is_new) {

@@ -3,7 +3,7 @@
 //! | module | owns |
 //! |---|---|
 //! | [`vote`] | a node's vote, and whether there are enough votes (pure) |
-//! | [`home`] | stores the document and the vote on disk |
+//! | [`storage`] | stores the document and the vote on disk |
 //! | [`sealed`] | the authenticated messages between nodes |
 //! | [`driver`] | the document in use; carries out changes |
 //! | [`tried`] | whether a change was decided that other nodes may have completed (pure) |
@@ -16,8 +16,8 @@
 //! `docs/protocol/keyspaces.md`.
 
 mod driver;
-mod home;
 mod sealed;
+mod storage;
 mod tried;
 mod upkeep;
 mod vote;
@@ -25,5 +25,5 @@ mod vote;
 mod vote_test;
 
 pub use driver::{Agreement, AgreementSettings, Listed};
-pub use home::Home;
+pub use storage::VoteStorage;
 pub use vote::Record;

@@ -102,7 +102,7 @@ impl Outcome {
 type Name = (KeyspaceName, Key, Option<Member>);
 type Pair = (Option<KeySummary>, Option<KeySummary>);
 
-/// The state of one comparison. See the module's description.
+/// The state of one comparison.
 #[derive(Debug)]
 pub struct Exchange {
     limit: RoundLimit,

@@ -14,7 +14,7 @@ const MOST_GATHERED: usize = 1 << 15;
 /// The parts of each leaf that differed in one look.
 pub(super) type Looked = BTreeMap<Leaf, Vec<PartRange>>;
 
-/// The keys that were gathered so far. See the module's description.
+/// The keys that were gathered so far.
 #[derive(Debug)]
 pub(super) struct Parts {
     leaf: Leaf,

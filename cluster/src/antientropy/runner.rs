@@ -4,28 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::Clock;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
 use annulus_ring::{NodeId, PartitionId, Placement, RingEpoch};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep_until;
 use tokio_util::sync::CancellationToken;
 
 use super::comparison::{Comparison, ComparisonError, PATIENCE, Purpose};
 use super::exchange::{Outcome, RoundLimit};
 use super::metrics::{AntiEntropyMetrics, ComparisonLabels, LagCollector};
 use super::schedule::{ComparisonStatus, Next, PairId, Reason, Schedule, Timing};
-use crate::hints::{Hints, MarkNumber};
-use crate::membership::MembershipView;
-use crate::overload::{Class, Pacer};
+use crate::hints::MarkNumber;
+use crate::overload::{BackgroundClass, Pacer};
 use crate::parts::NodeParts;
-use crate::peer::{Peers, Reachability};
-use crate::placement::{PlacementStore, comparable, takes_writes};
-use crate::site_notes::SiteNotes;
+use crate::peer::Reachability;
+use crate::placement::{comparable, takes_writes};
 
 /// Time between two checks which other nodes can be reached.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -90,7 +84,11 @@ impl AntiEntropy {
         } = settings;
         Self(Arc::new(Inner {
             schedule: Mutex::new(Schedule::new(Timing { interval, outage })),
-            pacer: parts.pacer(Class::AntiEntropy, settings.bytes_per_second, SAVES),
+            pacer: parts.pacer(
+                BackgroundClass::AntiEntropy,
+                settings.bytes_per_second,
+                SAVES,
+            ),
             asked: Notify::new(),
             marked: Mutex::default(),
             parts: parts.clone(),

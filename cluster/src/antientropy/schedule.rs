@@ -91,7 +91,7 @@ pub struct ComparisonStatus {
     pub lag: Duration,
 }
 
-/// The comparisons of this node's replicas with those of other owners. See the module's description.
+/// The comparisons of this node's replicas with those of other owners.
 #[derive(Debug)]
 pub(super) struct Schedule {
     timing: Timing,

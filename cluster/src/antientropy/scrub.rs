@@ -8,21 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::{Clock, milliseconds};
-use annulus_replica::entropy::Randomness;
+use annulus_replica::clock::milliseconds;
 use annulus_replica::metrics;
-use annulus_replica::replica::{Replica, ReplicaError};
+use annulus_replica::replica::ReplicaError;
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::{Registry, Unit};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::runner::{AntiEntropy, SAVES};
 use super::schedule::Reason;
-use crate::overload::{Class, Pacer, Throttle as _};
+use crate::overload::{BackgroundClass, Pacer, Throttle as _};
 use crate::parts::NodeParts;
-use crate::placement::PlacementStore;
 
 /// Time between two checks whether a scrub is due.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -58,7 +55,7 @@ impl ScrubMetrics {
     }
 }
 
-/// Scrubs this node's vnodes, one at a time. See the module's description.
+/// Scrubs this node's vnodes, one at a time.
 #[derive(Debug)]
 pub struct Scrub {
     parts: NodeParts,
@@ -79,7 +76,7 @@ impl Scrub {
         metrics: ScrubMetrics,
     ) -> Self {
         Self {
-            pacer: parts.pacer(Class::Scrub, settings.bytes_per_second, SAVES),
+            pacer: parts.pacer(BackgroundClass::Scrub, settings.bytes_per_second, SAVES),
             parts: parts.clone(),
             settings,
             anti_entropy,

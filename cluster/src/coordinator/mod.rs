@@ -6,14 +6,14 @@
 //! | [`get`] | the driver of reads |
 //! | [`hot_keys`] | which keys clients want far more often than others (pure) |
 //! | [`key_copies`] | shows which state each owner holds of a key |
-//! | [`put`], [`errand`] | writes and deletes; finding an owner that does them |
+//! | [`put`], [`forwarding`] | writes and deletes; finding an owner that does them |
 //! | [`listing`] | the driver of listings, and its decisions |
 //! | [`update`], [`own_update`] | updates of typed values: finding an owner; the update at that owner |
 //! | [`ends`] | elements at the ends of lists, which are given to one pop each |
 //! | [`values`], [`members`] | reads of typed values, and of their members page by page |
-//! | [`own_write`], [`spread`] | a write at the owner that mints its dot; its replication to the other owners |
+//! | [`own_write`], [`replicate`] | a write at the owner that mints its dot; its replication to the other owners |
 //! | [`sloppy`] | sloppy quorums: other nodes that stand in for owners that are away |
-//! | [`delete_sight`] | finds out whether a delete has anything to remove |
+//! | [`delete_target`] | finds out whether a delete has anything to remove |
 //! | [`owners`] | requests to one owner, local or remote; the order in which owners are asked |
 //! | [`several`] | one question to several owners |
 //! | [`together`], [`gathering`] | one question about several keys; which reads ask together (pure) |
@@ -43,10 +43,10 @@
 
 mod channels;
 mod collections;
-mod delete_sight;
+mod delete_target;
 mod each_quorum;
 mod ends;
-mod errand;
+mod forwarding;
 mod from_sites;
 mod gathering;
 mod get;
@@ -64,11 +64,11 @@ mod quorum;
 mod read_plan;
 mod read_repair;
 mod repair;
+mod replicate;
 mod request;
 mod several;
 mod sloppy;
 mod speculation;
-mod spread;
 mod strong;
 mod together;
 mod update;
@@ -100,13 +100,13 @@ use self::owners::OwnerFailure;
 use self::speculation::SpeculationBudget;
 use self::together::Waiting;
 use self::waiting_values::WaitingValues;
-use crate::disk_pace::DiskStanding;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
 use crate::parts::NodeParts;
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
+use crate::slow_disk::DiskStanding;
 
 pub use crate::peer::Written;
 pub use channels::{Audience, Said};

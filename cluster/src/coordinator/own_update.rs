@@ -94,7 +94,7 @@ impl Coordinator {
                     written,
                     collections,
                 } => {
-                    let spread = self.spread_all(placement, (placed, began), written);
+                    let spread = self.replicate_all(placement, (placed, began), written);
                     let replicated = self.replicate_collections(placement, placed, collections);
                     let (spread, replicated) = join(spread, replicated).await;
                     spread.and(replicated)?;
@@ -254,7 +254,7 @@ impl Coordinator {
 
     /// Replicates all changed records to all owners, even if some of them fail. The changes are made already, so the
     /// outcome of any error is `unknown`.
-    async fn spread_all(
+    async fn replicate_all(
         &self,
         placement: &Arc<Placement>,
         (placed, began): (&Placed, Instant),
@@ -272,7 +272,7 @@ impl Coordinator {
                 let (sender, verdict) = oneshot::channel();
                 let (coordinator, placement) = (self.clone(), placement.clone());
                 let spread =
-                    async move { coordinator.spread(placement, job, minted, sender).await };
+                    async move { coordinator.replicate(placement, job, minted, sender).await };
                 self.0.tasks.spawn(spread);
                 let verdict = verdict_in_time(placed.deadline, verdict, placed.write_quorum);
                 verdict.inspect_ok(move |_| {

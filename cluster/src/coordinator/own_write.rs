@@ -16,7 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::delete_sight::Sight;
+use super::delete_target::DeleteTarget;
 use super::get::Read;
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::{Coordinator, RoundError};
@@ -42,9 +42,9 @@ impl Coordinator {
             write.context = VersionVector::new();
         } else if write.value.is_none() {
             self.check_clock(placement)?;
-            let sight = self.look_for_victims(placement, address, &write, deadline);
-            match Box::pin(sight).await? {
-                Sight::Nothing { clock } => {
+            let target = self.find_deletable(placement, address, &write, deadline);
+            match Box::pin(target).await? {
+                DeleteTarget::Nothing { clock } => {
                     return Ok(Written {
                         clock,
                         version: 0,
@@ -52,7 +52,7 @@ impl Coordinator {
                         sloppy: false,
                     });
                 }
-                Sight::Something { context } => write.context = context,
+                DeleteTarget::Something { context } => write.context = context,
             }
         }
         let write_quorum = write.write_quorum;
@@ -66,7 +66,7 @@ impl Coordinator {
         let (coordinator, placement) = (self.clone(), placement.clone());
         self.0
             .tasks
-            .spawn(async move { coordinator.mint_and_spread(placement, job, sender).await });
+            .spawn(async move { coordinator.mint_and_replicate(placement, job, sender).await });
         verdict_in_time(deadline, verdict, write_quorum).await
     }
 
@@ -80,14 +80,14 @@ impl Coordinator {
         Err(OwnerFailure::of_own(error, placement).into())
     }
 
-    async fn mint_and_spread(
+    async fn mint_and_replicate(
         &self,
         placement: Arc<Placement>,
         job: OwnWrite,
         verdict: oneshot::Sender<Result<Written, RoundError>>,
     ) {
         match self.mint(&placement, &job).await {
-            Ok(minted) => self.spread(placement, job, minted, verdict).await,
+            Ok(minted) => self.replicate(placement, job, minted, verdict).await,
             Err(error) => {
                 let _ = verdict.send(Err(error)); // nobody may be waiting any more
             }

@@ -12,13 +12,13 @@ use annulus_replica::replica::KeyAddress;
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use tokio::time::Instant;
 
-use super::errand::Errand;
+use super::forwarding::Forwardable;
 use super::hot_keys::Use;
 use super::request::{Found, Get, WriteRequest};
 use super::{Coordinator, RoundError, quorum_of};
 use crate::peer::{PeerFailure, QuorumWrite, Written};
 
-impl Errand for QuorumWrite {
+impl Forwardable for QuorumWrite {
     type Answer = Written;
 
     async fn here(
@@ -83,7 +83,7 @@ impl Coordinator {
             sloppy: request.sloppy,
         };
         let key = (keyspace, &write.key);
-        let written = self.entrust(&write, key, deadline).await?;
+        let written = self.ask_an_owner(&write, key, deadline).await?;
         if waits {
             Box::pin(self.bring_to_sites(key, &written.clock, deadline)).await?;
         }
@@ -105,7 +105,8 @@ impl Coordinator {
             );
             return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
         }
-        self.oblige(&write, (&keyspace, &write.key), deadline).await
+        self.serve_forwarded(&write, (&keyspace, &write.key), deadline)
+            .await
     }
 
     /// Refuses a retry if the key may have forgotten the first try. It would be taken for a new write, and replace

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Coordinator;
 use super::owners::{OwnerFailure, too_few};
-use super::spread::Round;
+use super::replicate::ReplicationRound;
 use crate::hints::fallbacks;
 use crate::peer::{PeerFailure, QuorumWrite, Reachability};
 
@@ -51,12 +51,12 @@ impl Coordinator {
     /// does.
     pub(super) async fn give_to_fallback(
         &self,
-        round: Round<'_>,
+        round: ReplicationRound<'_>,
         owner: NodeIndex,
         standing_in: &StandingIn,
         why: RequestError,
     ) -> Result<Holder, OwnerFailure> {
-        let Round {
+        let ReplicationRound {
             placement,
             job,
             state,

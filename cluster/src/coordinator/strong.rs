@@ -40,7 +40,7 @@ use annulus_replica::replica::KeyAddress;
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use tokio::time::Instant;
 
-use super::errand::{Doubts, Errand};
+use super::forwarding::{Forwardable, Progress};
 use super::request::WriteRequest;
 use super::{Coordinator, RoundError};
 use crate::peer::PeerFailure;
@@ -50,7 +50,7 @@ use crate::peer::intent::{Agreed, Change, Intent, Wanted};
 pub(super) use look::may_be_old;
 pub(super) use turns::Turns;
 
-impl Errand for Wanted {
+impl Forwardable for Wanted {
     type Answer = Agreed;
 
     async fn here(
@@ -76,11 +76,11 @@ impl Errand for Wanted {
         peers.propose(node, epoch, &wanted, deadline).await
     }
 
-    fn judge(&self, answer: Agreed, doubts: &Doubts) -> Result<Agreed, RequestError> {
+    fn judge(&self, answer: Agreed, progress: &Progress) -> Result<Agreed, RequestError> {
         let Agreed::Unmet { version } = answer else {
             return Ok(answer);
         };
-        let was_tried = self.is_again || doubts.may_have_happened;
+        let was_tried = self.is_again || progress.may_have_happened;
         Err(unmet(version, !was_tried || is_passed(self, version)))
     }
 }
@@ -148,7 +148,7 @@ impl Coordinator {
             return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
         }
         let place = (&keyspace, &wanted.key);
-        self.oblige(&wanted, place, deadline).await
+        self.serve_forwarded(&wanted, place, deadline).await
     }
 
     /// Changes a key. Returns its version after the change, and whether it had a value before.
@@ -169,7 +169,7 @@ impl Coordinator {
             is_again: tried_for.is_some(),
         };
         let place = (keyspace, &wanted.key);
-        match self.entrust(&wanted, place, deadline).await? {
+        match self.ask_an_owner(&wanted, place, deadline).await? {
             Agreed::Changed { version, existed } => Ok((version, existed)),
             Agreed::Holds(_) | Agreed::Unmet { .. } => {
                 let message = "an owner answered something else than it was asked";

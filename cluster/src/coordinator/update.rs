@@ -1,6 +1,6 @@
 //! Updates typed values: finds an owner that makes the update.
 //!
-//! This works as for writes (`errand`), with one difference. Some updates do harm if they are made twice, or would
+//! This works as for writes (`request`), with one difference. Some updates do harm if they are made twice, or would
 //! then be answered wrongly: they are not tried again once an owner may have made them. All coordinators prefer the
 //! same owner, so that each update sees the ones before it.
 
@@ -14,7 +14,7 @@ use annulus_replica::types::{Change, Kind, Step, Update, Updated, check, member_
 use annulus_ring::Placement;
 use tokio::time::Instant;
 
-use super::errand::{Doubts, helps_elsewhere, named};
+use super::forwarding::{Progress, named, worth_trying_next_owner};
 use super::hot_keys::Use;
 use super::own_write::OwnWrite;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
@@ -55,19 +55,22 @@ impl Coordinator {
         for step in &update.steps {
             self.0.heat.count(Use::Write, &update.keyspace, &step.key);
         }
-        let mut doubts = Doubts::default();
+        let mut progress = Progress::default();
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require();
-            let placement = placement.map_err(|error| doubts.end(error))?;
+            let placement = placement.map_err(|error| progress.end(error))?;
             let placed = self.place(&placement, &keyspace, &update);
-            let placed = placed.map_err(|error| doubts.end(error))?;
-            match self.offer(&placement, &placed, &update, &mut doubts).await {
+            let placed = placed.map_err(|error| progress.end(error))?;
+            match self
+                .offer(&placement, &placed, &update, &mut progress)
+                .await
+            {
                 Ok(updated) => return Ok(updated),
-                Err(RoundError::Failed(error)) => return Err(doubts.end(error)),
+                Err(RoundError::Failed(error)) => return Err(progress.end(error)),
                 Err(RoundError::Stale(epoch)) => self.await_placement(epoch, update.deadline).await,
             }
         }
-        Err(doubts.end(placement_keeps_changing()))
+        Err(progress.end(placement_keeps_changing()))
     }
 
     /// Makes an update that another node has forwarded, because this node owns the keys.
@@ -87,7 +90,7 @@ impl Coordinator {
         placement: &Arc<Placement>,
         placed: &Placed,
         update: &Update,
-        doubts: &mut Doubts,
+        progress: &mut Progress,
     ) -> Result<Updated, RoundError> {
         let may_repeat = update.may_repeat() || mistake::is_made(Mistake::AddsAreRepeated);
         let order = self.minting_order(placement, placed.address());
@@ -101,8 +104,8 @@ impl Coordinator {
             }
             if self.is_self(placement, *owner) {
                 match self.update_as_owner(placement, placed).await {
-                    Err(RoundError::Failed(error)) if helps_elsewhere(&error) => {
-                        doubts.refused(error);
+                    Err(RoundError::Failed(error)) if worth_trying_next_owner(&error) => {
+                        progress.refused(error);
                     }
                     ended => return ended,
                 }
@@ -122,12 +125,12 @@ impl Coordinator {
             match answer.await {
                 Ok(updated) => return Ok(updated),
                 Err(PeerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
-                Err(PeerFailure::Refused(error)) if helps_elsewhere(&error) => {
-                    doubts.refused(named(node, error));
+                Err(PeerFailure::Refused(error)) if worth_trying_next_owner(&error) => {
+                    progress.refused(named(node, error));
                 }
                 Err(PeerFailure::Refused(error)) => return Err(error.into()),
                 Err(PeerFailure::Lost(why)) => {
-                    doubts.may_have_happened = true;
+                    progress.may_have_happened = true;
                     if !may_repeat {
                         let message = format!("{why}; the update may have been made");
                         return Err(RequestError::unknown(ErrorCode::Timeout, message).into());
@@ -137,7 +140,7 @@ impl Coordinator {
             }
         }
         let owners = placement.owners(placed.address().partition()).len();
-        Err(self.no_owner(owners, update.deadline, doubts).into())
+        Err(self.no_owner(owners, update.deadline, progress).into())
     }
 
     fn place(

@@ -23,7 +23,7 @@ pub(super) enum Next {
     Wait(Instant),
 }
 
-/// The attempts to deliver to one owner. See the module's description.
+/// The attempts to deliver to one owner.
 #[derive(Debug)]
 pub(super) struct Attempts {
     longest_jitter: Duration,

@@ -72,7 +72,7 @@ pub struct TargetBacklog {
     pub oldest_ms: u64,
 }
 
-/// The hints that are kept for all targets, in numbers. See the module's description.
+/// The hints that are kept for all targets, in numbers.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     targets: BTreeMap<NodeId, Target>,

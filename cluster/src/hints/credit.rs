@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::overload::Allowance;
+use crate::overload::RateLimiter;
 use crate::peer::Grant;
 
 /// Time for which the unused allowance may accumulate.
@@ -20,14 +20,14 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// How long senders are told to wait while this node is overloaded.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// The receiver's allowance for hints. See the module's description.
+/// The receiver's allowance for hints.
 #[derive(Debug)]
-pub(super) struct Credit(Allowance);
+pub(super) struct Credit(RateLimiter);
 
 impl Credit {
     /// Starts with an allowance of which nothing is used.
     pub(super) fn new(bytes_per_second: u64, now: Instant) -> Self {
-        Self(Allowance::new(bytes_per_second, MAX_SAVED, now))
+        Self(RateLimiter::new(bytes_per_second, MAX_SAVED, now))
     }
 
     /// Asks for permission to send this many bytes. `share` is the part of the allowance that may be used now, and is

@@ -16,7 +16,7 @@ use super::backlog::DropReason;
 use super::record::{Hint, is_expired};
 use super::replayer::Replayer;
 use super::store::Stored;
-use crate::peer::{Grant, Handover, PeerFailure, Taken};
+use crate::peer::{DeliveredHint, Grant, HintReceipt, PeerFailure};
 use crate::placement::takes_writes;
 
 /// Timeout for one delivery. The receiver refuses what it would apply later than that.
@@ -59,13 +59,13 @@ enum Fate {
 
 impl Fate {
     /// Returns the result after one more node's answer.
-    fn after(self, taken: Taken) -> Self {
+    fn after(self, taken: HintReceipt) -> Self {
         match (self, taken) {
             (Self::Dropped(reason), _) => Self::Dropped(reason),
-            (_, Taken::Expired) => Self::Dropped(DropReason::Expired),
-            (_, Taken::Refused) => Self::Dropped(DropReason::Refused),
-            (Self::Retry, _) | (_, Taken::NotOwner | Taken::Failed) => Self::Retry,
-            (Self::Stays | Self::Delivered, Taken::Applied) => Self::Delivered,
+            (_, HintReceipt::Expired) => Self::Dropped(DropReason::Expired),
+            (_, HintReceipt::Refused) => Self::Dropped(DropReason::Refused),
+            (Self::Retry, _) | (_, HintReceipt::NotOwner | HintReceipt::Failed) => Self::Retry,
+            (Self::Stays | Self::Delivered, HintReceipt::Applied) => Self::Delivered,
         }
     }
 }
@@ -109,7 +109,7 @@ impl Replayer {
             }
             let answers = sent.unwrap_or_else(|failure| {
                 tracing::debug!(%failure, "hints were not delivered");
-                vec![Taken::Failed; places.len()]
+                vec![HintReceipt::Failed; places.len()]
             });
             for (place, taken) in places.into_iter().zip(answers) {
                 fates[place] = fates[place].after(taken);
@@ -155,7 +155,7 @@ impl Replayer {
         receiver: NodeId,
         page: &[Stored],
         places: &[usize],
-    ) -> Result<Vec<Taken>, PeerFailure> {
+    ) -> Result<Vec<HintReceipt>, PeerFailure> {
         let handed_over = places.iter().filter_map(|place| {
             let (key, hint) = page[*place].content.as_ref().ok()?;
             Some(handover(key, hint))
@@ -186,7 +186,7 @@ impl Replayer {
             // Deliberate fault: hints count as delivered once they are sent, so those not yet durable at the receiver
             // may be lost.
             tokio::spawn(sent);
-            return Ok(vec![Taken::Applied; places.len()]);
+            return Ok(vec![HintReceipt::Applied; places.len()]);
         }
         let answers = sent.await?;
         if answers.len() == places.len() {
@@ -282,8 +282,8 @@ fn routes(
     routes
 }
 
-fn handover(key: &DecodedKey, hint: &Hint) -> Handover {
-    Handover {
+fn handover(key: &DecodedKey, hint: &Hint) -> DeliveredHint {
+    DeliveredHint {
         keyspace: key.keyspace.clone(),
         key: key.key.clone(),
         member: key.member.clone(),
@@ -341,8 +341,8 @@ mod tests {
 
     #[test]
     fn a_hint_for_several_is_delivered_when_all_have_it() {
-        use Taken::{Applied, Expired, Failed, NotOwner, Refused};
-        let fate = |answers: &[Taken]| {
+        use HintReceipt::{Applied, Expired, Failed, NotOwner, Refused};
+        let fate = |answers: &[HintReceipt]| {
             answers
                 .iter()
                 .fold(Fate::Stays, |fate, taken| fate.after(*taken))

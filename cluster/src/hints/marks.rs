@@ -18,7 +18,7 @@ pub(super) type Place = (NodeId, PartitionId);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkNumber(u64);
 
-/// The marks, with their latest numbers. See the module's description.
+/// The marks, with their latest numbers.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     numbers: BTreeMap<Place, u64>,

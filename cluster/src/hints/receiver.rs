@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::record::is_expired;
 use super::store::Hints;
-use crate::overload::Class;
-use crate::peer::{Grant, Handover, Taken};
+use crate::overload::BackgroundClass;
+use crate::peer::{DeliveredHint, Grant, HintReceipt};
 use crate::placement::takes_writes;
 
 /// Most bytes for which permission is granted at a time, whatever a sender asks for. No delivery is larger, and a
@@ -25,7 +25,7 @@ impl Hints {
     /// Handles a node's request for permission to send this many bytes of hints.
     pub fn ask_credit(&self, bytes: u64) -> Grant {
         let (is_busy, now) = (self.0.replica.is_busy(), self.0.clock.now());
-        let share = self.0.overload.share(Class::Hints);
+        let share = self.0.overload.share(BackgroundClass::Hints);
         let bytes = bytes.min(MOST_ASKED_FOR);
         self.0.credit.lock().ask(bytes, share, is_busy, now)
     }
@@ -34,9 +34,9 @@ impl Hints {
     pub async fn take(
         &self,
         (placement, own): (&Placement, Option<NodeIndex>),
-        handed_over: Vec<Handover>,
+        handed_over: Vec<DeliveredHint>,
         deadline: Instant,
-    ) -> Vec<Taken> {
+    ) -> Vec<HintReceipt> {
         let each = handed_over.into_iter().map(|handover| async move {
             let taken = self.take_one((placement, own), handover, deadline).await;
             self.0.metrics.received(taken.as_str());
@@ -47,34 +47,34 @@ impl Hints {
 
     /// Decides on a hint whose keyspace this node does not know. If the keyspace was deleted, the hint counts as
     /// applied, so that its sender removes it.
-    fn without_keyspace(&self, name: &KeyspaceName) -> Taken {
+    fn without_keyspace(&self, name: &KeyspaceName) -> HintReceipt {
         if self.0.keyspaces.is_deleted(name) {
-            Taken::Applied
+            HintReceipt::Applied
         } else if self.0.keyspaces.may_be_new(name.as_str()) {
-            Taken::Failed
+            HintReceipt::Failed
         } else {
-            Taken::Refused
+            HintReceipt::Refused
         }
     }
 
     async fn take_one(
         &self,
         (placement, own): (&Placement, Option<NodeIndex>),
-        handover: Handover,
+        handover: DeliveredHint,
         deadline: Instant,
-    ) -> Taken {
+    ) -> HintReceipt {
         let Ok(keyspace) = self.0.keyspaces.get(&handover.keyspace) else {
             return self.without_keyspace(&handover.keyspace);
         };
         let Ok(state) = KeyState::decode(&handover.state) else {
-            return Taken::Refused;
+            return HintReceipt::Refused;
         };
         // A write can't be younger than the latest timestamp in the state, whatever the sender says.
         let youngest = state.max_stamp().unwrap_or_default();
         let written = handover.written.min(youngest);
         let expired = is_expired(written, self.0.clock.wall_ms(), self.0.limits.ttl);
         if expired && !handover.sloppy {
-            return Taken::Expired;
+            return HintReceipt::Expired;
         }
         // In a keyspace that no longer allows sloppy hints, tombstones are removed without waiting for such hints. An
         // old one might therefore bring a deleted value back. Its sender keeps it, so that people can look into it.
@@ -82,13 +82,13 @@ impl Hints {
         let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
         let may_be_forgotten = is_expired(written, self.0.clock.wall_ms(), forgotten_after);
         if handover.sloppy && !keyspace.allow_sloppy && may_be_forgotten {
-            return Taken::Refused;
+            return HintReceipt::Refused;
         }
         let address =
             KeyAddress::of(placement, keyspace, handover.key).with_member(handover.member);
         // A replica that is being given up must not receive what may be the only copy of a write.
         if !own.is_some_and(|own| takes_writes(placement, address.partition(), own)) {
-            return Taken::NotOwner;
+            return HintReceipt::NotOwner;
         }
         if mistake::is_made(Mistake::ReplayMints) {
             self.0
@@ -103,11 +103,11 @@ impl Hints {
             fence: placement.epoch(),
         };
         match self.0.replica.merge(merge).await {
-            Ok(_) => Taken::Applied,
-            Err(ReplicaError::NotOwner { .. }) => Taken::NotOwner,
+            Ok(_) => HintReceipt::Applied,
+            Err(ReplicaError::NotOwner { .. }) => HintReceipt::NotOwner,
             Err(error) => {
                 tracing::debug!(%error, "a hint was not taken");
-                Taken::Failed
+                HintReceipt::Failed
             }
         }
     }

@@ -13,7 +13,7 @@ use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::{Keyspace, Keyspaces};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{AsideRecords, KeyAddress, Replica, ReplicaError};
+use annulus_replica::replica::{KeyAddress, Replica, ReplicaError, SideRecords};
 use annulus_replica::storage::key_encoding::DecodedKey;
 use annulus_replica::storage::{EngineError, Entry, KeyRange, ScanLimit, Space};
 use annulus_ring::{NodeId, PartitionId};
@@ -238,7 +238,7 @@ impl Hints {
         let key = record::key(target, address.stored_bytes());
         let bytes = key.len() + hint.state.value_bytes();
         let sloppy = hint.sloppy;
-        let work = move |records: &mut AsideRecords<'_>| {
+        let work = move |records: &mut SideRecords<'_>| {
             Ok(inner.put_in_turn(records, (target, partition), key, hint, &keyspace)?)
         };
         let replica = &self.0.replica;
@@ -280,7 +280,7 @@ impl Hints {
         let removals = by_partition.into_iter().map(|(partition, gone)| {
             let inner = self.0.clone();
             let bytes = gone.iter().map(|stored| stored.key.len()).sum();
-            let work = move |records: &mut AsideRecords<'_>| {
+            let work = move |records: &mut SideRecords<'_>| {
                 Ok(inner.remove_in_turn(records, (target, partition), gone)?)
             };
             self.0.replica.write_aside(partition, (bytes, false), work)
@@ -361,7 +361,7 @@ impl Hints {
     async fn try_write_mark(&self, place: Place) -> Result<(), ReplicaError> {
         let key: Bytes = mark_key(place).into();
         let (inner, weight) = (self.0.clone(), (key.len(), false));
-        let work = move |records: &mut AsideRecords<'_>| {
+        let work = move |records: &mut SideRecords<'_>| {
             if inner.marks.lock().number(place).is_some() {
                 records.put(Space::Meta, key, Bytes::new());
             } else {
@@ -421,7 +421,7 @@ impl Inner {
     /// if the earlier one can't be read, and may be a sloppy one, which must stay.
     fn put_in_turn(
         &self,
-        records: &mut AsideRecords<'_>,
+        records: &mut SideRecords<'_>,
         (target, partition): (NodeId, PartitionId),
         key: Bytes,
         hint: Hint,
@@ -451,7 +451,7 @@ impl Inner {
     /// Removes hints that were not changed since they were read. Runs on the partition's committer.
     fn remove_in_turn(
         &self,
-        records: &mut AsideRecords<'_>,
+        records: &mut SideRecords<'_>,
         (target, partition): (NodeId, PartitionId),
         gone: Vec<Stored>,
     ) -> Result<(), EngineError> {

@@ -185,11 +185,11 @@ impl Membership {
     }
 
     /// Handles a gossip message from a peer, and returns the reply with what this node knows.
-    pub fn told(&self, told: &pb::Gossip) -> Result<pb::GossipReply, FieldRefused> {
+    pub fn on_gossip(&self, told: &pb::Gossip) -> Result<pb::GossipReply, FieldRefused> {
         let from = wire::read_node(&told.from);
         let from = from.ok_or_else(|| FieldRefused::invalid("from", "is no node's 16 bytes"))?;
         let rumors = wire::read_rumors(&told.rumors);
-        let answer = self.with(|gossip, now| gossip.told(from, &rumors, now));
+        let answer = self.with(|gossip, now| gossip.on_gossip(from, &rumors, now));
         self.compare_placements(from, &rumors);
         let reply = pb::GossipReply {
             rumors: wire::rumors(&answer),

@@ -37,7 +37,7 @@ pub use super::probes::ProbeId;
 use super::probes::{Outcome, Probes};
 use super::recognition::{Recognition, Verdict};
 use super::remembered::{self, Memory};
-use super::rumor::{Accuser, Accusers, Rumor, Told};
+use super::rumor::{Accuser, Accusers, MemberState, Rumor};
 use super::spreading::Spreading;
 use super::suspicion::SuspicionTimes;
 use super::view::Liveness;
@@ -107,11 +107,11 @@ pub struct Sighting {
     pub accusers: Vec<NodeId>,
 }
 
-/// One node's state of the gossip protocol. See the module's description.
+/// One node's state of the gossip protocol.
 #[derive(Debug)]
 pub struct Gossip {
     id: NodeId,
-    own: Told,
+    own: MemberState,
     options: GossipOptions,
     members: Members,
     /// Whether this node was given its members; there may be none besides itself.
@@ -144,7 +144,7 @@ impl Gossip {
     /// start.
     pub fn new(id: NodeId, facts: NodeFacts, options: GossipOptions, seed: u64) -> Self {
         let recognition = Recognition::new(facts.generation, facts.written);
-        let own = Told {
+        let own = MemberState {
             generation: facts.generation,
             run: u32::try_from(seed >> 32).unwrap_or(0).max(1), // 0 stands for none
             heartbeat: 1,
@@ -153,7 +153,7 @@ impl Gossip {
                 written: 0,
                 ..facts
             },
-            ..Told::default()
+            ..MemberState::default()
         };
         let times = SuspicionTimes::new(1, options.down_after, options.longest_factor);
         Self {
@@ -236,7 +236,7 @@ impl Gossip {
         self.judge_itself(now);
         let mut actions = Vec::with_capacity(self.options.fanout + 1);
         self.talk(&mut actions);
-        self.knock(&mut actions);
+        self.probe_down_member(&mut actions);
         actions
     }
 
@@ -256,7 +256,7 @@ impl Gossip {
     }
 
     /// Handles a message from another node. Returns the answer, and further actions.
-    pub fn told(
+    pub fn on_gossip(
         &mut self,
         from: NodeId,
         rumors: &[Rumor],

@@ -7,7 +7,7 @@ use std::time::Duration;
 use annulus_ring::NodeId;
 
 use super::remembered::Remembered;
-use super::rumor::{Changed, Rumor, Told};
+use super::rumor::{Changed, MemberState, Rumor};
 use super::runs::{NEVER, Runs};
 use super::view::Liveness;
 
@@ -18,7 +18,7 @@ pub(super) type Place = usize;
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     pub(super) id: NodeId,
-    pub(super) told: Told,
+    pub(super) told: MemberState,
     /// When this node began to suspect it; `None`: it is not suspect.
     pub(super) suspect_since: Option<Duration>,
     /// When it last answered or asked this node; `None`: never.
@@ -62,7 +62,7 @@ impl Members {
             before.for_each(|run| runs.note(&run.told(), false, Duration::ZERO, NEVER));
             Member {
                 id,
-                told: Told::default(),
+                told: MemberState::default(),
                 suspect_since: None,
                 heard: None,
                 runs,
@@ -100,7 +100,7 @@ impl Members {
     pub(super) fn note_run(
         &mut self,
         place: Place,
-        told: &Told,
+        told: &MemberState,
         spoke: bool,
         (now, patience): (Duration, Duration),
     ) {
@@ -122,7 +122,7 @@ impl Members {
     }
 
     /// Merges newer statements about a member. A suspicion lasts from the moment when it reaches this node.
-    pub(super) fn join(&mut self, place: Place, told: &Told, now: Duration) -> Changed {
+    pub(super) fn join(&mut self, place: Place, told: &MemberState, now: Duration) -> Changed {
         let member = &mut self.list[place];
         let before = member.told;
         let changed = member.told.join(told);
@@ -183,17 +183,17 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::membership::rumor::{Accuser, Accusers, Standing};
+    use crate::membership::rumor::{Accuser, Accusers, MemberStatus};
 
-    fn suspect(refutations: u32, accuser: u32) -> Told {
-        Told {
+    fn suspect(refutations: u32, accuser: u32) -> MemberState {
+        MemberState {
             generation: 1,
-            standing: Standing {
+            standing: MemberStatus {
                 refutations,
                 liveness: Liveness::Suspect,
             },
             accusers: Accusers::one(Accuser(accuser)),
-            ..Told::default()
+            ..MemberState::default()
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) enum Outcome {
     Alone,
 }
 
-/// The probes that wait for an answer. See the module's description.
+/// The probes that wait for an answer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Probes {
     waiting: Vec<Probe>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use annulus_ring::NodeId;
 
-use super::rumor::Told;
+use super::rumor::MemberState;
 use super::runs::{NEVER, Seen};
 
 /// Time after the start of this run during which others may still have heard the run before it. Another run that was
@@ -53,7 +53,7 @@ pub enum Verdict {
     Outbids(u64),
 }
 
-/// What is known so far about other runs of this node. See the module's description.
+/// What is known so far about other runs of this node.
 #[derive(Debug)]
 pub(super) struct Recognition {
     generation: u64,
@@ -151,7 +151,7 @@ impl Recognition {
     pub(super) fn heard_of(
         &mut self,
         (from, members): (NodeId, usize),
-        other: &Told,
+        other: &MemberState,
         seen: Seen,
         now: Duration,
     ) -> (bool, Option<Verdict>) {
@@ -223,11 +223,11 @@ mod tests {
 
     use super::*;
 
-    fn other(generation: u64, written: u64) -> Told {
-        let mut told = Told {
+    fn other(generation: u64, written: u64) -> MemberState {
+        let mut told = MemberState {
             generation,
             run: 7,
-            ..Told::default()
+            ..MemberState::default()
         };
         told.facts.written = written;
         told

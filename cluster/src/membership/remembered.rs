@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::facts::NodeFacts;
-use super::rumor::Told;
+use super::rumor::MemberState;
 
 /// Longest time before news of how far others have written is recorded. A new run is recorded at once.
 const KEPT_EVERY: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ pub(super) struct Remembered {
 }
 
 impl Remembered {
-    pub(super) fn of(node: NodeId, told: &Told) -> Self {
+    pub(super) fn of(node: NodeId, told: &MemberState) -> Self {
         Self {
             node,
             generation: told.generation,
@@ -47,8 +47,8 @@ impl Remembered {
     }
 
     /// Converts the entry to a statement, as if gossip had brought it.
-    pub(super) fn told(&self) -> Told {
-        Told {
+    pub(super) fn told(&self) -> MemberState {
+        MemberState {
             generation: self.generation,
             run: self.run,
             // The node had made at least one statement. With a heartbeat of 0, its facts would not be passed on.
@@ -59,7 +59,7 @@ impl Remembered {
                 written_in: self.written_in,
                 ..NodeFacts::default()
             },
-            ..Told::default()
+            ..MemberState::default()
         }
     }
 
@@ -169,7 +169,7 @@ mod tests {
             panic!("it asks nobody")
         };
         let sent = |rumors: &[Rumor]| wire::read_rumors(&wire::rumors(rumors));
-        let (answer, _) = witness.told(VICTIM, &sent(&rumors), now);
+        let (answer, _) = witness.on_gossip(VICTIM, &sent(&rumors), now);
         victim.answered(probe, WITNESS, &sent(&answer), now);
         victim.take_notices()
     }

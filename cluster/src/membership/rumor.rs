@@ -78,7 +78,7 @@ impl Accusers {
 /// The verdict on a node within one generation. When two are merged the larger one wins: a refutation outranks what it
 /// refutes, and without one the liveness only gets worse.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Standing {
+pub(super) struct MemberStatus {
     /// Number of suspicions that the node has refuted.
     pub(super) refutations: u32,
     /// Liveness that is believed since the last refutation.
@@ -87,7 +87,7 @@ pub(super) struct Standing {
 
 /// Everything that gossip says about one node. The default means that nothing is known, so the node counts as alive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct MemberState {
     /// The node's restart count.
     pub(super) generation: u64,
     /// Random number that tells two runs with the same restart count apart; 0: not known.
@@ -97,7 +97,7 @@ pub(super) struct Told {
     /// The node's latest statement about itself. Meaningless while the heartbeat is 0.
     pub(super) facts: NodeFacts,
     /// The verdict on the node.
-    pub(super) standing: Standing,
+    pub(super) standing: MemberStatus,
     /// The nodes that accuse it, while it is suspect.
     pub(super) accusers: Accusers,
 }
@@ -106,13 +106,13 @@ pub(super) struct Told {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rumor {
     pub(super) node: NodeId,
-    pub(super) told: Told,
+    pub(super) told: MemberState,
     /// Set in answers only: the rumor is about another run of the node that is answered.
     pub(super) seen: Option<Seen>,
 }
 
 impl Rumor {
-    pub(super) fn new(node: NodeId, told: Told) -> Self {
+    pub(super) fn new(node: NodeId, told: MemberState) -> Self {
         Self {
             node,
             told,
@@ -141,7 +141,7 @@ const MOST_AHEAD: u64 = 1 << 32;
 /// Largest increase that is accepted between two rumors of a node, for its number of refutations.
 const MOST_REFUTATIONS_AHEAD: u32 = 1 << 24;
 
-impl Told {
+impl MemberState {
     /// Returns the key by which runs are ordered: the larger one is taken for the later run.
     pub(super) fn order(&self) -> (u64, u32) {
         (self.generation, self.run)
@@ -213,7 +213,7 @@ mod tests {
 
     use super::*;
 
-    fn told() -> impl Strategy<Value = Told> {
+    fn told() -> impl Strategy<Value = MemberState> {
         let liveness =
             prop::sample::select(vec![Liveness::Alive, Liveness::Suspect, Liveness::Down]);
         let accusers = prop::collection::vec(1..7_u32, 0..5);
@@ -224,7 +224,7 @@ mod tests {
                 for accuser in named {
                     accusers.add(Accuser(accuser));
                 }
-                Told {
+                MemberState {
                     generation,
                     run,
                     heartbeat,
@@ -235,7 +235,7 @@ mod tests {
                         requests_in_flight: u32::try_from(heartbeat).unwrap(),
                         ..NodeFacts::default()
                     },
-                    standing: Standing {
+                    standing: MemberStatus {
                         refutations,
                         liveness,
                     },
@@ -245,7 +245,7 @@ mod tests {
         )
     }
 
-    fn joined(mut one: Told, other: &Told) -> Told {
+    fn joined(mut one: MemberState, other: &MemberState) -> MemberState {
         one.join(other);
         one
     }
@@ -268,22 +268,22 @@ mod tests {
 
     #[test]
     fn a_contradiction_outranks_the_verdict_and_a_restart_outranks_both() {
-        let down = |generation, refutations| Told {
+        let down = |generation, refutations| MemberState {
             generation,
-            standing: Standing {
+            standing: MemberStatus {
                 refutations,
                 liveness: Liveness::Down,
             },
-            ..Told::default()
+            ..MemberState::default()
         };
-        let alive = |generation, refutations| Told {
-            standing: Standing {
+        let alive = |generation, refutations| MemberState {
+            standing: MemberStatus {
                 refutations,
                 liveness: Liveness::Alive,
             },
             ..down(generation, refutations)
         };
-        let liveness = |told: Told| told.standing.liveness;
+        let liveness = |told: MemberState| told.standing.liveness;
         assert_eq!(liveness(joined(alive(1, 0), &down(1, 0))), Liveness::Down);
         assert_eq!(liveness(joined(down(1, 0), &alive(1, 1))), Liveness::Alive);
         assert_eq!(liveness(joined(down(1, 7), &alive(2, 0))), Liveness::Alive);

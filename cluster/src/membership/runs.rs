@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::rumor::Told;
+use super::rumor::MemberState;
 
 /// Most runs that are remembered per node.
 const KEPT: usize = 3;
@@ -38,20 +38,26 @@ const NEWS: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
 struct Heard {
-    told: Told,
+    told: MemberState,
     /// When it began to speak without a long silence since.
     since: Duration,
     last: Option<Duration>,
 }
 
-/// The runs of one node that are remembered. See the module's description.
+/// The runs of one node that are remembered.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Runs(Vec<Heard>);
 
 impl Runs {
     /// Notes a statement about the node. `spoke`: the node made it itself. After a silence of `patience`, a run counts
     /// as newly arrived.
-    pub(super) fn note(&mut self, told: &Told, spoke: bool, now: Duration, patience: Duration) {
+    pub(super) fn note(
+        &mut self,
+        told: &MemberState,
+        spoke: bool,
+        now: Duration,
+        patience: Duration,
+    ) {
         if told.run == 0 {
             return;
         }
@@ -78,7 +84,7 @@ impl Runs {
 
     /// Adds a run that was not known, and returns its position. If there is no room, the run that was silent for the
     /// longest time is removed, but never the latest one by number: its successor has to know what to outbid.
-    fn begin(&mut self, mut told: Told, since: Duration) -> usize {
+    fn begin(&mut self, mut told: MemberState, since: Duration) -> usize {
         // The first run on a database has nothing to do with what an earlier database held.
         if told.facts.written == 0
             && told.facts.generation > 1
@@ -99,7 +105,7 @@ impl Runs {
 
     /// Returns what a run should know about other runs of its node: the latest one by number, and when one of them last
     /// spoke.
-    pub(super) fn other_than(&self, run: u32, now: Duration) -> Option<(Told, Seen)> {
+    pub(super) fn other_than(&self, run: u32, now: Duration) -> Option<(MemberState, Seen)> {
         let asks = self.0.iter().find(|held| held.told.run == run)?;
         let others = || self.0.iter().filter(|held| held.told.run != run);
         let other = others().max_by_key(|held| (held.last, held.told.order()))?;
@@ -123,7 +129,7 @@ impl Runs {
     }
 
     /// Returns the latest run by number.
-    pub(super) fn latest(&self) -> Option<&Told> {
+    pub(super) fn latest(&self) -> Option<&MemberState> {
         let told = self.0.iter().map(|held| &held.told);
         told.max_by_key(|told| told.order())
     }
@@ -135,11 +141,11 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    fn told(generation: u64, run: u32) -> Told {
-        Told {
+    fn told(generation: u64, run: u32) -> MemberState {
+        MemberState {
             generation,
             run,
-            ..Told::default()
+            ..MemberState::default()
         }
     }
 

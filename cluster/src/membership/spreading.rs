@@ -24,7 +24,7 @@ const SENDS_PER_DIGIT: f64 = 4.0;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum News {
     /// The verdict on the member changed.
-    Standing,
+    MemberStatus,
     /// The node reported new facts about itself.
     Facts,
 }
@@ -55,7 +55,7 @@ impl Spreading {
     pub(super) fn add(&mut self, place: Place, news: News) {
         let sends = self.sends;
         let queue = match news {
-            News::Standing => &mut self.standings,
+            News::MemberStatus => &mut self.standings,
             News::Facts => &mut self.facts,
         };
         queue.retain(|(waiting, _)| *waiting != place);
@@ -122,7 +122,7 @@ mod tests {
     fn news_is_passed_on_a_bounded_number_of_times_and_verdicts_come_first() {
         let mut spreading = Spreading::new(99, 0);
         spreading.add(70, News::Facts);
-        spreading.add(80, News::Standing);
+        spreading.add(80, News::MemberStatus);
         assert_eq!(filled(&mut spreading)[..2], [80, 70]);
         let carried = (0..15)
             .filter(|_| filled(&mut spreading).contains(&80))
@@ -134,7 +134,7 @@ mod tests {
     fn a_message_is_bounded_and_all_news_gets_its_turn() {
         let mut spreading = Spreading::new(999, 0);
         for place in 0..100 {
-            spreading.add(place, News::Standing);
+            spreading.add(place, News::MemberStatus);
         }
         let mut told = std::collections::BTreeSet::new();
         for _ in 0..4 {

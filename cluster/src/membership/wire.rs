@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::facts::{DiskState, NodeFacts, ProgramVersion};
-use super::rumor::{Accuser, Accusers, Rumor, Standing, Told};
+use super::rumor::{Accuser, Accusers, MemberState, MemberStatus, Rumor};
 use super::runs::{NEVER, Seen};
 use super::spreading::MAX_RUMORS;
 use super::view::Liveness;
@@ -40,7 +40,7 @@ pub(super) fn read_rumors(rumors: &[pb::Rumor]) -> Vec<Rumor> {
 }
 
 fn rumor(rumor: &Rumor) -> pb::Rumor {
-    let Told {
+    let MemberState {
         generation,
         run,
         heartbeat,
@@ -83,12 +83,12 @@ fn read_rumor(rumor: &pb::Rumor) -> Option<Rumor> {
         accusers.add(Accuser(*accuser));
     }
     let facts = rumor.facts.as_ref();
-    let told = Told {
+    let told = MemberState {
         generation: rumor.generation,
         run: rumor.run,
         heartbeat: if facts.is_some() { rumor.heartbeat } else { 0 },
         facts: facts.map(read_facts).unwrap_or_default(),
-        standing: Standing {
+        standing: MemberStatus {
             refutations: rumor.refutations,
             liveness,
         },
@@ -166,7 +166,7 @@ mod tests {
     fn a_rumor_survives_the_wire_and_a_nameless_one_is_left_out() {
         let original = Rumor {
             node: NodeId(Uuid::from_u128(7)),
-            told: Told {
+            told: MemberState {
                 generation: 3,
                 run: 71,
                 heartbeat: 9,
@@ -184,7 +184,7 @@ mod tests {
                     reads_placements: 2,
                     keyspaces: 7,
                 },
-                standing: Standing {
+                standing: MemberStatus {
                     refutations: 2,
                     liveness: Liveness::Suspect,
                 },

@@ -18,7 +18,7 @@ impl Moves {
     /// Compares this node's replica with that of each source until they are equal, and repairs differences.
     pub(super) async fn verify(&self, job: &Job, sources: &Sources) -> Result<(), Obstacle> {
         // At later stages the replica belongs to an owner, and is repaired like any other.
-        if job.it.add.is_some() && job.it.stage == Stage::Verify {
+        if job.mv.add.is_some() && job.mv.stage == Stage::Verify {
             self.make_whole(job, sources).await?;
         }
         let is_equal = |outcome: &Outcome| outcome.keys == 0 && outcome.is_complete();
@@ -41,7 +41,7 @@ impl Moves {
     /// Copies to the new owners whatever they lack of the replica that this node is about to delete.
     pub(super) async fn drain(&self, job: &Job, to: &[NodeId]) -> Result<(), Obstacle> {
         // Writes that were admitted while both the old and the new owners got them may not be in this node's log yet.
-        if self.0.parts.placement.acked() < job.it.since {
+        if self.0.parts.placement.acknowledged() < job.mv.since {
             return Err(Obstacle::NotSettled);
         }
         let lacks_nothing = |outcome: &Outcome| outcome.pushes == 0 && outcome.is_complete();
@@ -65,17 +65,17 @@ impl Moves {
     }
 
     fn found(&self, job: &Job, note: impl FnOnce(&mut Findings)) {
-        let Inner { parts, board, .. } = &*self.0;
-        if let Some(copy) = parts.replica.vnode(job.it.partition()) {
-            board.about(&job.it, copy.vnode_id, note);
+        let Inner { parts, table, .. } = &*self.0;
+        if let Some(copy) = parts.replica.vnode(job.mv.partition()) {
+            table.about(&job.mv, copy.vnode_id, note);
         }
     }
 
     /// Reads what was found so far about this node's present replica.
     fn known<T: Default>(&self, job: &Job, what: impl FnOnce(&mut Findings) -> T) -> T {
-        let Inner { parts, board, .. } = &*self.0;
-        let copy = parts.replica.vnode(job.it.partition());
-        copy.map_or_else(T::default, |copy| board.about(&job.it, copy.vnode_id, what))
+        let Inner { parts, table, .. } = &*self.0;
+        let copy = parts.replica.vnode(job.mv.partition());
+        copy.map_or_else(T::default, |copy| table.about(&job.mv, copy.vnode_id, what))
     }
 
     async fn compare_until(
@@ -86,13 +86,13 @@ impl Moves {
         wanted: impl Fn(&Outcome) -> bool,
     ) -> Result<(), Obstacle> {
         let Inner { parts, .. } = &*self.0;
-        let peers = parts.peers.in_session(job.it.id);
+        let peers = parts.peers.in_session(job.mv.id);
         let (direction, metrics) = match purpose {
             Purpose::Leave => (Direction::Out, AntiEntropyMetrics::default()),
             Purpose::Join | Purpose::Upkeep => (Direction::In, AntiEntropyMetrics::default()),
         };
         let comparison = Comparison {
-            partition: job.it.partition(),
+            partition: job.mv.partition(),
             peer: node,
             purpose,
             placement: job.placement.clone(),

@@ -5,9 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::Clock;
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
 use annulus_ring::{Move, MoveId, NodeIndex, PartitionId, Placement, RingEpoch};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -16,12 +13,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::duty::{Duty, duty};
-use super::findings::Board;
+use super::findings::MoveProgressTable;
 use super::report::{self, MoveReport};
 use super::{MoveMetrics, MoveOptions, MovePace};
 use crate::parts::NodeParts;
-use crate::peer::Peers;
-use crate::placement::PlacementStore;
 
 /// Most partitions that are compared for moves at a time.
 const COMPARISONS: usize = 4;
@@ -42,7 +37,7 @@ pub(super) struct Inner {
     pub(super) options: MoveOptions,
     pub(super) pace: MovePace,
     pub(super) metrics: MoveMetrics,
-    pub(super) board: Board,
+    pub(super) table: MoveProgressTable,
     /// Replicas that are no longer held, but kept because too little proves that they may be deleted.
     pub(super) aside: Mutex<BTreeSet<PartitionId>>,
 }
@@ -91,7 +86,7 @@ impl Work {
 #[derive(Debug, Clone)]
 pub(super) struct Job {
     pub(super) placement: Arc<Placement>,
-    pub(super) it: Move,
+    pub(super) mv: Move,
     pub(super) duty: Duty,
 }
 
@@ -116,7 +111,7 @@ impl Moves {
             parts: parts.clone(),
             options,
             metrics,
-            board: Board::default(),
+            table: MoveProgressTable::default(),
             aside: Mutex::default(),
         }))
     }
@@ -131,8 +126,8 @@ impl Moves {
         let Some((placement, own)) = self.here() else {
             return Vec::new();
         };
-        let Inner { parts, board, .. } = &*self.0;
-        report::of_all(&placement, own, &parts.replica, board)
+        let Inner { parts, table, .. } = &*self.0;
+        report::of_all(&placement, own, &parts.replica, table)
     }
 
     /// Works on moves until it is stopped, which is safe at any moment.
@@ -142,14 +137,14 @@ impl Moves {
     }
 
     async fn work(&self) {
-        let Inner { parts, board, .. } = &*self.0;
+        let Inner { parts, table, .. } = &*self.0;
         let mut running: FuturesUnordered<BoxFuture<'static, JobId>> = FuturesUnordered::new();
         let mut under_way: BTreeMap<JobId, Slot> = BTreeMap::new();
         let mut resting: BTreeMap<JobId, Instant> = BTreeMap::new();
         loop {
             let (seen, losses) = (parts.placement.epoch(), parts.replica.losses());
             if let Some(placement) = parts.placement.current() {
-                board.keep(&placement);
+                table.keep(&placement);
                 self.0
                     .metrics
                     .show(&placement, parts.placement.own_index(&placement));
@@ -237,28 +232,28 @@ impl Moves {
         let Some(own) = own else {
             return jobs;
         };
-        for it in placement.moves() {
-            let Some(duty) = duty(&placement, own, it) else {
+        for mv in placement.moves() {
+            let Some(duty) = duty(&placement, own, mv) else {
                 continue;
             };
             let job = Job {
                 placement: placement.clone(),
-                it: *it,
+                mv: *mv,
                 duty,
             };
             if !self.is_done(&job) {
-                jobs.insert(JobId::Duty(it.id, it.since), Work::Duty(job));
+                jobs.insert(JobId::Duty(mv.id, mv.since), Work::Duty(job));
             }
         }
         jobs
     }
 
     fn is_done(&self, job: &Job) -> bool {
-        let Inner { parts, board, .. } = &*self.0;
-        let Some(copy) = parts.replica.vnode(job.it.partition()) else {
+        let Inner { parts, table, .. } = &*self.0;
+        let Some(copy) = parts.replica.vnode(job.mv.partition()) else {
             return false;
         };
-        board.about(&job.it, copy.vnode_id, |found| match &job.duty {
+        table.about(&job.mv, copy.vnode_id, |found| match &job.duty {
             Duty::Fill(sources) => copy.rebuilding.is_none_or(|rebuilding| {
                 sources.nodes.iter().all(|node| rebuilding.is_read(*node))
             }),
@@ -277,7 +272,7 @@ impl Moves {
         let metrics = &self.0.metrics;
         match work {
             Work::Duty(job) => {
-                let id = job.it.id;
+                let id = job.mv.id;
                 let done = match &job.duty {
                     Duty::Fill(sources) => self.fill(&job, sources).await,
                     Duty::Verify(sources) => self.verify(&job, sources).await,
@@ -286,10 +281,10 @@ impl Moves {
                 let obstacle = done.err();
                 if let Some(obstacle) = &obstacle {
                     metrics.obstacles.inc();
-                    tracing::debug!(%id, stage = %job.it.stage, %obstacle, "a move waits");
+                    tracing::debug!(%id, stage = %job.mv.stage, %obstacle, "a move waits");
                 }
                 let obstacle = obstacle.map(|it| with_names(&it.to_string(), &job.placement));
-                self.0.board.attempted(&job.it, obstacle);
+                self.0.table.attempted(&job.mv, obstacle);
             }
             Work::Erase(placement, partition) => self.try_to_end(&placement, partition).await,
             Work::GiveSpaceBack => self.0.parts.replica.give_space_back().await,

@@ -23,19 +23,19 @@ pub(super) struct Sources {
 }
 
 /// Returns what the move requires of the node; `None`: nothing at present.
-pub(super) fn duty(placement: &Placement, own: NodeIndex, it: &Move) -> Option<Duty> {
-    match it.stage {
-        Stage::Stream if it.add == Some(own) => Some(Duty::Fill(sources(placement, own, it))),
-        Stage::Verify if synchronises(placement, own, it) => {
-            Some(Duty::Verify(sources(placement, own, it)))
+pub(super) fn duty(placement: &Placement, own: NodeIndex, mv: &Move) -> Option<Duty> {
+    match mv.stage {
+        Stage::Stream if mv.add == Some(own) => Some(Duty::Fill(sources(placement, own, mv))),
+        Stage::Verify if synchronises(placement, own, mv) => {
+            Some(Duty::Verify(sources(placement, own, mv)))
         }
         // If the leaving node is lost, it did not copy its data to the others, so the others' replicas are compared
         // instead.
-        Stage::Cleanup if it.lost && synchronises(placement, own, it) => {
-            Some(Duty::Verify(sources(placement, own, it)))
+        Stage::Cleanup if mv.lost && synchronises(placement, own, mv) => {
+            Some(Duty::Verify(sources(placement, own, mv)))
         }
-        Stage::Commit if it.remove == Some(own) => {
-            let new = placement.new_owners(it.partition()).iter();
+        Stage::Commit if mv.remove == Some(own) => {
+            let new = placement.new_owners(mv.partition()).iter();
             Some(Duty::Drain(
                 new.map(|node| placement.node(node).id).collect(),
             ))
@@ -45,25 +45,25 @@ pub(super) fn duty(placement: &Placement, own: NodeIndex, it: &Move) -> Option<D
 }
 
 /// Returns whether the move concerns the node at all.
-pub(super) fn concerns(placement: &Placement, own: NodeIndex, it: &Move) -> bool {
-    it.names(own) || synchronises(placement, own, it)
+pub(super) fn concerns(placement: &Placement, own: NodeIndex, mv: &Move) -> bool {
+    mv.names(own) || synchronises(placement, own, mv)
 }
 
-fn synchronises(placement: &Placement, own: NodeIndex, it: &Move) -> bool {
-    placement.syncers(it).any(|syncer| syncer == own)
+fn synchronises(placement: &Placement, own: NodeIndex, mv: &Move) -> bool {
+    placement.syncers(mv).any(|syncer| syncer == own)
 }
 
 /// Returns the sources of a replica. Writes that were acknowledged as durable are on a majority of owners at least,
 /// which determines how many sources are needed.
-fn sources(placement: &Placement, own: NodeIndex, it: &Move) -> Sources {
-    let owners = placement.old_owners(it.partition()).len();
+fn sources(placement: &Placement, own: NodeIndex, mv: &Move) -> Sources {
+    let owners = placement.old_owners(mv.partition()).len();
     let on_disks = if mistake::is_made(Mistake::ReplacedFromOne) {
         owners
     } else {
         owners / 2 + 1
     };
     let write_min = u8::try_from(on_disks).unwrap_or(u8::MAX);
-    let found = placement.sync_sources(it, own, write_min);
+    let found = placement.sync_sources(mv, own, write_min);
     Sources {
         nodes: found.iter().map(|node| placement.node(node).id).collect(),
         at_least: found.at_least,

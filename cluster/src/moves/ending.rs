@@ -25,7 +25,7 @@ impl Moves {
     /// Deletes a replica. If it has to stay, the reason is logged once, and shown in the report of the partition's
     /// move.
     pub(super) async fn try_to_end(&self, placement: &Placement, partition: PartitionId) {
-        let Inner { board, aside, .. } = &*self.0;
+        let Inner { table, aside, .. } = &*self.0;
         let ended = self.end_copy(placement, partition).await;
         if let Ok(true) = ended {
             self.0.metrics.erased.inc();
@@ -39,7 +39,7 @@ impl Moves {
             aside.lock().remove(&partition);
         }
         if let Some(it) = placement.move_of(partition) {
-            board.attempted(it, obstacle);
+            table.attempted(it, obstacle);
         }
     }
 

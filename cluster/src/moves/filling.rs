@@ -8,7 +8,7 @@ use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
 use super::{Direction, Obstacle};
 use crate::peer::PeerFailure;
-use crate::rebuild::{Copy, Pulled, Puller};
+use crate::rebuild::{CopyFetcher, CopyId, Fetched};
 
 impl Moves {
     /// Copies the data of all sources. If some fail, the others are still tried, and one failure is returned.
@@ -19,8 +19,8 @@ impl Moves {
         };
         self.check_quiet(job, status.vnode_id, &rebuilding)?;
         let Inner { parts, .. } = &*self.0;
-        let peers = parts.peers.in_session(job.it.id);
-        let puller = Puller {
+        let peers = parts.peers.in_session(job.mv.id);
+        let fetcher = CopyFetcher {
             replica: &parts.replica,
             peers: &peers,
             keyspaces: &parts.keyspaces,
@@ -28,7 +28,7 @@ impl Moves {
             page_bytes: self.0.pace.page_bytes(self.0.options.page_bytes),
             counters: (&self.0.metrics.filled_keys, &self.0.metrics.filled_bytes),
         };
-        let copy = Copy {
+        let copy = CopyId {
             placement: job.placement.clone(),
             partition: status.partition,
             incarnation: status.incarnation,
@@ -38,14 +38,14 @@ impl Moves {
             if rebuilding.is_read(*node) {
                 continue;
             }
-            let asked = self.ask_size(job, &puller, (&copy, status.vnode_id), *node);
+            let asked = self.ask_size(job, &fetcher, (&copy, status.vnode_id), *node);
             if let Err(failure) = asked.await {
                 let why = failure.to_string();
                 obstacle = Some(Obstacle::Source { node: *node, why });
                 continue;
             }
             let pace = self.0.pace.towards(Direction::In);
-            if let Pulled::Part(why) = puller.pull(&copy, *node, &mut rebuilding, &pace).await? {
+            if let Fetched::Part(why) = fetcher.fetch(&copy, *node, &mut rebuilding, &pace).await? {
                 obstacle = Some(Obstacle::Source { node: *node, why });
             }
         }
@@ -71,9 +71,9 @@ impl Moves {
         let Some(rebuilding) = status.rebuilding.filter(is_enough) else {
             return Err(Obstacle::Damaged);
         };
-        let Inner { parts, board, .. } = &*self.0;
+        let Inner { parts, table, .. } = &*self.0;
         let streamed = streamed(&rebuilding);
-        board.about(&job.it, status.vnode_id, |found| found.streamed = streamed);
+        table.about(&job.mv, status.vnode_id, |found| found.streamed = streamed);
         parts
             .replica
             .serve(status.partition, status.incarnation)
@@ -85,8 +85,8 @@ impl Moves {
     /// have all its data.
     async fn sound_copy(&self, job: &Job) -> Result<VnodeStatus, Obstacle> {
         let replica = &self.0.parts.replica;
-        let copy = replica.vnode(job.it.partition());
-        let made = copy.filter(|copy| copy.joined == Some(job.it.id));
+        let copy = replica.vnode(job.mv.partition());
+        let made = copy.filter(|copy| copy.joined == Some(job.mv.id));
         let copy = made.ok_or(Obstacle::NoCopy)?;
         if copy.is_damaged {
             replica.give_up(copy.partition, copy.incarnation).await?;
@@ -104,15 +104,15 @@ impl Moves {
         vnode: VnodeId,
         rebuilding: &Rebuilding,
     ) -> Result<(), Obstacle> {
-        let Inner { parts, board, .. } = &*self.0;
+        let Inner { parts, table, .. } = &*self.0;
         let now = parts.clock.now();
         let seen = if rebuilding.origin == Origin::Joining {
             let is_strong = !parts.keyspaces.strong().is_empty();
-            let lost = job.it.remove.filter(|_| job.it.lost && is_strong);
+            let lost = job.mv.remove.filter(|_| job.mv.lost && is_strong);
             let Some(lost) = lost else { return Ok(()) };
-            board.lost_since(job.placement.node(lost).id, now)
+            table.lost_since(job.placement.node(lost).id, now)
         } else {
-            board.about(&job.it, vnode, |found| *found.lost_at.get_or_insert(now))
+            table.about(&job.mv, vnode, |found| *found.lost_at.get_or_insert(now))
         };
         if now < seen + self.0.options.longest_request {
             return Err(Obstacle::NotQuiet);
@@ -125,12 +125,12 @@ impl Moves {
     async fn ask_size(
         &self,
         job: &Job,
-        puller: &Puller<'_>,
-        (copy, vnode): (&Copy, VnodeId),
+        fetcher: &CopyFetcher<'_>,
+        (copy, vnode): (&CopyId, VnodeId),
         node: NodeId,
     ) -> Result<(), PeerFailure> {
-        let page = puller.ask_for_page(copy, node, None, 0).await?;
-        self.0.board.about(&job.it, vnode, |found| {
+        let page = fetcher.ask_for_page(copy, node, None, 0).await?;
+        self.0.table.about(&job.mv, vnode, |found| {
             found.expected.insert(node, page.copy_bytes);
         });
         Ok(())

@@ -31,9 +31,9 @@ pub(super) struct Findings {
 
 impl Findings {
     /// Discards results of an earlier stage. If the move enters the same stage again, there may have been writes since.
-    fn at(&mut self, it: &Move) {
-        if self.since != it.since {
-            self.since = it.since;
+    fn at(&mut self, mv: &Move) {
+        if self.since != mv.since {
+            self.since = mv.since;
             self.verified.clear();
             self.drained.clear();
             self.obstacle = None;
@@ -44,22 +44,22 @@ impl Findings {
 /// The results for all moves that concern this node, and since when it has known that other nodes are lost whose
 /// replicas are replaced.
 #[derive(Debug, Default)]
-pub(super) struct Board(
+pub(super) struct MoveProgressTable(
     Mutex<BTreeMap<MoveId, Findings>>,
     Mutex<BTreeMap<NodeId, Instant>>,
 );
 
-impl Board {
+impl MoveProgressTable {
     /// Reads or changes the results for a move at its present stage. Results about an earlier replica are discarded.
     pub(super) fn about<T>(
         &self,
-        it: &Move,
+        mv: &Move,
         vnode: VnodeId,
         work: impl FnOnce(&mut Findings) -> T,
     ) -> T {
-        let mut board = self.0.lock();
-        let findings = board.entry(it.id).or_default();
-        findings.at(it);
+        let mut table = self.0.lock();
+        let findings = table.entry(mv.id).or_default();
+        findings.at(mv);
         if findings.vnode != Some(vnode) {
             *findings = Findings {
                 vnode: Some(vnode),
@@ -77,20 +77,20 @@ impl Board {
     }
 
     /// Notes how the last attempt at a move's duty ended.
-    pub(super) fn attempted(&self, it: &Move, obstacle: Option<String>) {
-        let mut board = self.0.lock();
-        let findings = board.entry(it.id).or_default();
+    pub(super) fn attempted(&self, mv: &Move, obstacle: Option<String>) {
+        let mut table = self.0.lock();
+        let findings = table.entry(mv.id).or_default();
         // An attempt may end after the move has already entered another stage.
-        if findings.since <= it.since {
-            findings.at(it);
+        if findings.since <= mv.since {
+            findings.at(mv);
             findings.obstacle = obstacle;
         }
     }
 
     /// Returns why the last attempt at the present stage failed; `None`: it did not.
-    pub(super) fn obstacle(&self, it: &Move) -> Option<String> {
-        let board = self.0.lock();
-        let findings = board.get(&it.id).filter(|found| found.since == it.since)?;
+    pub(super) fn obstacle(&self, mv: &Move) -> Option<String> {
+        let table = self.0.lock();
+        let findings = table.get(&mv.id).filter(|found| found.since == mv.since)?;
         findings.obstacle.clone()
     }
 
@@ -131,34 +131,34 @@ mod tests {
 
     #[test]
     fn what_was_found_about_one_copy_says_nothing_about_the_next() {
-        let (board, it) = (Board::default(), at(Stage::Verify, 5));
+        let (table, it) = (MoveProgressTable::default(), at(Stage::Verify, 5));
         let node = NodeId(Uuid::from_u128(1));
-        board.about(&it, VnodeId(7), |found| found.verified.insert(node));
-        board.attempted(&it, Some("no way".into()));
-        let verified = |vnode| board.about(&it, VnodeId(vnode), |found| found.verified.len());
+        table.about(&it, VnodeId(7), |found| found.verified.insert(node));
+        table.attempted(&it, Some("no way".into()));
+        let verified = |vnode| table.about(&it, VnodeId(vnode), |found| found.verified.len());
         assert_eq!(verified(7), 1);
         assert_eq!(verified(8), 0);
         assert_eq!(verified(7), 0, "not even when it comes back");
-        assert_eq!(board.obstacle(&it).as_deref(), Some("no way"));
+        assert_eq!(table.obstacle(&it).as_deref(), Some("no way"));
     }
 
     #[test]
     fn what_was_drained_before_a_stage_was_left_is_to_be_drained_again() {
-        let board = Board::default();
+        let table = MoveProgressTable::default();
         let node = NodeId(Uuid::from_u128(1));
         let (commit, again) = (at(Stage::Commit, 8), at(Stage::Commit, 10));
         let filled = Streamed {
             keys: 3,
             ..Streamed::default()
         };
-        board.about(&commit, VnodeId(7), |found| {
+        table.about(&commit, VnodeId(7), |found| {
             found.drained.insert(node);
             found.streamed = filled.clone();
         });
-        let found = board.about(&again, VnodeId(7), |found| found.clone());
+        let found = table.about(&again, VnodeId(7), |found| found.clone());
         assert!(found.drained.is_empty());
         assert_eq!(found.streamed, filled);
-        board.attempted(&commit, Some("late".into()));
-        assert_eq!(board.obstacle(&again), None, "of an attempt before it");
+        table.attempted(&commit, Some("late".into()));
+        assert_eq!(table.obstacle(&again), None, "of an attempt before it");
     }
 }

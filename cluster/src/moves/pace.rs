@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
 use super::metrics::MoveMetrics;
-use crate::overload::{Allowance, Class, Overload, Throttle};
+use crate::overload::{BackgroundClass, Overload, RateLimiter, Throttle};
 
 /// Bytes per second that moves may always use, even if clients' requests are slow. A lower configured rate still
 /// applies.
@@ -50,8 +50,8 @@ struct Inner {
 #[derive(Debug)]
 struct Rates {
     bytes_per_second: u64,
-    incoming: Allowance,
-    outgoing: Allowance,
+    incoming: RateLimiter,
+    outgoing: RateLimiter,
 }
 
 impl MovePace {
@@ -64,7 +64,7 @@ impl MovePace {
         metrics: MoveMetrics,
     ) -> Self {
         let now = clock.now();
-        let allowance = || Allowance::new(bytes_per_second, SAVES, now);
+        let allowance = || RateLimiter::new(bytes_per_second, SAVES, now);
         let rates = Rates {
             bytes_per_second,
             incoming: allowance(),
@@ -148,7 +148,7 @@ impl Throttle for Paced<'_> {
         let owed = {
             let mut rates = rates.lock();
             let floor = FLOOR as f64 / rates.bytes_per_second as f64;
-            let share = overload.share(Class::Stream).max(floor).min(1.0);
+            let share = overload.share(BackgroundClass::Stream).max(floor).min(1.0);
             let allowance = match self.direction {
                 Direction::In => &mut rates.incoming,
                 Direction::Out => &mut rates.outgoing,

@@ -7,7 +7,7 @@ use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Placement, Stage, Streamed};
 use super::Obstacle;
 use super::duty::concerns;
 use super::filling::streamed;
-use super::findings::Board;
+use super::findings::MoveProgressTable;
 
 /// The report on one move, under the placement in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) fn of_all(
     placement: &Placement,
     own: NodeIndex,
     replica: &Replica,
-    board: &Board,
+    table: &MoveProgressTable,
 ) -> Vec<MoveReport> {
     let released = replica.released();
     let concerning = placement.moves().iter();
@@ -53,10 +53,10 @@ pub(super) fn of_all(
             verified: Vec::new(),
             drained: Vec::new(),
             cleaned,
-            obstacle: board.obstacle(it),
+            obstacle: table.obstacle(it),
         };
         if let Some(copy) = copy {
-            report.add_copy(it, own, &copy, (replica.room(), board));
+            report.add_copy(it, own, &copy, (replica.room(), table));
         }
         report
     });
@@ -65,8 +65,8 @@ pub(super) fn of_all(
 
 /// Returns whether there is room for a joining replica. To replace a lost one, less free space is enough: any that
 /// still allows background work.
-fn is_enough(it: &Move, room: Room) -> bool {
-    room == Room::Plenty || (it.lost && room == Room::Low)
+fn is_enough(mv: &Move, room: Room) -> bool {
+    room == Room::Plenty || (mv.lost && room == Room::Low)
 }
 
 /// Adds up numbers that other nodes reported. They may be arbitrarily large, so the sum is capped.
@@ -77,23 +77,23 @@ fn sum<'a>(said: impl Iterator<Item = &'a u64>) -> u64 {
 impl MoveReport {
     fn add_copy(
         &mut self,
-        it: &Move,
+        mv: &Move,
         own: NodeIndex,
         copy: &VnodeStatus,
-        (room, board): (Room, &Board),
+        (room, table): (Room, &MoveProgressTable),
     ) {
-        if it.add == Some(own) {
-            let was_made = copy.joined == Some(it.id) && !copy.is_damaged;
+        if mv.add == Some(own) {
+            let was_made = copy.joined == Some(mv.id) && !copy.is_damaged;
             // Free space matters only at the first stage. Later the replica grows in any case, and only filling it
             // waits for room.
-            let has_room = it.stage > Stage::Prepare || is_enough(it, room);
+            let has_room = mv.stage > Stage::Prepare || is_enough(mv, room);
             self.ready = was_made && has_room;
             if was_made && !has_room {
                 let room = room.as_str();
                 self.obstacle = Some(Obstacle::NoRoom { room }.to_string());
             }
         }
-        board.about(it, copy.vnode_id, |found| {
+        table.about(mv, copy.vnode_id, |found| {
             self.expected_bytes = sum(found.expected.values());
             self.verified = found.verified.iter().copied().collect();
             self.drained = found.drained.iter().copied().collect();
@@ -131,8 +131,8 @@ mod tests {
             lost: false,
         };
         let lost = Move { lost: true, ..swap };
-        let takes = |it: &Move| {
-            [Room::Plenty, Room::Low, Room::NoBackground].map(|room| is_enough(it, room))
+        let takes = |mv: &Move| {
+            [Room::Plenty, Room::Low, Room::NoBackground].map(|room| is_enough(mv, room))
         };
         assert_eq!(takes(&swap), [true, false, false]);
         assert_eq!(takes(&lost), [true, true, false]);

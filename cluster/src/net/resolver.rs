@@ -42,7 +42,7 @@ const FORMAT: &str = "1";
 
 static PLACES: Semaphore = Semaphore::const_new(AT_A_TIME);
 
-/// Resolves the names of nodes. See the module's description. Clones share the same state.
+/// Resolves the names of nodes. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Resolver(Arc<Inner>);
 

@@ -4,7 +4,7 @@
 //! first and furthest. The shares follow additive increase and multiplicative decrease, once per window. Background
 //! work never stops entirely, or a node under lasting load would never be repaired.
 
-use super::Class;
+use super::BackgroundClass;
 
 /// Factor by which a share is reduced after a window in which clients' requests were slow.
 const DECREASE: f64 = 0.6;
@@ -15,7 +15,7 @@ const INCREASE: f64 = 0.1;
 /// Smallest share.
 const LEAST: f64 = 0.05;
 
-impl Class {
+impl BackgroundClass {
     /// Returns how many times slower than usual clients' requests may become before this work gives way.
     fn tolerance(self) -> f64 {
         match self {
@@ -27,24 +27,24 @@ impl Class {
     }
 }
 
-/// The share of each kind of background work. See the module's description.
+/// The share of each kind of background work.
 #[derive(Debug, Clone)]
-pub(super) struct Shares([f64; Class::ALL.len()]);
+pub(super) struct Shares([f64; BackgroundClass::ALL.len()]);
 
 impl Shares {
     /// Starts with the whole allowance for each kind.
     pub(super) fn new() -> Self {
-        Self([1.0; Class::ALL.len()])
+        Self([1.0; BackgroundClass::ALL.len()])
     }
 
     /// Returns the share of a kind of work: above 0, and at most 1.
-    pub(super) fn of(&self, class: Class) -> f64 {
+    pub(super) fn of(&self, class: BackgroundClass) -> f64 {
         self.0[class as usize]
     }
 
     /// Adjusts the shares after a window. `ratio`: how many times slower than usual requests were.
     pub(super) fn follow(&mut self, ratio: f64) {
-        for class in Class::ALL {
+        for class in BackgroundClass::ALL {
             let share = &mut self.0[class as usize];
             *share = if ratio > class.tolerance() {
                 (*share * DECREASE).max(LEAST)
@@ -67,7 +67,7 @@ mod tests {
             let mut shares = Shares::new();
             for ratio in ratios {
                 shares.follow(ratio);
-                let of = Class::ALL.map(|class| shares.of(class));
+                let of = BackgroundClass::ALL.map(|class| shares.of(class));
                 prop_assert!(of.is_sorted_by(|urgent, less| urgent >= less), "{of:?}");
                 prop_assert!(of.iter().all(|share| (LEAST..=1.0).contains(share)));
             }
@@ -78,16 +78,24 @@ mod tests {
     fn all_give_way_and_come_back() {
         let mut shares = Shares::new();
         (0..10).for_each(|_| shares.follow(3.0));
-        assert!(Class::ALL.iter().all(|class| shares.of(*class) <= LEAST));
+        assert!(
+            BackgroundClass::ALL
+                .iter()
+                .all(|class| shares.of(*class) <= LEAST)
+        );
         (0..10).for_each(|_| shares.follow(1.0));
-        assert!(Class::ALL.iter().all(|class| shares.of(*class) >= 1.0));
+        assert!(
+            BackgroundClass::ALL
+                .iter()
+                .all(|class| shares.of(*class) >= 1.0)
+        );
     }
 
     #[test]
     fn scrubs_give_way_before_hints() {
         let mut shares = Shares::new();
         shares.follow(1.25);
-        assert!(shares.of(Class::Scrub) < 1.0);
-        assert!(shares.of(Class::Hints) >= 1.0);
+        assert!(shares.of(BackgroundClass::Scrub) < 1.0);
+        assert!(shares.of(BackgroundClass::Hints) >= 1.0);
     }
 }

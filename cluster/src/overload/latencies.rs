@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Number of buckets. The last one begins at about 117 s, which is longer than any request may take.
 const BUCKETS: usize = 104;
 
-/// Histogram of latencies. See the module's description.
+/// Histogram of latencies.
 #[derive(Debug, Clone)]
 pub(super) struct Latencies {
     counts: [u32; BUCKETS],

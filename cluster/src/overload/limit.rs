@@ -40,7 +40,7 @@ pub struct Bounds {
     pub highest: usize,
 }
 
-/// The limit on concurrent requests. See the module's description.
+/// The limit on concurrent requests.
 #[derive(Debug, Clone)]
 pub(super) struct ConcurrencyLimit {
     bounds: Bounds,

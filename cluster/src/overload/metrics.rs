@@ -5,9 +5,8 @@ use annulus_replica::metrics::gauged;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::{Class, State};
+use super::{BackgroundClass, State};
 
 type Ratio = Gauge<f64, std::sync::atomic::AtomicU64>;
 
@@ -32,7 +31,7 @@ impl OverloadMetrics {
     pub(super) fn set(&self, state: &State) {
         self.limit.set(gauged(state.limit.get()));
         self.usual.set(state.usual.p99().as_secs_f64());
-        for class in Class::ALL {
+        for class in BackgroundClass::ALL {
             let label = ClassLabel {
                 class: class.as_str(),
             };

@@ -5,7 +5,8 @@
 //! | `latencies` | the latencies of requests in one window of time (pure) |
 //! | `usual` | the latency that is usual on this node (pure) |
 //! | `limit` | the limit on concurrent requests, chosen so that none waits in a queue for long (pure) |
-//! | `allowance` | rate limits, for example in bytes per second (pure) |
+//! | `rate_limiter` | rate limits, for example in bytes per second (pure) |
+//! | `throttle` | delays background work so that it keeps to its rate |
 //! | `background` | the share of its allowance that each kind of background work may use (pure) |
 //!
 //! Invariants: clients' requests are never held back in favour of background work; background work never stops
@@ -17,11 +18,11 @@
 //! Leaves to others: refusing requests (`server`), and the allowances to which the shares apply (`hints`,
 //! `antientropy`, `rebuild`, `reaping`).
 
-mod allowance;
 mod background;
 mod latencies;
 mod limit;
 mod metrics;
+mod rate_limiter;
 mod throttle;
 mod usual;
 
@@ -35,12 +36,12 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-pub use self::allowance::Allowance;
 use self::background::Shares;
 use self::latencies::Latencies;
 pub use self::limit::Bounds;
 use self::limit::ConcurrencyLimit;
 use self::metrics::OverloadMetrics;
+pub use self::rate_limiter::RateLimiter;
 pub use self::throttle::{Pacer, Throttle};
 use self::usual::Usual;
 
@@ -55,7 +56,7 @@ const TOO_OLD: Duration = Duration::from_secs(10);
 
 /// Kinds of background work that give way to clients, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Class {
+pub enum BackgroundClass {
     /// Accepting hints: writes that other nodes kept for this one while it was down.
     Hints,
     /// Copying whole replicas of partitions.
@@ -66,7 +67,7 @@ pub enum Class {
     Scrub,
 }
 
-impl Class {
+impl BackgroundClass {
     pub const ALL: [Self; 4] = [Self::Hints, Self::Stream, Self::AntiEntropy, Self::Scrub];
 
     fn as_str(self) -> &'static str {
@@ -138,7 +139,7 @@ impl Overload {
 
     /// Returns the share of its allowance that this kind of background work may use now: above 0, and at most 1. Called
     /// whenever such work is about to use its allowance.
-    pub fn share(&self, class: Class) -> f64 {
+    pub fn share(&self, class: BackgroundClass) -> f64 {
         let now = self.0.clock.now();
         let mut state = self.0.state.lock();
         state.beside_background = true;
@@ -218,12 +219,12 @@ mod tests {
         let mut now = Instant::now();
         let mut state = State::new(BOUNDS, now);
         seconds(&mut state, &mut now, 10, Duration::from_millis(5));
-        assert!(state.shares.of(Class::Scrub) >= 1.0);
+        assert!(state.shares.of(BackgroundClass::Scrub) >= 1.0);
         state.beside_background = true;
         seconds(&mut state, &mut now, 5, Duration::from_millis(10));
-        assert!(state.shares.of(Class::Hints) < 0.1);
+        assert!(state.shares.of(BackgroundClass::Hints) < 0.1);
         seconds(&mut state, &mut now, 10, Duration::from_millis(5));
-        assert!(state.shares.of(Class::Hints) >= 1.0);
+        assert!(state.shares.of(BackgroundClass::Hints) >= 1.0);
     }
 
     #[test]
@@ -236,7 +237,7 @@ mod tests {
         assert!(!state.turn(now));
         now += TOO_OLD;
         assert!(state.turn(now));
-        assert!(state.shares.of(Class::Scrub) >= 1.0);
+        assert!(state.shares.of(BackgroundClass::Scrub) >= 1.0);
     }
 
     #[test]
@@ -246,9 +247,9 @@ mod tests {
         seconds(&mut state, &mut now, 10, Duration::from_millis(5));
         state.beside_background = true;
         seconds(&mut state, &mut now, 5, Duration::from_millis(50));
-        assert!(state.shares.of(Class::Stream) < 0.1);
+        assert!(state.shares.of(BackgroundClass::Stream) < 0.1);
         now += TOO_OLD;
         assert!(state.turn(now));
-        assert!(state.shares.of(Class::Stream) >= 1.0);
+        assert!(state.shares.of(BackgroundClass::Stream) >= 1.0);
     }
 }

@@ -6,7 +6,7 @@ use annulus_replica::clock::Clock;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Allowance, Class, Overload};
+use super::{BackgroundClass, Overload, RateLimiter};
 
 /// A rate limit on bytes that delays its caller.
 pub trait Throttle: Sync {
@@ -17,8 +17,8 @@ pub trait Throttle: Sync {
 /// Paces one kind of background work: to its rate, less what clients' requests need.
 #[derive(Debug)]
 pub struct Pacer {
-    pub(crate) class: Class,
-    pub(crate) allowance: Mutex<Allowance>,
+    pub(crate) class: BackgroundClass,
+    pub(crate) limiter: Mutex<RateLimiter>,
     pub(crate) overload: Overload,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -27,9 +27,9 @@ impl Throttle for Pacer {
     async fn spend(&self, bytes: usize) {
         let (share, now) = (self.overload.share(self.class), self.clock.now());
         let owed = {
-            let mut allowance = self.allowance.lock();
-            allowance.spend(bytes as u64, share, now);
-            allowance.owed(now)
+            let mut limiter = self.limiter.lock();
+            limiter.spend(bytes as u64, share, now);
+            limiter.owed(now)
         };
         if !owed.is_zero() {
             sleep(owed).await; // paced: the rate of background work

@@ -27,7 +27,7 @@ pub enum Grant {
 
 /// A hint that is being delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Handover {
+pub struct DeliveredHint {
     /// The keyspace.
     pub keyspace: KeyspaceName,
     /// The key.
@@ -44,7 +44,7 @@ pub struct Handover {
 
 /// What the receiver did with a hint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taken {
+pub enum HintReceipt {
     /// It was merged, and is as durable as its keyspace requires.
     Applied,
     /// It was too old, and was dropped.
@@ -57,7 +57,7 @@ pub enum Taken {
     Failed,
 }
 
-impl Taken {
+impl HintReceipt {
     /// Returns its name in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -94,9 +94,9 @@ impl Peers {
         &self,
         to: NodeId,
         epoch: RingEpoch,
-        hints: Vec<Handover>,
+        hints: Vec<DeliveredHint>,
         deadline: Instant,
-    ) -> Result<Vec<Taken>, PeerFailure> {
+    ) -> Result<Vec<HintReceipt>, PeerFailure> {
         let hints = hints.into_iter().map(write_handover).collect();
         let body = request::Body::DeliverHints(DeliverHints { hints });
         match self.ask(to, epoch, body, deadline).await? {
@@ -142,7 +142,7 @@ impl Peers {
     }
 }
 
-fn write_handover(handover: Handover) -> Hint {
+fn write_handover(handover: DeliveredHint) -> Hint {
     Hint {
         key: Some(wire::key_ref(
             &handover.keyspace,
@@ -155,9 +155,9 @@ fn write_handover(handover: Handover) -> Hint {
     }
 }
 
-pub fn read_handover(hint: Hint) -> Result<Handover, FieldRefused> {
+pub fn read_handover(hint: Hint) -> Result<DeliveredHint, FieldRefused> {
     let (keyspace, key, member) = wire::read_key_ref(hint.key)?;
-    Ok(Handover {
+    Ok(DeliveredHint {
         keyspace,
         key,
         member,
@@ -167,23 +167,23 @@ pub fn read_handover(hint: Hint) -> Result<Handover, FieldRefused> {
     })
 }
 
-pub fn write_outcome(taken: Taken) -> HintOutcome {
+pub fn write_outcome(taken: HintReceipt) -> HintOutcome {
     match taken {
-        Taken::Applied => HintOutcome::Applied,
-        Taken::Expired => HintOutcome::Expired,
-        Taken::NotOwner => HintOutcome::NotOwner,
-        Taken::Refused => HintOutcome::Refused,
-        Taken::Failed => HintOutcome::Failed,
+        HintReceipt::Applied => HintOutcome::Applied,
+        HintReceipt::Expired => HintOutcome::Expired,
+        HintReceipt::NotOwner => HintOutcome::NotOwner,
+        HintReceipt::Refused => HintOutcome::Refused,
+        HintReceipt::Failed => HintOutcome::Failed,
     }
 }
 
-fn read_outcome(outcome: HintOutcome) -> Taken {
+fn read_outcome(outcome: HintOutcome) -> HintReceipt {
     match outcome {
-        HintOutcome::Applied => Taken::Applied,
-        HintOutcome::Expired => Taken::Expired,
-        HintOutcome::NotOwner => Taken::NotOwner,
-        HintOutcome::Refused => Taken::Refused,
-        HintOutcome::Failed | HintOutcome::Unspecified => Taken::Failed,
+        HintOutcome::Applied => HintReceipt::Applied,
+        HintOutcome::Expired => HintReceipt::Expired,
+        HintOutcome::NotOwner => HintReceipt::NotOwner,
+        HintOutcome::Refused => HintReceipt::Refused,
+        HintOutcome::Failed | HintOutcome::Unspecified => HintReceipt::Failed,
     }
 }
 
@@ -194,14 +194,14 @@ mod tests {
     #[test]
     fn an_outcome_survives_the_wire() {
         for taken in [
-            Taken::Applied,
-            Taken::Expired,
-            Taken::NotOwner,
-            Taken::Refused,
-            Taken::Failed,
+            HintReceipt::Applied,
+            HintReceipt::Expired,
+            HintReceipt::NotOwner,
+            HintReceipt::Refused,
+            HintReceipt::Failed,
         ] {
             assert_eq!(read_outcome(write_outcome(taken)), taken);
         }
-        assert_eq!(read_outcome(HintOutcome::Unspecified), Taken::Failed);
+        assert_eq!(read_outcome(HintOutcome::Unspecified), HintReceipt::Failed);
     }
 }

@@ -38,7 +38,7 @@ pub mod types_calls;
 pub mod wire;
 
 pub use cluster_name::ClusterName;
-pub use hint_calls::{Grant, Handover, Taken};
+pub use hint_calls::{DeliveredHint, Grant, HintReceipt};
 pub use link::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
 pub use peers::{PeerFailure, Peers};
 pub use quorum_write::{QuorumWrite, Written};

@@ -1,17 +1,21 @@
 //! Which replicas a node holds, and which replicas have to be equal, during moves: pure.
 
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::Held;
+use annulus_replica::replica::HeldPartition;
 use annulus_ring::{Move, MoveId, NodeIndex, PartitionId, Placement, Stage};
 
 use super::fences::Fences;
 
 /// Returns the partitions that a node holds. A node that is leaving a partition no longer holds it at stage CLEANUP, so
 /// that nothing changes the replica while it is deleted.
-pub(super) fn held_by(placement: &Placement, node: NodeIndex, fences: &Fences) -> Vec<Held> {
+pub(super) fn held_by(
+    placement: &Placement,
+    node: NodeIndex,
+    fences: &Fences,
+) -> Vec<HeldPartition> {
     let partitions = placement.partitions_held_by(node);
     let kept = partitions.filter(|partition| !is_given_up(placement, *partition, node));
-    kept.map(|partition| Held {
+    kept.map(|partition| HeldPartition {
         partition,
         fence: fences.of(partition),
         joins: joins(placement, partition, node),
@@ -47,7 +51,7 @@ pub fn comparable(
     placement: &Placement,
     partition: PartitionId,
 ) -> impl Iterator<Item = NodeIndex> + Clone + '_ {
-    let filling = |it: &Move| it.add.filter(|_| it.stage < Stage::Verify);
+    let filling = |mv: &Move| mv.add.filter(|_| mv.stage < Stage::Verify);
     let unfilled = placement.move_of(partition).and_then(filling);
     let targets = placement.write_sets(partition).targets();
     targets.filter(move |node| Some(*node) != unfilled)

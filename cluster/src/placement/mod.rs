@@ -7,7 +7,7 @@
 //! | [`fences`] | the oldest epoch that requests about each partition may have (pure) |
 //! | [`holding`] | which replicas a node holds, and which have to be equal, during moves (pure) |
 //! | [`mod@file`] | the document on disk |
-//! | [`home`] | where the placement is stored durably |
+//! | [`storage`] | where the placement is stored durably |
 //! | `sim_file` | where a simulated node stores it |
 //! | `examples` | placements for tests |
 //! | [`store`] | the current placement, its installation, and waiting for the next one |
@@ -25,16 +25,16 @@ mod fences;
 mod file;
 mod hearsay;
 mod holding;
-mod home;
 #[cfg(feature = "simulation")]
 mod sim_file;
+mod storage;
 mod store;
 
 pub use decision::PlacementRefused;
 pub use file::has_other_owners;
 pub use holding::{comparable, takes_writes};
-pub use home::Home;
-pub(crate) use home::blocking;
 #[cfg(feature = "simulation")]
 pub use sim_file::SimFile;
+pub use storage::PlacementStorage;
+pub(crate) use storage::blocking;
 pub use store::{InUse, InstallError, PlacementStore};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{Held, Replica, ReplicaError};
+use annulus_replica::replica::{HeldPartition, Replica, ReplicaError};
 use annulus_replica::storage::DataDirError;
 use annulus_replica::watched::Watched;
 use annulus_ring::{NodeId, NodeIndex, PartitionId, Placement, RingEpoch};
@@ -17,7 +17,7 @@ use super::fences::Fences;
 use super::file::PlacementFileError;
 use super::hearsay::Hearsay;
 use super::holding;
-use super::home::Home;
+use super::storage::PlacementStorage;
 
 /// The result of an offered placement that was not refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,33 +72,37 @@ pub struct PlacementStore(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     node: NodeId,
-    home: Home,
+    storage: PlacementStorage,
     replica: Replica,
     current: ArcSwapOption<InUse>,
     epoch: Watched<RingEpoch>,
-    acked: Watched<RingEpoch>,
+    acknowledged: Watched<RingEpoch>,
     installing: Mutex<()>,
     hearsay: parking_lot::Mutex<Hearsay>,
 }
 
 impl PlacementStore {
     /// Opens the store of a node, and puts the stored placement in use.
-    pub async fn open(node: NodeId, home: Home, replica: Replica) -> Result<Self, InstallError> {
-        let persisted = home.read().await?;
+    pub async fn open(
+        node: NodeId,
+        storage: PlacementStorage,
+        replica: Replica,
+    ) -> Result<Self, InstallError> {
+        let persisted = storage.read().await?;
         let store = Self(Arc::new(Inner {
             node,
-            home,
+            storage,
             replica,
             current: ArcSwapOption::empty(),
             epoch: Watched::new(RingEpoch(0)),
-            acked: Watched::new(RingEpoch(0)),
+            acknowledged: Watched::new(RingEpoch(0)),
             installing: Mutex::new(()),
             hearsay: parking_lot::Mutex::default(),
         }));
         if let Some(placement) = persisted {
             decision::decide(
                 None,
-                store.0.home.cluster(),
+                store.0.storage.cluster(),
                 &placement,
                 &Hearsay::default(),
             )?;
@@ -125,8 +129,8 @@ impl PlacementStore {
 
     /// Returns the highest acknowledged epoch; 0: none. It is durable, and in partitions that changed at this epoch or
     /// before, nothing is applied here any more that was admitted under an epoch before the change.
-    pub fn acked(&self) -> RingEpoch {
-        self.0.acked.get()
+    pub fn acknowledged(&self) -> RingEpoch {
+        self.0.acknowledged.get()
     }
 
     /// Returns the placement in use. If there is none yet, returns the error for the request that needs it.
@@ -186,7 +190,7 @@ impl PlacementStore {
     async fn install_to_the_end(&self, offered: Placement) -> Result<Installed, InstallError> {
         let _one_at_a_time = self.0.installing.lock().await;
         let held = self.current();
-        let cluster = self.0.home.cluster();
+        let cluster = self.0.storage.cluster();
         let decided = {
             let hearsay = self.0.hearsay.lock();
             decision::decide(held.as_deref(), cluster, &offered, &hearsay)
@@ -211,7 +215,7 @@ impl PlacementStore {
             }
         }
         let placement = Arc::new(offered);
-        self.0.home.write(&placement).await?;
+        self.0.storage.write(&placement).await?;
         self.put_in_use(placement.clone()).await?;
         let epoch = placement.epoch();
         tracing::info!(%epoch, nodes = placement.nodes().len(), "placement installed");
@@ -233,7 +237,7 @@ impl PlacementStore {
             Some(_) if mistake::is_made(Mistake::MintOnNonOwner) => {
                 let every = placement.partitions().ids();
                 every
-                    .map(|partition| Held::since(partition, epoch))
+                    .map(|partition| HeldPartition::since(partition, epoch))
                     .collect()
             }
             Some(index) => holding::held_by(&placement, index, &fences),
@@ -257,7 +261,7 @@ impl PlacementStore {
         let store = self.clone();
         tokio::spawn(async move {
             match store.0.replica.settled().await {
-                Ok(()) => store.0.acked.raise(epoch),
+                Ok(()) => store.0.acknowledged.raise(epoch),
                 Err(error) => tracing::debug!(%epoch, %error, "an epoch is not acknowledged"),
             }
         });
@@ -276,8 +280,10 @@ mod tests {
 
     async fn open(data_dir: Option<&Arc<DataDir>>) -> PlacementStore {
         let node = NodeId(Uuid::from_u128(1));
-        let home = data_dir.map_or(Home::Nowhere, |data_dir| Home::DataDir(data_dir.clone()));
-        PlacementStore::open(node, home, memory_replica())
+        let storage = data_dir.map_or(PlacementStorage::Nowhere, |data_dir| {
+            PlacementStorage::DataDir(data_dir.clone())
+        });
+        PlacementStore::open(node, storage, memory_replica())
             .await
             .unwrap()
     }
@@ -313,7 +319,11 @@ mod tests {
         );
         assert!(store.install(placement_of(4, 1)).await.is_err());
         assert_eq!(store.current().unwrap().epoch(), RingEpoch(2));
-        store.0.acked.wait_for(|acked| acked == RingEpoch(2)).await;
+        store
+            .0
+            .acknowledged
+            .wait_for(|acknowledged| acknowledged == RingEpoch(2))
+            .await;
     }
 
     #[tokio::test]

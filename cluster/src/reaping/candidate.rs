@@ -9,7 +9,7 @@ use crate::peer::NamedTombstone;
 /// Number of consecutive members that cost as much as one key.
 const CHEAPER_TOGETHER: usize = 16;
 
-/// One or more tombstones that are handled together. See the module's description.
+/// One or more tombstones that are handled together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
     keyspace: KeyspaceName,

@@ -40,7 +40,7 @@ struct Part {
     places: Vec<usize>,
 }
 
-/// Answers the reapers of other sites. See the module's description.
+/// Answers the reapers of other sites.
 #[derive(Debug)]
 pub struct ForSites {
     own_name: String,

@@ -19,7 +19,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::phases::{Next, Round, confirm};
+use super::phases::{Next, ReapRound, confirm};
 use crate::peer::NamedTombstone;
 
 const OWNERS: usize = 3;
@@ -63,7 +63,7 @@ struct Life {
     owners: Vec<Owner>,
     messages: Vec<Message>,
     seen: VersionVector,
-    round: Option<(Round, usize)>,
+    round: Option<(ReapRound, usize)>,
     /// Union of the clocks of everything that was removed.
     reaped: VersionVector,
     removals: u32,
@@ -234,7 +234,7 @@ impl Life {
         };
         let vnodes = self.owners.iter().enumerate();
         let vnodes = vnodes.map(|(at, owner)| (node(at), owner.clock.vnode_id()));
-        let round = Round::new(
+        let round = ReapRound::new(
             AT,
             node(0),
             vnodes.collect(),

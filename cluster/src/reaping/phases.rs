@@ -71,7 +71,7 @@ pub(super) fn confirm(count: usize, answers: &[OwnerAnswer]) -> Result<Confirmat
 
 /// Tombstones that all owners have confirmed, and that wait for phase 2.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Round {
+pub(super) struct ReapRound {
     pub(super) partition: PartitionId,
     /// The placement under which they were confirmed.
     pub(super) epoch: RingEpoch,
@@ -95,7 +95,7 @@ pub(super) enum Next {
     Void,
 }
 
-impl Round {
+impl ReapRound {
     /// Creates a round from what these vnodes confirmed. `confirmed_at`: end of phase 1. `settle`: longest time that a
     /// request may take.
     pub(super) fn new(
@@ -191,7 +191,7 @@ mod tests {
         let second = Duration::from_secs(1);
         let vnodes = vec![(node(1), VnodeId(1)), (node(2), VnodeId(2))];
         let at = (PartitionId(0), RingEpoch(4));
-        let round = Round::new(at, node(1), vnodes, Vec::new(), (begin, 60 * second));
+        let round = ReapRound::new(at, node(1), vnodes, Vec::new(), (begin, 60 * second));
         assert_eq!(round.vnodes[1].0, node(1));
         assert_eq!(
             round.next(true, begin + 59 * second),

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::{Key, KeyspaceName};
-use annulus_replica::clock::Clock;
-use annulus_replica::keyspace::{ConflictPolicy, Durability, Keyspace, Keyspaces};
+use annulus_replica::keyspace::{ConflictPolicy, Durability, Keyspace};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{
-    Amount, Finding, KeyAddress, Reclaim, ReclaimStep, Reclaimed, Replica, ScanPage, TombstoneFound,
+    Amount, Finding, KeyAddress, Reclaim, ReclaimStep, Reclaimed, ScanPage, TombstoneFound,
 };
 use annulus_replica::storage::ScanLimit;
 use annulus_replica::storage::key_encoding::Member;
@@ -24,18 +23,14 @@ use tokio_util::sync::CancellationToken;
 use super::candidate::Candidate;
 use super::metrics::ReapingMetrics;
 use super::owners::Owners;
-use super::phases::{Next, Round, confirm};
+use super::phases::{Next, ReapRound, confirm};
 use super::tally::{Blocked, PartitionTally, ReapingStatus, Reason};
 use super::turn;
 use super::unfinished::{Progress, Unfinished};
 use crate::coordinator::Coordinator;
-use crate::hints::Hints;
-use crate::membership::MembershipView;
-use crate::overload::{Allowance, Class, Overload};
+use crate::overload::{BackgroundClass, RateLimiter};
 use crate::parts::NodeParts;
-use crate::peer::{MAX_TOMBSTONES, Peers};
-use crate::placement::PlacementStore;
-use crate::site_notes::SiteNotes;
+use crate::peer::MAX_TOMBSTONES;
 use crate::sites::OtherSites;
 
 /// Most entries, and most of their bytes, in one page of a scan.
@@ -72,7 +67,7 @@ pub struct Pace {
     pub slice: Duration,
 }
 
-/// Removes tombstones and expired values. See the module's description.
+/// Removes tombstones and expired values.
 pub struct Reaper {
     pub(super) parts: NodeParts,
     /// Deletes keys whose members are all removed.
@@ -81,10 +76,10 @@ pub struct Reaper {
     status: ReapingStatus,
     metrics: ReapingMetrics,
     pub(super) sites: OtherSites,
-    rounds: VecDeque<Round>,
+    rounds: VecDeque<ReapRound>,
     unfinished: Unfinished,
-    scanning: Allowance,
-    changing: Allowance,
+    scanning: RateLimiter,
+    changing: RateLimiter,
 }
 
 impl fmt::Debug for Reaper {
@@ -124,8 +119,8 @@ impl Reaper {
             sites: OtherSites::default(),
             rounds: VecDeque::new(),
             unfinished: Unfinished::default(),
-            scanning: Allowance::new(pace.scan_bytes_per_second, SAVES, now),
-            changing: Allowance::new(pace.keys_per_second, SAVES, now),
+            scanning: RateLimiter::new(pace.scan_bytes_per_second, SAVES, now),
+            changing: RateLimiter::new(pace.keys_per_second, SAVES, now),
             parts: parts.clone(),
             coordinator,
             pace,
@@ -263,7 +258,7 @@ impl Reaper {
             if scan.place == 0 && scan.blocked.is_none() {
                 self.delete_emptied(&emptied).await;
             }
-            let share = self.parts.overload.share(Class::Scrub);
+            let share = self.parts.overload.share(BackgroundClass::Scrub);
             let now = self.parts.clock.now();
             changing += now.saturating_duration_since(begun);
             self.scanning.spend(bytes as u64, share, now);
@@ -465,7 +460,7 @@ impl Reaper {
         let confirmed = found.confirmed.iter().map(|at| &gathered[*at]);
         let (shared, own): (Vec<_>, Vec<_>) = confirmed.partition(|it| self.may_be_shared(it));
         let [own, mut with_sites] = [&own, &shared].map(|candidates| {
-            Round::new(
+            ReapRound::new(
                 (scan.partition, placement.epoch()),
                 self.parts.placement.node(),
                 found.vnodes.clone(),
@@ -536,7 +531,7 @@ impl Reaper {
         }
     }
 
-    async fn remove(&mut self, placement: &Placement, mut round: Round) {
+    async fn remove(&mut self, placement: &Placement, mut round: ReapRound) {
         let owners = self.owners();
         let hints = owners.check_hints(placement, round.partition, &round.tombstones);
         if let Err(blocked) = hints.await {

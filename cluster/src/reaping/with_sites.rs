@@ -4,7 +4,7 @@
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::Placement;
 
-use super::phases::Round;
+use super::phases::ReapRound;
 use super::reaper::Reaper;
 use super::site_phases::{pause, verdict, verdict_of};
 use super::tally::Blocked;
@@ -19,7 +19,7 @@ impl Reaper {
     pub(super) async fn confirm_at_sites(
         &mut self,
         placement: &Placement,
-        round: &mut Round,
+        round: &mut ReapRound,
     ) -> Vec<Result<(), Blocked>> {
         let asked = std::mem::take(&mut round.tombstones);
         if let Err(blocked) = self.owners().members_name_same_sites(placement).await {
@@ -61,7 +61,7 @@ impl Reaper {
     }
 
     /// Carries out phase 2 at the other sites. The round keeps the tombstones that are gone at all of them.
-    pub(super) async fn remove_at_sites(&mut self, round: &mut Round) {
+    pub(super) async fn remove_at_sites(&mut self, round: &mut ReapRound) {
         let receipts = std::mem::take(&mut round.receipts);
         let named = (&round.tombstones[..], &*self.parts.keyspaces);
         let mut gone = self.sites.remove(receipts, named).await.into_iter();

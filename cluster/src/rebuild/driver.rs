@@ -4,19 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::Clock;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::{Origin, Rebuilding, Replica, ReplicaError, Unsound, owners_needed};
+use annulus_replica::replica::{Origin, Rebuilding, ReplicaError, UnsoundVnode, owners_needed};
 use annulus_ring::{NodeId, PartitionId, Placement};
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{Copy, Pulled, Puller, RebuildMetrics, RebuildOptions};
-use crate::overload::{Class, Pacer};
+use super::{CopyFetcher, CopyId, Fetched, RebuildMetrics, RebuildOptions};
+use crate::overload::{BackgroundClass, Pacer};
 use crate::parts::NodeParts;
-use crate::peer::Peers;
-use crate::placement::PlacementStore;
 
 /// Most vnodes of a lost disk that are without their data at a time. The others serve their undamaged data meanwhile.
 const MOST_GIVEN_UP: usize = 16;
@@ -39,7 +33,7 @@ pub struct Rebuilder {
 
 /// A vnode that is being rebuilt, under one placement.
 struct Job {
-    copy: Copy,
+    copy: CopyId,
     /// The partition's other owners.
     others: Vec<NodeId>,
 }
@@ -48,7 +42,11 @@ impl Rebuilder {
     /// Creates a rebuilder.
     pub fn new(parts: &NodeParts, options: RebuildOptions, metrics: RebuildMetrics) -> Self {
         Self {
-            pace: parts.pacer(Class::Stream, options.bytes_per_second, Duration::ZERO),
+            pace: parts.pacer(
+                BackgroundClass::Stream,
+                options.bytes_per_second,
+                Duration::ZERO,
+            ),
             lost_at: BTreeMap::new(),
             given_up: BTreeSet::new(),
             distrusts_disk: false,
@@ -77,7 +75,7 @@ impl Rebuilder {
     /// more.
     async fn mend_all(&mut self) -> bool {
         let mut unsound = self.parts.replica.unsound();
-        let count = |vnodes: &[Unsound]| i64::try_from(vnodes.len()).unwrap_or(i64::MAX);
+        let count = |vnodes: &[UnsoundVnode]| i64::try_from(vnodes.len()).unwrap_or(i64::MAX);
         self.metrics.unsound.set(count(&unsound));
         let Some(placement) = self.parts.placement.current() else {
             return false; // its coming wakes us up
@@ -98,14 +96,14 @@ impl Rebuilder {
 
     /// Returns whether so many vnodes are damaged that the disk counts as lost from now on. Vnodes without enough other
     /// owners are not counted, since they can't give up their data.
-    fn loses_disk(&mut self, placement: &Arc<Placement>, unsound: &[Unsound]) -> bool {
+    fn loses_disk(&mut self, placement: &Arc<Placement>, unsound: &[UnsoundVnode]) -> bool {
         self.distrusts_disk &= !unsound.is_empty();
         let is_unsound =
             |given_up: &PartitionId| unsound.iter().any(|it| it.partition == *given_up);
         self.given_up.retain(is_unsound);
         let met_damage =
-            |vnode: &&Unsound| vnode.is_damaged || self.given_up.contains(&vnode.partition);
-        let is_held_elsewhere = |vnode: &&Unsound| {
+            |vnode: &&UnsoundVnode| vnode.is_damaged || self.given_up.contains(&vnode.partition);
+        let is_held_elsewhere = |vnode: &&UnsoundVnode| {
             let others = self.job(placement, vnode).map_or(0, |job| job.others.len());
             others >= owners_needed(others)
         };
@@ -124,7 +122,7 @@ impl Rebuilder {
     }
 
     /// Makes one attempt to rebuild a vnode. Returns whether nothing is left to do for it.
-    async fn mend(&mut self, placement: &Arc<Placement>, vnode: Unsound) -> bool {
+    async fn mend(&mut self, placement: &Arc<Placement>, vnode: UnsoundVnode) -> bool {
         let Some(job) = self.job(placement, &vnode) else {
             return true;
         };
@@ -148,7 +146,7 @@ impl Rebuilder {
 
     /// Returns the job of rebuilding a vnode; `None`: it is not for this node to do. Owners rebuild their replicas, and
     /// so does a node that is leaving the partition, until the others have everything that it had.
-    fn job(&self, placement: &Arc<Placement>, vnode: &Unsound) -> Option<Job> {
+    fn job(&self, placement: &Arc<Placement>, vnode: &UnsoundVnode) -> Option<Job> {
         let own = self.parts.placement.own_index(placement)?;
         let owners = placement.owners(vnode.partition);
         let it = placement.move_of(vnode.partition);
@@ -158,7 +156,7 @@ impl Rebuilder {
         }
         let others = owners.iter().filter(|owner| **owner != own);
         Some(Job {
-            copy: Copy {
+            copy: CopyId {
                 placement: placement.clone(),
                 partition: vnode.partition,
                 incarnation: vnode.incarnation,
@@ -221,7 +219,10 @@ impl Rebuilder {
     async fn serving_others(&self, job: &Job) -> usize {
         let mut serving = 0;
         for other in &job.others {
-            let who = self.puller().ask_for_page(&job.copy, *other, None, 0).await;
+            let who = self
+                .fetcher()
+                .ask_for_page(&job.copy, *other, None, 0)
+                .await;
             serving += usize::from(who.is_ok_and(|who| who.serving));
         }
         serving
@@ -242,9 +243,9 @@ impl Rebuilder {
         now >= seen.1 + self.options.longest_request
     }
 
-    fn puller(&self) -> Puller<'_> {
+    fn fetcher(&self) -> CopyFetcher<'_> {
         let parts = &self.parts;
-        Puller {
+        CopyFetcher {
             replica: &parts.replica,
             peers: &parts.peers,
             keyspaces: &parts.keyspaces,
@@ -255,10 +256,10 @@ impl Rebuilder {
     }
 
     async fn fill(&mut self, job: &Job, mut rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
-        let (puller, copy) = (self.puller(), &job.copy);
+        let (fetcher, copy) = (self.fetcher(), &job.copy);
         for other in &job.others {
-            let pulled = puller.pull(copy, *other, &mut rebuilding, &self.pace);
-            if let Pulled::Part(why) = pulled.await? {
+            let fetched = fetcher.fetch(copy, *other, &mut rebuilding, &self.pace);
+            if let Fetched::Part(why) = fetched.await? {
                 tracing::debug!(partition = %copy.partition, %other, why, "not all was taken");
             }
         }

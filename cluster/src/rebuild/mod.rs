@@ -4,7 +4,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `driver` | rebuilds one vnode after the other, as long as any needs it |
-//! | `pull` | copies another node's states page by page; also used by `moves` |
+//! | `fetch` | copies another node's states page by page; also used by `moves` |
 //! | `spared` | checks whether the other owners have everything that a damaged database holds |
 //!
 //! When a replica is complete is decided in `replica::rebuilding` (pure); the changes on disk are in `replica::stage`.
@@ -18,12 +18,13 @@
 //! - nothing is copied from other owners before every request has ended that may have relied on the lost data: its
 //!   writes are then on the other owners, or were never acknowledged;
 //! - a page counts as copied once its states are merged and in the log;
-//! - copying gives way to this node's clients ([`Class::Stream`](crate::overload::Class)), but never stops entirely.
+//! - copying gives way to this node's clients ([`BackgroundClass::Stream`](crate::overload::BackgroundClass)), but
+//!   never stops entirely.
 //!
 //! Leaves to others: detecting damage (`replica`), lost databases (`storage::lost_database`).
 
 mod driver;
-mod pull;
+mod fetch;
 mod spared;
 
 use std::sync::Arc;
@@ -33,10 +34,9 @@ use annulus_replica::metrics;
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::{Registry, Unit};
 
 pub use driver::Rebuilder;
-pub use pull::{Pulled, Puller};
+pub use fetch::{CopyFetcher, Fetched};
 pub use spared::OtherCopies;
 
 /// Settings for rebuilding vnodes.
@@ -56,7 +56,7 @@ pub struct RebuildOptions {
 
 /// A replica that is being filled, under one placement.
 #[derive(Debug, Clone)]
-pub struct Copy {
+pub struct CopyId {
     pub placement: Arc<Placement>,
     pub partition: PartitionId,
     pub incarnation: u64,

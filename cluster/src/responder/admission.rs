@@ -76,8 +76,8 @@ impl Responder {
             let it = held.move_of(partition)?;
             Some(it.since)
         });
-        let acked = self.placement().acked();
-        request.session.is_empty() || since.is_none_or(|since| acked >= since)
+        let acknowledged = self.placement().acknowledged();
+        request.session.is_empty() || since.is_none_or(|since| acknowledged >= since)
     }
 
     /// Returns whether the placement in use admits a request whose answer is sent now.

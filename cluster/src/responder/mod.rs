@@ -40,13 +40,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::agreement::Agreement;
 use crate::coordinator::{Coordinator, MOST_TOGETHER, Said};
-use crate::disk_pace::DiskStanding;
 use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::moves::MovePace;
 use crate::parts::NodeParts;
 use crate::peer::{QuorumWrite, wire};
 use crate::placement::{InstallError, PlacementRefused, PlacementStore};
+use crate::slow_disk::DiskStanding;
 
 /// Most writes that this node coordinates at a time on behalf of other nodes. More are refused at once. These writes
 /// wait for other nodes themselves, so they must never hold up the merges that others wait for.
@@ -427,7 +427,7 @@ impl Responder {
     }
 
     fn gossip(&self, gossip: &Gossip) -> Result<reply::Body, Box<PeerError>> {
-        let reply = self.0.membership.told(gossip).map_err(refused)?;
+        let reply = self.0.membership.on_gossip(gossip).map_err(refused)?;
         Ok(reply::Body::Gossip(reply))
     }
 

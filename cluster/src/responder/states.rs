@@ -56,8 +56,8 @@ impl Responder {
         partition: PartitionId,
     ) -> Result<(), RequestError> {
         let it = placement.move_of(partition);
-        let acked = self.0.placement.acked();
-        let is_settled = it.is_some_and(|it| it.stage >= Stage::Stream && acked >= it.since);
+        let acknowledged = self.0.placement.acknowledged();
+        let is_settled = it.is_some_and(|it| it.stage >= Stage::Stream && acknowledged >= it.since);
         if is_settled || mistake::is_made(Mistake::SnapshotBeforeBarrier) {
             return Ok(());
         }

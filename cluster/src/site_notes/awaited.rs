@@ -29,7 +29,7 @@ pub struct Awaited {
     pub held: oneshot::Sender<Result<(), String>>,
 }
 
-/// The states that wait to be sent to one site. See the module's description.
+/// The states that wait to be sent to one site.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedQueue {
     states: VecDeque<Awaited>,

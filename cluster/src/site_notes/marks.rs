@@ -18,7 +18,7 @@ struct Mark {
     since: Instant,
 }
 
-/// The marked partitions for one site. See the module's description.
+/// The marked partitions for one site.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     marks: BTreeMap<PartitionId, Mark>,

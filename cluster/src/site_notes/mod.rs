@@ -54,7 +54,7 @@ use self::marks::Marks;
 use self::notes::Notes;
 pub use self::notes::Sent;
 use self::refused::Refused;
-pub use self::standing::{Group, Obstacle, Standing, same_group};
+pub use self::standing::{Group, Obstacle, SiteState, same_group};
 
 /// Time from the reading of a state until no other site merges it any more. The pause of reaping covers it.
 pub const STATE_LIFETIME: Duration = Duration::from_secs(15);
@@ -87,7 +87,7 @@ pub struct SiteLacks {
     marks: Mutex<Marks>,
     refused: Mutex<Refused>,
     filled: Mutex<Filled>,
-    standing: Mutex<Standing>,
+    standing: Mutex<SiteState>,
     unreached_since: Mutex<Option<Instant>>,
     noted: Notify,
     awaited: Mutex<AwaitedQueue>,

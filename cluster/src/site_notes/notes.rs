@@ -42,7 +42,7 @@ struct Note {
     refusals: u32,
 }
 
-/// The notes for one site. See the module's description.
+/// The notes for one site.
 #[derive(Debug)]
 pub(super) struct Notes {
     most_bytes: usize,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use annulus_proto::model::KeyspaceName;
 use annulus_ring::PartitionId;
 
-/// The keyspaces that one site does not accept. See the module's description.
+/// The keyspaces that one site does not accept.
 #[derive(Debug, Default)]
 pub(super) struct Refused {
     /// Each keyspace, with the partitions in which data of it was found meanwhile.

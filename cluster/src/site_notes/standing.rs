@@ -32,15 +32,15 @@ pub enum Obstacle {
     Replaced,
 }
 
-/// What is known of one site. See the module's description.
+/// What is known of one site.
 #[derive(Debug, Default)]
-pub struct Standing {
+pub struct SiteState {
     clusters: BTreeSet<String>,
     /// What follows from the sites that it last named; `None`: it has not answered yet.
     named: Option<Result<(), Obstacle>>,
 }
 
-impl Standing {
+impl SiteState {
     /// Notes that a cluster has called or answered under the site's name. An empty id says nothing.
     pub fn met(&mut self, cluster: &str) {
         if !cluster.is_empty() && self.clusters.len() < MOST_CLUSTERS {
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn only_a_site_that_names_the_same_sites_is_no_obstacle() {
-        let mut standing = Standing::default();
+        let mut standing = SiteState::default();
         assert_eq!(standing.obstacle(), Some(Obstacle::Away));
         for (theirs, obstacle) in [
             ("", Some(Obstacle::TooOld)),
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_second_cluster_under_one_name_is_not_forgotten() {
-        let mut standing = Standing::default();
+        let mut standing = SiteState::default();
         standing.names(&names("ab"), &names("ab"));
         for cluster in ["first", "", "first"] {
             standing.met(cluster);

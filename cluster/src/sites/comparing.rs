@@ -27,7 +27,7 @@ use super::link::{LONGEST_READING, MOST_BYTES};
 use super::record::{record, shared_keyspace};
 use super::way::{Check, Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
-use crate::overload::{Allowance, Class};
+use crate::overload::{BackgroundClass, RateLimiter};
 use crate::site_notes::{Obstacle, SiteLacks};
 
 /// Time between two checks which partitions are due.
@@ -53,7 +53,7 @@ type Named = (KeyAddress, RecordDigest);
 /// The partition of a record that the site did not accept, and the reason.
 type Refusal = (PartitionId, String);
 
-/// Compares this node's replicas with one site. See the module's description.
+/// Compares this node's replicas with one site.
 pub(super) struct Comparer {
     parts: SitesParts,
     site: Arc<SiteLacks>,
@@ -71,7 +71,7 @@ pub(super) struct Comparer {
     unwitnessed_start_ms: Option<u64>,
     /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
     logged: Option<Obstacle>,
-    sending: Allowance,
+    sending: RateLimiter,
 }
 
 impl Comparer {
@@ -93,7 +93,7 @@ impl Comparer {
             cluster: String::new(),
             unwitnessed_start_ms: None,
             logged: None,
-            sending: Allowance::new(rate, SAVES, now),
+            sending: RateLimiter::new(rate, SAVES, now),
         }
     }
 
@@ -433,7 +433,7 @@ impl Comparer {
     }
 
     async fn pay(&mut self, bytes: usize) {
-        let share = self.parts.node.overload.share(Class::AntiEntropy);
+        let share = self.parts.node.overload.share(BackgroundClass::AntiEntropy);
         let now = self.parts.node.clock.now();
         self.sending.spend(bytes as u64, share, now);
         sleep(self.sending.owed(now)).await;

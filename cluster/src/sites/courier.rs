@@ -11,7 +11,7 @@ use super::record::record;
 use super::way::{Way, WayError};
 use crate::site_notes::{Awaited, STATE_LIFETIME, SiteLacks};
 
-/// One of several couriers for a site. See the module's description.
+/// One of several couriers for a site.
 pub(super) struct Courier {
     parts: SitesParts,
     site: Arc<SiteLacks>,

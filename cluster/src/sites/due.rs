@@ -43,7 +43,7 @@ pub(super) struct Begun {
     pub(super) has_refusals: bool,
 }
 
-/// The results of comparisons with one site. See the module's description.
+/// The results of comparisons with one site.
 #[derive(Debug, Default)]
 pub(super) struct Due {
     /// Partitions of which the site has all but what has changed since, and when they were compared as a whole.

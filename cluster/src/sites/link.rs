@@ -27,7 +27,7 @@ const OWN_PAUSE: Duration = Duration::from_secs(1);
 
 const _: () = assert!(MOST_KEYS <= MOST_RECORDS);
 
-/// One of several links to a site. See the module's description.
+/// One of several links to a site.
 pub(super) struct Link {
     parts: SitesParts,
     site: Arc<SiteLacks>,

@@ -112,7 +112,7 @@ impl Connected {
     }
 }
 
-/// One connection to another site, which is replaced when necessary. See the module's description.
+/// One connection to another site, which is replaced when necessary.
 pub(super) struct Way {
     site: Arc<SiteLacks>,
     own_name: String,

@@ -21,7 +21,7 @@ const LEAST_SAMPLES: u64 = 100;
 const LEAST_LONG_SAMPLES: u64 = 5;
 const VERY_LONG: Duration = Duration::from_millis(200);
 
-/// Counts of recent durations by size: see the module.
+/// Counts of recent durations by size.
 #[derive(Debug, Clone)]
 pub(super) struct Window {
     began: Instant,

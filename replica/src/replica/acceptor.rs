@@ -40,7 +40,7 @@ pub struct Overtaken {
     pub round: u64,
 }
 
-/// The promises of one vnode: see the module.
+/// The promises of one vnode.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Promises {
     /// Rounds below this are refused for every key.

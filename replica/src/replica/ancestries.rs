@@ -22,7 +22,7 @@ const MOST_BYTES: usize = 4 << 20;
 /// Largest values that are remembered, in bytes: one large value must not displace all others.
 const LARGEST: usize = 64 << 10;
 
-/// The remembered writes: see the module.
+/// What the last writes of keys began with.
 #[derive(Debug, Default)]
 pub(super) struct Ancestries(Mutex<Inner>);
 

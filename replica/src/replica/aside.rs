@@ -15,12 +15,12 @@ use crate::storage::{Engine, EngineError, Space};
 
 /// The records that such work may read and change. It must read first: if it fails after a change, that change stays
 /// in the group.
-pub struct AsideRecords<'group> {
+pub struct SideRecords<'group> {
     pub(super) engine: &'group dyn Engine,
     pub(super) batch: &'group mut CommitBatch,
 }
 
-impl AsideRecords<'_> {
+impl SideRecords<'_> {
     /// Returns a record as the earlier operations left it.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.batch.aside(self.engine, space, key)
@@ -37,7 +37,7 @@ impl AsideRecords<'_> {
     }
 }
 
-type Work = Box<dyn FnOnce(&mut AsideRecords<'_>) -> Result<(), ReplicaError> + Send>;
+type Work = Box<dyn FnOnce(&mut SideRecords<'_>) -> Result<(), ReplicaError> + Send>;
 
 /// Work that waits in the committer's queue.
 pub(super) struct Aside {

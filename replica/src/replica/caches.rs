@@ -24,7 +24,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::address::KeyAddress;
-use super::aside::{Aside, AsideRecords};
+use super::aside::{Aside, SideRecords};
 use super::committer::Operation;
 use super::damage::decode_read;
 use super::error::ReplicaError;
@@ -114,7 +114,7 @@ impl Caches {
     }
 
     /// Stores the number of written bytes for the next start, at a clean stop.
-    pub(super) fn last_words(&self, batch: &mut Batch) {
+    pub(super) fn shutdown_batch(&self, batch: &mut Batch) {
         let written = self.place();
         if written > 0 {
             batch.put(Space::Meta, KEY, written.to_le_bytes().to_vec());
@@ -239,7 +239,7 @@ impl Replica {
             return;
         }
         let (bytes, stored, held) = (held.len(), stored.clone(), held.clone());
-        let work = move |records: &mut AsideRecords<'_>| write_again(records, stored, &held);
+        let work = move |records: &mut SideRecords<'_>| write_again(records, stored, &held);
         let aside = Aside {
             bytes,
             grows: true,
@@ -255,7 +255,7 @@ impl Replica {
 
 /// Writes a cache record again if it is still the key's latest.
 fn write_again(
-    records: &mut AsideRecords<'_>,
+    records: &mut SideRecords<'_>,
     stored: Bytes,
     seen: &Bytes,
 ) -> Result<(), ReplicaError> {
@@ -295,7 +295,7 @@ mod tests {
         batch.put(Space::Data, &b"\0\x01key"[..], &b"record"[..]);
         let caches = Caches::load(&engine, true).unwrap();
         caches.wrote(7);
-        caches.last_words(&mut batch);
+        caches.shutdown_batch(&mut batch);
         engine.write(&batch, Persistence::Synced).unwrap();
         let held = |space| engine.get(space, b"\0\x01key").unwrap().is_some();
         assert_eq!(Caches::load(&engine, true).unwrap().place(), 7);

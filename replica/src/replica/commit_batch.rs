@@ -204,7 +204,7 @@ impl LogWrite {
     }
 }
 
-/// The contents of one group commit: see the module.
+/// The contents of one group commit.
 #[derive(Default)]
 pub(super) struct CommitBatch {
     pub(super) synced: LogWrite,

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::ancestries::Ancestries;
-use super::aside::{Aside, AsideRecords};
+use super::aside::{Aside, SideRecords};
 use super::caches::Caches;
 use super::changed_leaves::LeafWatch;
 use super::commit_batch::{CommitBatch, LogWrite, Waiter};
@@ -175,7 +175,7 @@ impl Operation {
     }
 }
 
-/// The committer: see the module.
+/// Applies the operations of some partitions in order, and writes them to the log in groups.
 pub(super) struct Committer {
     pub(super) queue: Arc<BoundedQueue<Operation>>,
     pub(super) engine: Arc<dyn Engine>,
@@ -378,7 +378,7 @@ impl Committer {
             self.check_room(self.clock.now(), Room::NoBackground)?;
         }
         let engine = self.engine.as_ref();
-        (aside.work)(&mut AsideRecords { engine, batch })
+        (aside.work)(&mut SideRecords { engine, batch })
     }
 
     fn change(

@@ -17,7 +17,7 @@ pub(super) fn sound<T>(vnode: &Vnode, done: Result<T, ReplicaError>) -> Result<T
         && !error.is_retryable()
     {
         tracing::error!(%partition, %error, "vnode is to be rebuilt");
-        vnode.distrust();
+        vnode.mark_for_rebuild();
     }
     done
 }

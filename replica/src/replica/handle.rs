@@ -44,9 +44,9 @@ use super::damage::{damaged, intact};
 use super::error::ReplicaError;
 use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
-use super::operation::{DigestPage, Held, KeyDigest, Merge, Merged, Minted, Write};
+use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Write};
 use super::record;
-use super::stage::Founding;
+use super::stage::DatabaseCondition;
 use super::stored_tree;
 use super::tombstones::TombstoneRule;
 use super::unsettled::Unsettled;
@@ -218,11 +218,11 @@ impl Replica {
             operation: "start a storage thread",
             detail: error.to_string(),
         };
-        let founding = Founding {
+        let database = DatabaseCondition {
             data_lost: recovered.data_lost,
             has_leftovers: recovery::had_gaps(engine.as_ref())?,
         };
-        let vnodes = Vnodes::load(engine.as_ref(), recovered.clean, founding)?;
+        let vnodes = Vnodes::load(engine.as_ref(), recovered.clean, database)?;
         // For an empty database this notes that it has trees. Data without trees gets them once the placement is
         // known.
         stored_tree::are_kept(engine.as_ref())?;
@@ -291,13 +291,17 @@ impl Replica {
         epoch: RingEpoch,
     ) -> Result<(), ReplicaError> {
         let held = partitions.into_iter();
-        let held = held.map(|partition| Held::since(partition, epoch));
+        let held = held.map(|partition| HeldPartition::since(partition, epoch));
         self.hold(held.collect(), epoch).await
     }
 
     /// Makes this node hold exactly these partitions, as the placement of that epoch says, and raises their fences.
     /// The records of new vnodes are on disk when this returns; replicas for owners that are joining start empty.
-    pub async fn hold(&self, held: Vec<Held>, epoch: RingEpoch) -> Result<(), ReplicaError> {
+    pub async fn hold(
+        &self,
+        held: Vec<HeldPartition>,
+        epoch: RingEpoch,
+    ) -> Result<(), ReplicaError> {
         let shared = self.shared.clone();
         let owned = self.on_disk(move || {
             let (engine, randomness) = (shared.engine.as_ref(), shared.randomness.as_ref());

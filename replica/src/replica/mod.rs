@@ -86,7 +86,7 @@ mod tests;
 #[cfg(any(test, feature = "simulation"))]
 pub use acceptor::Promises;
 pub use address::KeyAddress;
-pub use aside::AsideRecords;
+pub use aside::SideRecords;
 pub use changed_leaves::{ChangedLeaves, Sweep, TakenLeaves};
 pub use crowds::Crowd;
 pub use deleted::Amount;
@@ -95,8 +95,8 @@ pub use handle::SlicesWanted;
 pub use handle::{HeadsWanted, Replica, ReplicaOptions, VnodeIds};
 pub use handle::{MemberKnown, MembersPage, MembersWanted};
 pub use operation::{
-    DigestPage, Durable, Held, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage, StoredState,
-    Unsound, VnodeStatus, Write,
+    DigestPage, Durable, HeldPartition, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage,
+    StoredState, UnsoundVnode, VnodeStatus, Write,
 };
 pub use rebuilding::{Origin, Page, Rebuilding, Source, owners_needed};
 #[cfg(feature = "simulation")]

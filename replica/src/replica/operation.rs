@@ -20,7 +20,7 @@ use crate::storage::key_encoding::Member;
 
 /// A partition of which this node holds a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldPartition {
     /// The partition.
     pub partition: PartitionId,
     /// The lowest ring epoch that is served; requests that were admitted under an older one are refused.
@@ -30,7 +30,7 @@ pub struct Held {
     pub joins: Option<MoveId>,
 }
 
-impl Held {
+impl HeldPartition {
     /// Describes a partition that this node owns, with its fence at that epoch.
     pub fn since(partition: PartitionId, fence: RingEpoch) -> Self {
         let joins = None;
@@ -164,7 +164,7 @@ pub struct VnodeStatus {
 
 /// A vnode that is damaged or not completely filled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unsound {
+pub struct UnsoundVnode {
     /// The partition.
     pub partition: PartitionId,
     /// The vnode's incarnation. Decisions that were made for an earlier one are refused.
@@ -175,7 +175,7 @@ pub struct Unsound {
     pub rebuilding: Option<Rebuilding>,
 }
 
-impl Unsound {
+impl UnsoundVnode {
     /// Returns whether the vnode once had all of its keys. One that was created for a partition move or for a new
     /// owner had not.
     pub fn had_all_keys(&self) -> bool {

@@ -63,7 +63,7 @@ pub(super) enum StageChange {
 
 /// The condition of the database, which decides how new vnodes must be filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Founding {
+pub(super) struct DatabaseCondition {
     /// Whether this database was created after an earlier one of the same node was lost.
     pub(super) data_lost: bool,
     /// Whether the records of some vnodes may be lost, but not their data. That data may be all that is left of a
@@ -71,7 +71,7 @@ pub(super) struct Founding {
     pub(super) has_leftovers: bool,
 }
 
-impl Founding {
+impl DatabaseCondition {
     /// Returns why a vnode that is created at this epoch must be filled; `None`: it lacks nothing, because the ring
     /// begins. `joins`: it is created for a partition move.
     pub(super) fn origin(self, epoch: RingEpoch, joins: bool) -> Option<Origin> {
@@ -89,7 +89,7 @@ impl Founding {
 
 /// A vnode that is being created.
 #[derive(Debug, Clone)]
-pub(super) struct Newcomer {
+pub(super) struct NewVnode {
     pub(super) partition: PartitionId,
     /// Why it must be filled, and the progress; `None`: it is complete.
     pub(super) rebuilding: Option<Rebuilding>,
@@ -101,17 +101,17 @@ pub(super) struct Newcomer {
 /// their own records are written: with only its own record, a vnode would count as complete.
 pub(super) fn found(
     engine: &dyn Engine,
-    founding: Founding,
-    made: &[Newcomer],
+    database: DatabaseCondition,
+    made: &[NewVnode],
 ) -> Result<(), EngineError> {
     let mut batch = Batch::new();
-    for newcomer in made {
-        let partition = newcomer.partition;
-        if let Some(rebuilding) = &newcomer.rebuilding {
+    for new_vnode in made {
+        let partition = new_vnode.partition;
+        if let Some(rebuilding) = &new_vnode.rebuilding {
             put(&mut batch, partition, rebuilding);
         }
-        if let Some(joined) = newcomer.joined {
-            if founding.has_leftovers {
+        if let Some(joined) = new_vnode.joined {
+            if database.has_leftovers {
                 // The move's sources have all of the data, without keys that were deleted since.
                 let range = key_encoding::partition_range(partition);
                 delete_range(&mut batch, Space::Data, &range);
@@ -168,7 +168,7 @@ pub(super) fn make(
         StageChange::Doubt {
             vnode_id,
             rebuilding,
-        } => begin_again(engine, vnode, Batch::new(), (vnode_id, rebuilding)),
+        } => reset_for_rebuild(engine, vnode, Batch::new(), (vnode_id, rebuilding)),
         StageChange::Rename(vnode_id) => rename(engine, vnode, vnode_id),
         StageChange::Fill(rebuilding) => {
             let mut batch = Batch::new();
@@ -215,7 +215,7 @@ fn give_up(
     let mut emptied = Batch::new();
     delete_range(&mut emptied, Space::Data, &range);
     delete_range(&mut emptied, Space::Tree, &tree_range(partition));
-    begin_again(engine, vnode, emptied.clone(), (vnode_id, rebuilding))?;
+    reset_for_rebuild(engine, vnode, emptied.clone(), (vnode_id, rebuilding))?;
     // This also removes the damage itself, which a later compaction would find otherwise.
     if let Err(error) = engine.drop_files(Space::Data, &range) {
         tracing::warn!(%partition, %error, "files of a damaged vnode stay");
@@ -227,7 +227,7 @@ fn give_up(
 
 /// Starts a new incarnation of a vnode under a new id. The batch contains the deletion of its data, if it is to be
 /// deleted.
-fn begin_again(
+fn reset_for_rebuild(
     engine: &dyn Engine,
     vnode: &Vnode,
     mut batch: Batch,
@@ -245,7 +245,7 @@ fn begin_again(
         vnode.set_root(SumBlock::default());
         *vnode.deleted() = DeletedKeys::none();
     }
-    vnode.begin_again(clock, rebuilding);
+    vnode.reset_for_rebuild(clock, rebuilding);
     Ok(())
 }
 

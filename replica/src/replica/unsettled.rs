@@ -14,7 +14,7 @@ use super::address::KeyAddress;
 /// Most keys that wait.
 const MOST_KEYS: usize = 4096;
 
-/// The keys that wait for a new agreement: see the module.
+/// The keys that wait for a new agreement.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
     keys: Mutex<BTreeMap<Bytes, KeyAddress>>,

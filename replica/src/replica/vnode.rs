@@ -21,9 +21,9 @@ use self::state::{Damage, VnodeState};
 use super::crowds::Crowds;
 use super::deleted::DeletedKeys;
 use super::error::ReplicaError;
-use super::operation::Held;
+use super::operation::HeldPartition;
 use super::rebuilding::Rebuilding;
-use super::stage::Newcomer;
+use super::stage::NewVnode;
 use super::vnode_record::{leave_out_rule, put_record};
 use crate::mistake::{self, Mistake};
 use crate::storage::{Batch, Engine, EngineError, Persistence, SumBlock};
@@ -78,12 +78,12 @@ impl fmt::Debug for Vnode {
 }
 
 impl Vnode {
-    fn new(newcomer: Newcomer, clock: VnodeClock, node: Arc<OfNode>) -> Arc<Self> {
-        let Newcomer {
+    fn new(new_vnode: NewVnode, clock: VnodeClock, node: Arc<OfNode>) -> Arc<Self> {
+        let NewVnode {
             partition,
             rebuilding,
             joined,
-        } = newcomer;
+        } = new_vnode;
         let state = VnodeState::new(rebuilding);
         Arc::new(Self {
             partition,
@@ -219,7 +219,7 @@ impl Vnode {
     }
 
     /// Marks the vnode for a rebuild, whatever it holds. It happens when the other owners allow it.
-    pub(super) fn distrust(&self) {
+    pub(super) fn mark_for_rebuild(&self) {
         self.note(Damage::Suspected);
     }
 
@@ -240,7 +240,7 @@ impl Vnode {
     }
 
     /// Starts a new incarnation, after the data was dropped or turned out to lack acknowledged writes.
-    pub(super) fn begin_again(&self, clock: VnodeClock, rebuilding: Rebuilding) {
+    pub(super) fn reset_for_rebuild(&self, clock: VnodeClock, rebuilding: Rebuilding) {
         // Whoever sees the new id must see that it is being filled; whoever sees the new incarnation, the new id.
         self.change(|state| state.fill(rebuilding));
         *self.clock.lock() = clock;
@@ -298,7 +298,7 @@ impl Vnode {
 
     /// Returns whether the node joins the partition by a move but has this replica from before, which the move does
     /// not fill.
-    fn is_leftover(&self, held: &Held) -> bool {
+    fn is_leftover(&self, held: &HeldPartition) -> bool {
         held.joins.is_some() && self.joined != held.joins
     }
 

@@ -18,7 +18,7 @@ use crate::storage::io_pool::{IoPool, IoPoolOptions};
 #[cfg(feature = "simulation")]
 use crate::storage::pace::Pace;
 
-/// The threads or tasks that run committers: see the module.
+/// The threads or tasks that run committers.
 pub(super) enum Workers {
     Threads(Mutex<Vec<JoinHandle<()>>>),
     #[cfg(feature = "simulation")]

@@ -26,7 +26,7 @@ pub enum NotQueued<T> {
     Closed(T),
 }
 
-/// The queue: see the module.
+/// A queue that is bounded in items and in bytes.
 #[derive(Debug)]
 pub struct BoundedQueue<T> {
     limit: QueueLimit,

@@ -41,7 +41,7 @@ pub enum IoPoolError {
     Stopped,
 }
 
-/// The thread pool: see the module. Clones share the threads, which end when all clones are dropped or after
+/// Threads for work that waits for the disk. Clones share the threads, which end when all clones are dropped or after
 /// [`IoPool::stop`].
 #[derive(Clone)]
 pub struct IoPool {

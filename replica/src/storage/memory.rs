@@ -19,7 +19,7 @@ type Sorted = BTreeMap<Bytes, Bytes>;
 /// Size limit for caches until another is set, in bytes. Nodes without a disk never set one.
 const CACHE_BYTES: u64 = 64 << 20;
 
-/// The engine in memory: see the module.
+/// The engine in memory.
 #[derive(Debug, Default)]
 pub struct MemoryEngine {
     state: RwLock<State>,

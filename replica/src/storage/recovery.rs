@@ -117,10 +117,14 @@ pub fn settled(engine: &dyn Engine) -> Result<u64, EngineError> {
     })
 }
 
-/// Records a clean end, in one batch with `last_words`. Nothing may be written afterwards.
-pub fn end(engine: &dyn Engine, generation: u64, mut last_words: Batch) -> Result<(), EngineError> {
-    last_words.put(Space::Meta, KEY, encode(generation, CLEAN));
-    engine.write(&last_words, Persistence::Synced)
+/// Records a clean end, in one batch with `shutdown_batch`. Nothing may be written afterwards.
+pub fn end(
+    engine: &dyn Engine,
+    generation: u64,
+    mut shutdown_batch: Batch,
+) -> Result<(), EngineError> {
+    shutdown_batch.put(Space::Meta, KEY, encode(generation, CLEAN));
+    engine.write(&shutdown_batch, Persistence::Synced)
 }
 
 fn encode(generation: u64, end: u8) -> Bytes {

@@ -13,7 +13,7 @@ const FILE: &str = "reserve";
 /// The reserve takes at most this fraction of the disk: one hundredth.
 const DISK_PARTS: u64 = 100;
 
-/// The reserve file: see the module.
+/// The reserve file.
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,

@@ -24,7 +24,7 @@ pub enum StoreError {
     HighWater(#[from] HighWaterError),
 }
 
-/// An open store: see the module.
+/// An open store.
 pub struct Store {
     pub engine: Arc<dyn Engine>,
     pub recovered: Recovered,

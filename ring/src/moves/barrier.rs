@@ -42,23 +42,23 @@ impl Rules {
 /// Returns the nodes whose acknowledgement of the move's stage is missing; empty if the barrier holds.
 pub(crate) fn missing_acks(
     placement: &Placement,
-    it: &Move,
+    mv: &Move,
     evidence: &Evidence,
     rules: Rules,
 ) -> Vec<NodeId> {
     let id_of = |node: NodeIndex| placement.node(node).id;
     let behind = |node: &NodeId| {
-        !evidence.has_acked(*node, it.since) && !evidence.standing(*node).cannot_answer()
+        !evidence.has_acked(*node, mv.since) && !evidence.standing(*node).cannot_answer()
     };
     let needed = |node: &NodeId| {
-        let lost = it.lost && it.remove.map(id_of) == Some(*node);
+        let lost = mv.lost && mv.remove.map(id_of) == Some(*node);
         behind(node) && !lost && !evidence.standing(*node).is_given_up()
     };
-    let mut missing: Vec<NodeId> = it.add.into_iter().chain(it.remove).map(id_of).collect();
+    let mut missing: Vec<NodeId> = mv.add.into_iter().chain(mv.remove).map(id_of).collect();
     missing.retain(needed);
     for (owners, alone) in [
-        (placement.old_owners(it.partition()), it.remove),
-        (placement.new_owners(it.partition()), it.add),
+        (placement.old_owners(mv.partition()), mv.remove),
+        (placement.new_owners(mv.partition()), mv.add),
     ] {
         let left: Vec<NodeId> = owners.iter().map(id_of).filter(behind).collect();
         let unknown = alone

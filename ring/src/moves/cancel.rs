@@ -33,10 +33,10 @@ pub(crate) fn superseded(
 }
 
 /// Whether the move leads to a node that is to have no vnodes, or to an unwanted number of copies.
-fn is_aimless(placement: &Placement, desired: &Desired<'_>, it: &Move) -> bool {
+fn is_aimless(placement: &Placement, desired: &Desired<'_>, mv: &Move) -> bool {
     let wanted = usize::from(desired.replication_factor.get());
-    let owners = placement.new_owners(it.partition()).len();
-    match (it.add, it.remove) {
+    let owners = placement.new_owners(mv.partition()).len();
+    match (mv.add, mv.remove) {
         (Some(add), _) if !desired.takes(placement.node(add).id) => true,
         (Some(_), None) => owners > wanted,
         (None, _) => owners < wanted,

@@ -96,36 +96,36 @@ pub(crate) fn check_moves<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
 }
 
 fn check_move<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
-    it: &Move,
+    mv: &Move,
     around: &Around<'a, R>,
 ) -> Result<(), MoveError> {
-    let id = it.id;
-    if it.partition().at() >= around.partitions {
+    let id = mv.id;
+    if mv.partition().at() >= around.partitions {
         return Err(MoveError::Partition(id));
     }
-    if it.add == it.remove {
+    if mv.add == mv.remove {
         return Err(MoveError::Nodes(id));
     }
     let nodes = around.nodes;
     let stranger = |node: &NodeIndex| node.at() >= nodes;
-    if let Some(node) = it.add.into_iter().chain(it.remove).find(stranger) {
+    if let Some(node) = mv.add.into_iter().chain(mv.remove).find(stranger) {
         return Err(MoveError::UnknownNode { id, node, nodes });
     }
-    let (since, epoch) = (it.since, around.epoch);
+    let (since, epoch) = (mv.since, around.epoch);
     if id.epoch > since || since > epoch {
         return Err(MoveError::Epochs { id, since, epoch });
     }
-    if it.lost && it.remove.is_none() {
+    if mv.lost && mv.remove.is_none() {
         return Err(MoveError::NobodyLost(id));
     }
-    let stage = it.stage;
-    let skipped = (stage == super::Stage::Stream && it.add.is_none())
-        || (stage == super::Stage::Cleanup && it.remove.is_none());
+    let stage = mv.stage;
+    let skipped = (stage == super::Stage::Stream && mv.add.is_none())
+        || (stage == super::Stage::Cleanup && mv.remove.is_none());
     if skipped {
         return Err(MoveError::NoSuchStage { id, stage });
     }
-    let row = (around.row)(it.partition());
-    let (inside, beside) = (it.only_in_row(), it.beside_row());
+    let row = (around.row)(mv.partition());
+    let (inside, beside) = (mv.only_in_row(), mv.beside_row());
     let other_len = row.len() + usize::from(beside.is_some()) - usize::from(inside.is_some());
     let fits = inside.is_none_or(|node| row.contains(&node))
         && beside.is_none_or(|node| !row.contains(&node))

@@ -124,11 +124,11 @@ impl Placement {
         fewest.unwrap_or(self.replication_factor().get())
     }
 
-    fn other_owners(&self, it: &Move) -> OwnerSet<'_> {
+    fn other_owners(&self, mv: &Move) -> OwnerSet<'_> {
         OwnerSet {
-            row: self.owners(it.partition()),
-            without: it.only_in_row(),
-            with: it.beside_row(),
+            row: self.owners(mv.partition()),
+            without: mv.only_in_row(),
+            with: mv.beside_row(),
         }
     }
 

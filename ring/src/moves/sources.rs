@@ -59,9 +59,9 @@ impl SyncSources<'_> {
 
 impl Placement {
     /// Returns the nodes that synchronise in this move: the joining owner, or, without one, each new owner.
-    pub fn syncers(&self, it: &Move) -> impl Iterator<Item = NodeIndex> + Clone + use<'_> {
-        let add = it.add;
-        let new = self.new_owners(it.partition());
+    pub fn syncers(&self, mv: &Move) -> impl Iterator<Item = NodeIndex> + Clone + use<'_> {
+        let add = mv.add;
+        let new = self.new_owners(mv.partition());
         let others = new.iter().filter(move |_| add.is_none());
         add.into_iter().chain(others)
     }
@@ -69,18 +69,18 @@ impl Placement {
     /// Returns the nodes from which one of the [syncers](Placement::syncers) takes its data: the leaver if it lives,
     /// else at least N-W+1 of the old owners that are left. `write_min` is the smallest W for which writes are promised
     /// to outlive a lost disk. There are never more sources required than exist.
-    pub fn sync_sources(&self, it: &Move, syncer: NodeIndex, write_min: u8) -> SyncSources<'_> {
-        if let Some(leaver) = it.remove.filter(|_| !it.lost) {
+    pub fn sync_sources(&self, mv: &Move, syncer: NodeIndex, write_min: u8) -> SyncSources<'_> {
+        if let Some(leaver) = mv.remove.filter(|_| !mv.lost) {
             return SyncSources {
                 among: Among::Leaver(leaver),
                 at_least: 1,
             };
         }
-        let old = self.old_owners(it.partition());
+        let old = self.old_owners(mv.partition());
         let mut sources = SyncSources {
             among: Among::Owners {
                 old,
-                leaver: it.remove,
+                leaver: mv.remove,
                 syncer,
             },
             at_least: 0,

@@ -58,7 +58,7 @@ pub(crate) fn founded(nodes: &[Node], partitions: PartitionCount, factor: u8) ->
 /// Returns a node's report of a move when everything is done that can be. Nodes in `gone` do not answer anybody.
 pub(crate) fn done(
     placement: &Placement,
-    it: &Move,
+    mv: &Move,
     node: NodeId,
     gone: &BTreeSet<NodeId>,
 ) -> MoveReport {
@@ -67,15 +67,15 @@ pub(crate) fn done(
         let ids = nodes.map(|node| placement.node(node).id);
         ids.filter(|id| !gone.contains(id)).collect()
     };
-    let mut report = MoveReport::new(it.id);
-    if placement.syncers(it).any(|syncer| syncer == index) {
-        let sources = ids(&mut placement.sync_sources(it, index, RULES.write_min).iter());
+    let mut report = MoveReport::new(mv.id);
+    if placement.syncers(mv).any(|syncer| syncer == index) {
+        let sources = ids(&mut placement.sync_sources(mv, index, RULES.write_min).iter());
         report.ready = true;
         report.streamed.from.clone_from(&sources);
         report.verified = sources;
     }
-    if it.remove == Some(index) {
-        report.drained = ids(&mut placement.new_owners(it.partition()).iter());
+    if mv.remove == Some(index) {
+        report.drained = ids(&mut placement.new_owners(mv.partition()).iter());
         report.cleaned = true;
     }
     report

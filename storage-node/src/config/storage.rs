@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use annulus_cluster::disk_pace::SlowDiskRules;
 use annulus_cluster::rebuild::RebuildOptions;
+use annulus_cluster::slow_disk::SlowDiskRules;
 use annulus_replica::storage::free_space::FreeSpaceSteps;
 use annulus_replica::storage::{Compaction, RocksOptions};
 use serde::Deserialize;

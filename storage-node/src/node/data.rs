@@ -6,7 +6,7 @@ use annulus_cluster::access::AccessStore;
 use annulus_cluster::agreement::{self, Record};
 use annulus_cluster::hints::{HintMetrics, HintParts, Hints};
 use annulus_cluster::overload::Overload;
-use annulus_cluster::placement::{self, Home, PlacementStore};
+use annulus_cluster::placement::{self, PlacementStorage, PlacementStore};
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
@@ -27,7 +27,7 @@ pub(super) struct Data {
     /// The data directory; `None` in simulations, which have no files.
     pub(super) dir: Option<Arc<DataDir>>,
     /// Where the agreed keyspaces of the ring are stored, and the record that was found there.
-    pub(super) agreed: (agreement::Home, Record),
+    pub(super) agreed: (agreement::VoteStorage, Record),
     pub(super) replica: Replica,
     pub(super) placement: PlacementStore,
     pub(super) access: AccessStore,
@@ -48,7 +48,7 @@ pub(super) async fn open(
 ) -> Result<Data, StartError> {
     let dir = DataDir::open(&config.data_dir, randomness.as_ref()).map_err(data_error)?;
     let dir = Arc::new(dir);
-    let agreed = agreement::Home::DataDir(dir.clone());
+    let agreed = agreement::VoteStorage::DataDir(dir.clone());
     let record = agreed.read().await.map_err(data_error)?;
     let store = match config.storage.engine {
         EngineKind::Memory => Store::in_memory(),
@@ -81,8 +81,8 @@ pub(super) async fn open(
         replica.doubt_disk().await.map_err(data_error)?;
     }
     let node_id = dir.node_id();
-    let home = Home::DataDir(dir.clone());
-    let placement = PlacementStore::open(node_id, home, replica.clone()).await;
+    let storage = PlacementStorage::DataDir(dir.clone());
+    let placement = PlacementStore::open(node_id, storage, replica.clone()).await;
     let placement = placement.map_err(data_error)?;
     let brought = dir.run_for(&config.cluster_name, placement.epoch());
     let brought = brought.map_err(data_error)?;

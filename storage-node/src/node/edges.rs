@@ -7,7 +7,6 @@ use annulus_cluster::access::{Access, Refusals};
 use annulus_cluster::agreement::Agreement;
 use annulus_cluster::antientropy::AntiEntropy;
 use annulus_cluster::coordinator::Coordinator;
-use annulus_cluster::disk_pace::DiskStanding;
 use annulus_cluster::membership::Membership;
 use annulus_cluster::moves::Moves;
 use annulus_cluster::net::Network;
@@ -16,6 +15,7 @@ use annulus_cluster::peer::{ClusterName, TonicTransport};
 use annulus_cluster::placement::PlacementStore;
 use annulus_cluster::reaping::ReapingStatus;
 use annulus_cluster::responder::Responder;
+use annulus_cluster::slow_disk::DiskStanding;
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::watched::Watched;
@@ -347,7 +347,7 @@ fn health(
         placement: core.data.placement.clone(),
         brought: core.data.brought,
         vouches: core.vouches.clone(),
-        keyspaces: core.agreement.shared_keyspaces(),
+        keyspaces: core.parts.keyspaces.clone(),
         phase: phase.clone(),
         reporter,
         ring: core.metrics.ring.clone(),

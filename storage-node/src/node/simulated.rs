@@ -9,7 +9,7 @@ use annulus_cluster::agreement;
 use annulus_cluster::hints::Hints;
 use annulus_cluster::net::{Network, SimulatedNetwork};
 use annulus_cluster::overload::Overload;
-use annulus_cluster::placement::{Home, PlacementStore};
+use annulus_cluster::placement::{PlacementStorage, PlacementStore};
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use super::data::{Data, data_error, hint_parts, replica_options};
 use super::edges::Listeners;
 use super::sites::SitesPort;
-use super::{Background, Node, StartError, Surroundings};
+use super::{Background, Environment, Node, StartError};
 use crate::config::Config;
 use crate::simulation::{Chance, SimClock, SimDisk, SimFile};
 use crate::telemetry::Metrics;
@@ -62,7 +62,7 @@ impl Node {
         let with = (&keyspaces, &background.coordinator);
         let world = (&around, &config);
         let data = open(world, &clock, &randomness, &mut registry, with).await?;
-        let around = Surroundings {
+        let around = Environment {
             clocks,
             randomness,
             network,
@@ -93,12 +93,12 @@ async fn open(
     let replica =
         Replica::start_in_tasks(pace, &options, store, clock, randomness.clone(), registry);
     let replica = replica.map_err(data_error)?;
-    let home = Home::Simulated(around.placement.clone());
-    let placement = PlacementStore::open(around.id, home, replica.clone()).await;
+    let storage = PlacementStorage::Simulated(around.placement.clone());
+    let placement = PlacementStore::open(around.id, storage, replica.clone()).await;
     let overload = Overload::new(config.limits.concurrency(), clock.clone(), registry);
     let parts = hint_parts(config, &replica, (clock, &overload), registry, with);
     let hints = Hints::load(parts);
-    let keyspaces = agreement::Home::Simulated(around.placement.clone());
+    let keyspaces = agreement::VoteStorage::Simulated(around.placement.clone());
     let record = keyspaces.read().await.map_err(data_error)?;
     Ok(Data {
         node_id: around.id,

@@ -9,8 +9,8 @@ use annulus_cluster::sites::{self, OtherSites, OwnTime, SiteMetrics, SitesParts}
 use annulus_tls::SiteCertificates;
 use prometheus_client::registry::Registry;
 
+use super::background_tasks::BackgroundTasks;
 use super::edges::bind;
-use super::upkeep::Upkeep;
 use super::{Background, CERTIFICATES_READ_EVERY, StartError};
 use crate::config::{Config, ConfigError};
 use crate::server::listener::{Door, Listener, Protocol, Stop};
@@ -57,7 +57,7 @@ impl SitesPort {
     /// Returns what is needed to serve their requests (`None` if there are no other sites), and the reaper's connections.
     pub(super) fn serve(
         self,
-        around: &Upkeep<'_>,
+        around: &BackgroundTasks<'_>,
         coordinator: &Coordinator,
         background: &Background,
         registry: &mut Registry,

@@ -15,7 +15,7 @@ use super::layout::{Layout, id_of};
 use super::network::Network;
 use super::observer::Observer;
 use super::sim_clock::SimClock;
-use super::sim_node::{SimNode, Surroundings};
+use super::sim_node::{Environment, SimNode};
 use super::trace::Trace;
 use crate::config::HintLimits;
 
@@ -75,7 +75,7 @@ impl SimCluster {
         let nodes = members + spares;
         let disks = (1..=nodes).map(disk).collect();
         let layout = Layout::with_spares(disks, members, (replicas, is_strong));
-        let around = Surroundings {
+        let around = Environment {
             seed,
             began,
             network: network.clone(),

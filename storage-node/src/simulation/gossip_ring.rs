@@ -287,7 +287,7 @@ impl GossipRing {
                 rumors,
                 deadline,
             } => {
-                let (answer, actions) = gossip.told(name(from), &rumors, now);
+                let (answer, actions) = gossip.on_gossip(name(from), &rumors, now);
                 self.answer(number, (from, run), probe, answer, deadline);
                 actions
             }

@@ -22,17 +22,17 @@ use annulus_cluster::antientropy::{AntiEntropyMetrics, ScrubMetrics, Settings};
 use annulus_cluster::coordinator::{
     Coordinator, CoordinatorMetrics, Found, Get, WriteRequest, Written,
 };
-use annulus_cluster::disk_pace::{Comparer, DiskStanding};
 use annulus_cluster::hints::{Hints, Replayer, ReplayerParts};
 use annulus_cluster::membership::{Membership, MembershipView};
 use annulus_cluster::moves::{MoveMetrics, Moves};
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::Peers;
-use annulus_cluster::placement::{Home, PlacementStore};
+use annulus_cluster::placement::{PlacementStorage, PlacementStore};
 use annulus_cluster::reaping::{Reaper, ReapingMetrics};
 use annulus_cluster::rebuild::{RebuildMetrics, Rebuilder};
 use annulus_cluster::responder::Responder;
 use annulus_cluster::site_notes::SiteNotes;
+use annulus_cluster::slow_disk::{Comparer, DiskStanding};
 use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome, RequestError};
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::entropy::Randomness;
@@ -108,7 +108,7 @@ struct Running {
 }
 
 /// Parts and settings that all nodes of a simulation share.
-pub(super) struct Surroundings {
+pub(super) struct Environment {
     pub(super) seed: u64,
     pub(super) began: Instant,
     pub(super) network: Arc<Network>,
@@ -120,7 +120,7 @@ pub(super) struct Surroundings {
 }
 
 impl SimNode {
-    pub(super) fn new(id: NodeId, name: String, disk: SimDisk, around: &Surroundings) -> Arc<Self> {
+    pub(super) fn new(id: NodeId, name: String, disk: SimDisk, around: &Environment) -> Arc<Self> {
         let clock = Arc::new(SimClock::new(around.began));
         let network = &around.network;
         network.add(id, &name, disk.clone(), clock.clone());
@@ -227,7 +227,7 @@ impl SimNode {
         let randomness: Arc<dyn Randomness> = Arc::new(Chance::new(self.seed, &stream));
         let replica = self.start_replica(&clock, &randomness)?;
         let network_run = self.network.begin_run(self.id);
-        let placement = PlacementStore::open(self.id, Home::Nowhere, replica.clone())
+        let placement = PlacementStore::open(self.id, PlacementStorage::Nowhere, replica.clone())
             .await
             .expect("there is no file that could be damaged");
         let transport = Arc::new(SimTransport {

@@ -1,4 +1,6 @@
-//! Checks that links between the project's own documents lead to existing files.
+//! Checks that links between the project's own documents lead to existing files, and that code which they name is there.
+
+use std::path::Path;
 
 use super::{Finding, Source};
 use crate::cache::root;
@@ -10,21 +12,64 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
     let folder = root().join(source.path.parent().expect("a file has a folder"));
     let mut findings = Vec::new();
     for (at, line) in source.text.lines().enumerate() {
-        for target in targets(line) {
-            let path = target.split('#').next().unwrap_or_default();
-            let is_ours = !path.is_empty() && !path.contains("://") && !path.starts_with("mailto:");
-            if is_ours && !folder.join(path).exists() {
-                findings
-                    .push(source.finding(at + 1, format!("the link to `{target}` leads nowhere")));
-            }
-        }
+        let problems = links(line).filter_map(|(text, target)| problem(&folder, text, target));
+        findings.extend(problems.map(|problem| source.finding(at + 1, problem)));
     }
     findings
 }
 
-/// Returns the targets of all links `[text](target)` in a line.
-fn targets(line: &str) -> impl Iterator<Item = &str> {
-    line.split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split(')').next())
+fn problem(folder: &Path, text: &str, target: &str) -> Option<String> {
+    let path = target.split('#').next().unwrap_or_default();
+    if path.is_empty() || path.contains("://") || path.starts_with("mailto:") {
+        return None;
+    }
+    let file = folder.join(path);
+    if !file.exists() {
+        return Some(format!("the link to `{target}` leads nowhere"));
+    }
+    let name = item(text).filter(|_| file.extension().is_some_and(|kind| kind == "rs"))?;
+    let code = std::fs::read_to_string(file).unwrap_or_default();
+    let is_there = code
+        .split(|letter| !is_in_names(letter))
+        .any(|word| word == name);
+    (!is_there).then(|| format!("`{name}` is not in {path}"))
+}
+
+/// Returns the name of the item that a link's text is: `put` for `` `Edge::put` ``. `None`: it is other text.
+fn item(text: &str) -> Option<&str> {
+    let code = text.strip_prefix('`')?.strip_suffix('`')?;
+    code.rsplit("::")
+        .next()
+        .filter(|name| name.chars().all(is_in_names))
+}
+
+fn is_in_names(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
+}
+
+/// Returns the text and the target of all links `[text](target)` in a line.
+fn links(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pieces = line.split("](");
+    pieces
+        .clone()
+        .zip(pieces.skip(1))
+        .filter_map(|(before, after)| Some((before.rsplit('[').next()?, after.split(')').next()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_names_code_needs_it_in_the_file() {
+        let line =
+            "[`Source::finding`](tidy.rs), [`findin`](tidy.rs), [findin](tidy.rs), [a](no.md)";
+        let folder = root().join("xtask/src");
+        let found = links(line).filter_map(|(text, target)| problem(&folder, text, target));
+        let expected = [
+            "`findin` is not in tidy.rs",
+            "the link to `no.md` leads nowhere",
+        ];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+    }
 }

@@ -1,4 +1,4 @@
-//! Checks the tree for unfinished work, paths of a single machine, and file names that say nothing.
+//! Checks the tree for unfinished work, paths of a single machine, and file names and comments that say nothing.
 
 use super::{Finding, Source};
 
@@ -35,6 +35,10 @@ fn marks(source: &Source) -> Vec<Finding> {
     for (at, line) in source.text.lines().enumerate() {
         if let Some(mark) = unfinished.iter().find(|mark| line.contains(**mark)) {
             findings.push(source.finding(at + 1, format!("`{mark}`: finish it, or leave it out")));
+        }
+        if line.trim_start().starts_with("///") && line.contains("ee the module") {
+            findings
+                .push(source.finding(at + 1, "a doc comment stands alone: say what the item is"));
         }
         if let Some(path) = of_one_machine.iter().find(|path| line.contains(**path)) {
             findings.push(source.finding(at + 1, format!("`{path}…` exists on one machine only")));

@@ -18,8 +18,8 @@ use super::poll::{Glance, Sight};
 use super::propose::majorities;
 use super::{check_levels, check_no_context};
 use crate::coordinator::owners::OwnerFailure;
+use crate::coordinator::replicate::passed_over;
 use crate::coordinator::request::{Found, Get};
-use crate::coordinator::spread::passed_over;
 use crate::coordinator::{Coordinator, MAX_ROUNDS};
 use crate::peer::intent::{Agreed, Intent, Wanted};
 
@@ -67,7 +67,7 @@ impl Coordinator {
             tried: self.0.clock.now(),
             is_again: false,
         };
-        let agreed = self.entrust(&wanted, (keyspace, &wanted.key), deadline);
+        let agreed = self.ask_an_owner(&wanted, (keyspace, &wanted.key), deadline);
         match agreed.await {
             Ok(Agreed::Holds(state)) => Ok(self.found(state)),
             Ok(_) => Ok(self.found(Arc::default())),

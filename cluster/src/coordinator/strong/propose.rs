@@ -25,7 +25,7 @@ use super::followed::Followed;
 use super::poll::{Poll, Told};
 use crate::coordinator::owners::{OwnerFailure, too_few};
 use crate::coordinator::quorum::{Tally, Verdict};
-use crate::coordinator::spread::passed_over;
+use crate::coordinator::replicate::passed_over;
 use crate::coordinator::{Coordinator, RoundError};
 use crate::hints::KeepFor;
 use crate::peer::intent::{Agreed, Intent, Wanted};

@@ -48,7 +48,7 @@ impl Coordinator {
             is_again: false,
         };
         let place = (address.keyspace(), address.key());
-        let settled = self.entrust(&wanted, place, now + TIME_PER_KEY);
+        let settled = self.ask_an_owner(&wanted, place, now + TIME_PER_KEY);
         if let Err(error) = settled.await {
             tracing::debug!(%error, "a key was not settled; the next comparison finds it again");
         }

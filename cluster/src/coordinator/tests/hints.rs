@@ -7,7 +7,7 @@ use annulus_causality::HlcStamp;
 use annulus_proto::model::Outcome;
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
-use annulus_replica::replica::{AsideRecords, KeyAddress};
+use annulus_replica::replica::{KeyAddress, SideRecords};
 use annulus_replica::storage::{Entry, KeyRange, ScanLimit, Space};
 use annulus_ring::PartitionId;
 use tokio::sync::oneshot;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
 use crate::hints::KeepFor;
-use crate::peer::{Handover, Taken};
+use crate::peer::{DeliveredHint, HintReceipt};
 
 /// Waits until a condition holds. `what` names it in the error.
 pub(super) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
@@ -139,7 +139,7 @@ async fn a_damaged_hint_stays_where_it_may_have_been_promised_to_a_client() {
     let mut damaged = value.to_vec();
     *damaged.last_mut().unwrap() ^= 1;
     let (hint, record) = (key.clone(), damaged.clone());
-    let damage = move |records: &mut AsideRecords<'_>| {
+    let damage = move |records: &mut SideRecords<'_>| {
         records.put(Space::Hints, hint, record.into());
         Ok(())
     };
@@ -174,7 +174,7 @@ async fn a_mark_for_repair_is_written_although_the_queue_was_full() {
     };
     let (begun, has_begun) = oneshot::channel();
     let (go_on, goes_on) = mpsc::channel::<()>();
-    let holds = move |_: &mut AsideRecords<'_>| {
+    let holds = move |_: &mut SideRecords<'_>| {
         let _ = begun.send(());
         let _ = goes_on.recv(); // ends when the sender is dropped
         Ok(())
@@ -183,7 +183,7 @@ async fn a_mark_for_repair_is_written_although_the_queue_was_full() {
     let mut held = Box::pin(node.replica.write_aside(partition, (0, false), holds));
     assert!(futures::poll!(&mut held).is_pending());
     has_begun.await.unwrap();
-    let fills = |_: &mut AsideRecords<'_>| Ok(());
+    let fills = |_: &mut SideRecords<'_>| Ok(());
     let more_than_fits = (usize::MAX / 2, false);
     let mut filling = Box::pin(node.replica.write_aside(partition, more_than_fits, fills));
     assert!(futures::poll!(&mut filling).is_pending());
@@ -205,14 +205,14 @@ async fn a_mark_for_repair_is_written_although_the_queue_was_full() {
 }
 
 /// Hands node 0 a hint with the state of a key, as if it had been written at `written_ms`.
-async fn hand_over(cluster: &Cluster, ask: &Ask, written_ms: u64, sloppy: bool) -> Taken {
+async fn hand_over(cluster: &Cluster, ask: &Ask, written_ms: u64, sloppy: bool) -> HintReceipt {
     // The other two may have confirmed the write first.
     until("its own copy is written", async || {
         cluster.nodes[1].copy(ask).await.is_some()
     })
     .await;
     let state = cluster.nodes[1].copy(ask).await.unwrap();
-    let handover = Handover {
+    let handover = DeliveredHint {
         keyspace: ask.keyspace.clone(),
         key: ask.key.clone(),
         member: None,
@@ -239,15 +239,15 @@ async fn the_receiver_refuses_what_is_too_old() {
     let (old_ms, hour_ms) = (now_ms - 4 * 3_600_000, 3_600_000);
     assert_eq!(
         hand_over(&cluster, &ask, old_ms, false).await,
-        Taken::Expired
+        HintReceipt::Expired
     );
     assert!(cluster.nodes[0].copy(&ask).await.is_none());
     let recent = hand_over(&cluster, &ask, now_ms - hour_ms, false);
-    assert_eq!(recent.await, Taken::Applied);
+    assert_eq!(recent.await, HintReceipt::Applied);
     // Hints of sloppy writes were promised to a client, and never count as too old.
     assert_eq!(
         hand_over(&cluster, &ask, old_ms, true).await,
-        Taken::Applied
+        HintReceipt::Applied
     );
 }
 
@@ -263,7 +263,7 @@ async fn a_node_takes_no_hints_for_keys_that_it_does_not_own() {
         .unwrap();
     cluster.nodes[1].put(&ask, "value").await.unwrap();
     let taken = hand_over(&cluster, &ask, SystemClock.wall_ms(), false);
-    assert_eq!(taken.await, Taken::NotOwner);
+    assert_eq!(taken.await, HintReceipt::NotOwner);
 }
 
 #[tokio::test]

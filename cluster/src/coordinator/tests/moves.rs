@@ -104,7 +104,7 @@ impl Operator {
     pub(super) async fn pass_barrier(&self) {
         for node in &self.cluster.nodes {
             eventually("acknowledged", || {
-                node.placement.acked() == self.document.epoch
+                node.placement.acknowledged() == self.document.epoch
             })
             .await;
         }
@@ -443,7 +443,7 @@ fn evidence(cluster: &Cluster) -> Evidence {
         ..annulus_ring::MoveReport::new(report.id)
     };
     let nodes = cluster.nodes.iter().map(|node| {
-        let acked = node.placement.acked();
+        let acked = node.placement.acknowledged();
         let moves = node.moves.report().into_iter().map(report);
         let shown = NodeReport {
             standing: Standing::Alive,

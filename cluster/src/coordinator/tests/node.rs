@@ -22,7 +22,6 @@ use tokio_util::task::TaskTracker;
 use super::ask::{Ask, cache, careful, delete_of, put_of, shown, strong_keyspace};
 use super::filling;
 use crate::coordinator::{Coordinator, CoordinatorMetrics, Found, Get, Written};
-use crate::disk_pace::DiskStanding;
 use crate::hints::{HintLimits, HintMetrics, HintParts, Hints, Replayer, ReplayerParts};
 use crate::membership::{
     DiskState, GossipOptions, Membership, MembershipMetrics, MembershipParts, MembershipView,
@@ -33,9 +32,10 @@ use crate::overload::{Bounds, Overload};
 use crate::parts::NodeParts;
 use crate::peer::{Peers, Transport};
 use crate::placement::examples::memory_replica_with;
-use crate::placement::{Home, PlacementStore};
+use crate::placement::{PlacementStorage, PlacementStore};
 use crate::responder::Responder;
 use crate::site_notes::SiteNotes;
+use crate::slow_disk::DiskStanding;
 
 /// Limits of requests that a node works on at once, as by default.
 const BOUNDS: Bounds = Bounds {
@@ -119,7 +119,7 @@ impl TestNode {
         transport: impl FnOnce(PlacementStore) -> Arc<dyn Transport>,
     ) -> Self {
         let replica = memory_replica_with(tombstones);
-        let placement = PlacementStore::open(id, Home::Nowhere, replica.clone())
+        let placement = PlacementStore::open(id, PlacementStorage::Nowhere, replica.clone())
             .await
             .unwrap();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);

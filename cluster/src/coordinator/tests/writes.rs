@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::ask::careful;
 use super::cluster::{Ask, Cluster, Fault};
 use crate::coordinator::Written;
-use crate::coordinator::errand::Errand as _;
+use crate::coordinator::forwarding::Forwardable as _;
 use crate::peer::QuorumWrite;
 
 fn verdict(error: &RequestError) -> (ErrorCode, Outcome) {

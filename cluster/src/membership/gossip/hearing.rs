@@ -8,7 +8,7 @@ use annulus_ring::NodeId;
 use super::{AWAY_AFTER, Action, Gossip, Notice};
 use crate::membership::members::Place;
 use crate::membership::recognition::Verdict;
-use crate::membership::rumor::{Accuser, Accusers, Rumor, Standing, Told};
+use crate::membership::rumor::{Accuser, Accusers, MemberState, MemberStatus, Rumor};
 use crate::membership::spreading::News;
 use crate::membership::view::Liveness;
 
@@ -43,10 +43,10 @@ impl Gossip {
 
     /// Schedules a correction for nodes that accuse an earlier run of a member. They have not heard of its present run,
     /// which can't refute that itself. The next message, first of all the answer, tells them.
-    fn correct(&mut self, place: Place, told: &Told) {
+    fn correct(&mut self, place: Place, told: &MemberState) {
         let is_outdated = told.order() < self.members.get(place).told.order();
         if is_outdated && told.standing.liveness != Liveness::Alive {
-            self.spreading.add(place, News::Standing);
+            self.spreading.add(place, News::MemberStatus);
         }
     }
 
@@ -92,7 +92,7 @@ impl Gossip {
         self.notices.extend(verdict.map(Notice::Recognised));
         if is_over && !self.leaving && told.order() > self.own.order() {
             self.own.generation = told.generation.saturating_add(1);
-            self.own.standing = Standing::default();
+            self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;
             let outbids = Verdict::Outbids(self.own.generation);
             self.notices.push(Notice::Recognised(outbids));
@@ -101,12 +101,12 @@ impl Gossip {
 
     /// Refutes an accusation against this run, so that everybody takes it for alive again. Returns whether there was
     /// one.
-    fn contradict(&mut self, told: &Told) -> bool {
+    fn contradict(&mut self, told: &MemberState) -> bool {
         let is_other_run = told.order() != self.own.order();
         if self.leaving || is_other_run || told.standing <= self.own.standing {
             return false;
         }
-        self.own.standing = Standing {
+        self.own.standing = MemberStatus {
             refutations: told.standing.refutations.saturating_add(1),
             liveness: Liveness::Alive,
         };
@@ -116,7 +116,7 @@ impl Gossip {
         true
     }
 
-    fn join(&mut self, place: Place, told: &Told, now: Duration) -> bool {
+    fn join(&mut self, place: Place, told: &MemberState, now: Duration) -> bool {
         let held = self.members.get(place);
         let (before, is_first) = (held.liveness(), held.told.generation == 0);
         let changed = self.members.join(place, told, now);
@@ -126,7 +126,7 @@ impl Gossip {
         // What was new only to this node is not spread: otherwise a node that starts would repeat everything.
         let is_news = !is_first || liveness != Liveness::Alive || before != Liveness::Alive;
         if changed.standing && is_news {
-            self.spreading.add(place, News::Standing);
+            self.spreading.add(place, News::MemberStatus);
         }
         if liveness != before {
             self.notices.push(Notice::Liveness(id, liveness));
@@ -144,8 +144,8 @@ impl Gossip {
             return;
         }
         let id = held.id;
-        let told = Told {
-            standing: Standing {
+        let told = MemberState {
+            standing: MemberStatus {
                 liveness: Liveness::Suspect,
                 ..held.told.standing
             },
@@ -182,8 +182,8 @@ impl Gossip {
         for place in overdue {
             let held = self.members.get(place);
             let id = held.id;
-            let told = Told {
-                standing: Standing {
+            let told = MemberState {
+                standing: MemberStatus {
                     liveness: Liveness::Down,
                     ..held.told.standing
                 },

@@ -6,7 +6,7 @@ use rand::seq::SliceRandom as _;
 use super::{Action, Gossip};
 use crate::membership::facts::NodeFacts;
 use crate::membership::members::Place;
-use crate::membership::rumor::{Rumor, Standing};
+use crate::membership::rumor::{MemberStatus, Rumor};
 use crate::membership::view::Liveness;
 
 /// Number of intervals between messages to a node that is down. They let a ring that was split find together again.
@@ -53,7 +53,7 @@ impl Gossip {
     }
 
     /// Sends a message to a random member that is down, once every `KNOCK_EVERY` intervals.
-    pub(super) fn knock(&mut self, actions: &mut Vec<Action>) {
+    pub(super) fn probe_down_member(&mut self, actions: &mut Vec<Action>) {
         if !self.ticks.is_multiple_of(KNOCK_EVERY) {
             return;
         }
@@ -89,7 +89,7 @@ impl Gossip {
     /// Reports this node as down while its disk hangs, since it can't acknowledge anything, and as alive when the disk
     /// works again.
     pub(super) fn stand_back(&mut self, hangs: bool) {
-        let Standing {
+        let MemberStatus {
             refutations,
             liveness,
         } = self.own.standing;
@@ -97,12 +97,12 @@ impl Gossip {
             return;
         }
         self.own.standing = if hangs {
-            Standing {
+            MemberStatus {
                 refutations,
                 liveness: Liveness::Down,
             }
         } else {
-            Standing {
+            MemberStatus {
                 refutations: refutations.saturating_add(1),
                 liveness: Liveness::Alive,
             }

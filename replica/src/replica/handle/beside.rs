@@ -5,7 +5,7 @@ use tokio::sync::oneshot;
 
 use super::Replica;
 use crate::replica::ReplicaError;
-use crate::replica::aside::{Aside, AsideRecords};
+use crate::replica::aside::{Aside, SideRecords};
 use crate::replica::committer::Operation;
 use crate::storage::{EngineError, Entry, KeyRange, ScanLimit, Space};
 
@@ -18,10 +18,10 @@ impl Replica {
         &self,
         partition: PartitionId,
         (bytes, grows): (usize, bool),
-        work: impl FnOnce(&mut AsideRecords<'_>) -> Result<T, ReplicaError> + Send + 'static,
+        work: impl FnOnce(&mut SideRecords<'_>) -> Result<T, ReplicaError> + Send + 'static,
     ) -> Result<T, ReplicaError> {
         let (result, found) = oneshot::channel();
-        let work = Box::new(move |records: &mut AsideRecords<'_>| {
+        let work = Box::new(move |records: &mut SideRecords<'_>| {
             let _ = result.send(work(records)?); // whoever has stopped waiting is not told
             Ok(())
         });

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::Replica;
 use crate::replica::committer::Operation;
 use crate::replica::error::ReplicaError;
-use crate::replica::operation::{StatesPage, StoredState, Unsound};
+use crate::replica::operation::{StatesPage, StoredState, UnsoundVnode};
 use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::record;
 use crate::replica::stage::StageChange;
@@ -31,7 +31,7 @@ impl Replica {
         bytes: usize,
     ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let standing = Standing::of(&vnode)?;
+        let standing = VnodeCondition::of(&vnode)?;
         let limit = ScanLimit {
             entries: STATES_PAGE_ENTRIES,
             bytes,
@@ -43,7 +43,7 @@ impl Replica {
         let began_empty = bytes == 0 && self.began_empty(partition).await?;
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
-        if Standing::of(&vnode)? != standing {
+        if VnodeCondition::of(&vnode)? != standing {
             return Err(ReplicaError::Rebuilding { partition });
         }
         Ok(StatesPage {
@@ -79,9 +79,9 @@ impl Replica {
     }
 
     /// Returns the vnodes that this node owns and that are damaged or not completely filled.
-    pub fn unsound(&self) -> Vec<Unsound> {
+    pub fn unsound(&self) -> Vec<UnsoundVnode> {
         let unsound = self.shared.vnodes.unsound().into_iter();
-        let unsound = unsound.map(|vnode| Unsound {
+        let unsound = unsound.map(|vnode| UnsoundVnode {
             partition: vnode.partition(),
             incarnation: vnode.incarnation(),
             is_damaged: vnode.is_damaged(),
@@ -97,7 +97,7 @@ impl Replica {
 
     /// Marks all vnodes for a rebuild, because the whole disk can't be trusted.
     pub fn distrust_disk(&self) {
-        self.shared.vnodes.distrust();
+        self.shared.vnodes.mark_for_rebuild();
     }
 
     /// Puts all vnodes in doubt, because this node's disk is an older copy or its log has lost writes. They get new
@@ -257,13 +257,13 @@ impl Replica {
 /// The condition of a vnode that another owner reads. A new vnode has all data that it ever had. From a vnode whose
 /// disk is an older copy, the remaining data may still be needed.
 #[derive(Debug, PartialEq, Eq)]
-struct Standing {
+struct VnodeCondition {
     vnode: VnodeId,
     serving: bool,
     incarnation: u64,
 }
 
-impl Standing {
+impl VnodeCondition {
     fn of(vnode: &Vnode) -> Result<Self, ReplicaError> {
         let serving = vnode.serving();
         let gives_all_it_has = vnode

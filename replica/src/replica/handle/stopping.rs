@@ -55,10 +55,10 @@ impl Shared {
         // The last high-water mark must be written before the record of the clean end.
         drop(self.high_water.lock().take());
         self.engine.flush()?;
-        let mut last_words = self.vnodes.last_words();
-        self.caches.last_words(&mut last_words);
+        let mut shutdown_batch = self.vnodes.shutdown_batch();
+        self.caches.shutdown_batch(&mut shutdown_batch);
         let generation = self.generation.load(Ordering::Acquire);
-        recovery::end(self.engine.as_ref(), generation, last_words)?;
+        recovery::end(self.engine.as_ref(), generation, shutdown_batch)?;
         self.engine.end_compactions();
         Ok(())
     }

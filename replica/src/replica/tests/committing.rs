@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::fixture::{Fixture, merge, write};
 use crate::keyspace::{Durability, Keyspace};
-use crate::replica::{AsideRecords, ReplicaError, ReplicaOptions, TombstoneRule, Write};
+use crate::replica::{ReplicaError, ReplicaOptions, SideRecords, TombstoneRule, Write};
 use crate::storage::Persistence;
 
 const ONE_COMMITTER: ReplicaOptions = ReplicaOptions {
@@ -78,7 +78,7 @@ async fn the_writes_of_a_group_are_handed_out_together_after_its_last_operation(
     let polled = minting.as_mut().poll(&mut Context::from_waker(&waker));
     assert!(polled.is_pending(), "the log is busy");
     let seen = wakes.clone();
-    let looks = move |_: &mut AsideRecords<'_>| Ok(seen.0.load(Ordering::SeqCst));
+    let looks = move |_: &mut SideRecords<'_>| Ok(seen.0.load(Ordering::SeqCst));
     let aside = fixture
         .replica
         .write_aside(key.partition(), (0, false), looks);

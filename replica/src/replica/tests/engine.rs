@@ -10,7 +10,7 @@ use crate::storage::{
     Persistence, ScanLimit, Space,
 };
 
-/// The engine for tests: see the module.
+/// The engine for tests.
 #[derive(Default)]
 pub(super) struct TestEngine {
     inner: MemoryEngine,

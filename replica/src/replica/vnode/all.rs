@@ -12,9 +12,9 @@ use super::{OfNode, Vnode};
 use crate::entropy::Randomness;
 use crate::replica::deleted::DeletedKeys;
 use crate::replica::error::ReplicaError;
-use crate::replica::operation::{Held, VnodeStatus};
+use crate::replica::operation::{HeldPartition, VnodeStatus};
 use crate::replica::rebuilding::Rebuilding;
-use crate::replica::stage::{self, ALL_RECORDS, Founding, Newcomer};
+use crate::replica::stage::{self, ALL_RECORDS, DatabaseCondition, NewVnode};
 use crate::replica::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, put_record};
 use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
 use crate::watched::Watched;
@@ -22,7 +22,7 @@ use crate::watched::Watched;
 /// The partitions that this node holds according to the current placement.
 #[derive(Default)]
 struct Wanted {
-    held: Vec<Held>,
+    held: Vec<HeldPartition>,
     /// Epoch of that placement; `None`: there was none yet.
     epoch: Option<RingEpoch>,
 }
@@ -32,7 +32,7 @@ pub(in crate::replica) struct Vnodes {
     by_partition: RwLock<BTreeMap<PartitionId, Arc<Vnode>>>,
     /// The wanted partitions; locked while ownership changes.
     changing: Mutex<Wanted>,
-    founding: Founding,
+    database: DatabaseCondition,
     node: Arc<OfNode>,
 }
 
@@ -42,7 +42,7 @@ impl Vnodes {
     pub(in crate::replica) fn load(
         engine: &dyn Engine,
         clean: bool,
-        founding: Founding,
+        database: DatabaseCondition,
     ) -> Result<Self, EngineError> {
         let node = Arc::new(OfNode {
             losses: Watched::new(0),
@@ -60,7 +60,7 @@ impl Vnodes {
         lease_all(engine, &mut clocks)?;
         let mut joined = stage::load_joined(engine)?;
         let vnodes = clocks.into_iter().map(|(partition, clock)| {
-            let found = Newcomer {
+            let found = NewVnode {
                 partition,
                 rebuilding: rebuilding.remove(&partition),
                 joined: joined.remove(&partition),
@@ -70,7 +70,7 @@ impl Vnodes {
         Ok(Self {
             by_partition: RwLock::new(vnodes.collect()),
             changing: Mutex::default(),
-            founding,
+            database,
             node,
         })
     }
@@ -96,13 +96,13 @@ impl Vnodes {
     }
 
     /// Marks every vnode that is owned and has data for a rebuild, because the disk can't be trusted.
-    pub(in crate::replica) fn distrust(&self) {
+    pub(in crate::replica) fn mark_for_rebuild(&self) {
         let vnodes = self.by_partition.read();
         let holding = |vnode: &&Arc<Vnode>| vnode.is_owned() && vnode.is_complete();
         vnodes
             .values()
             .filter(holding)
-            .for_each(|vnode| vnode.distrust());
+            .for_each(|vnode| vnode.mark_for_rebuild());
     }
 
     /// Returns the owned vnodes that are damaged or not complete.
@@ -127,7 +127,7 @@ impl Vnodes {
         &self,
         engine: &dyn Engine,
         randomness: &dyn Randomness,
-        held: Vec<Held>,
+        held: Vec<HeldPartition>,
         epoch: RingEpoch,
         now_ms: u64,
     ) -> Result<(), EngineError> {
@@ -159,16 +159,16 @@ impl Vnodes {
         (is_first, now_ms): (bool, u64),
     ) -> Result<(), EngineError> {
         let epoch = wanted.epoch.unwrap_or_default();
-        let missing: Vec<Newcomer> = {
+        let missing: Vec<NewVnode> = {
             let known = self.by_partition.read();
             let absent = wanted.held.iter();
             let absent = absent.filter(|held| !known.contains_key(&held.partition));
             absent
-                .map(|held| self.newcomer(held, epoch, (is_first, now_ms)))
+                .map(|held| self.new_vnode(held, epoch, (is_first, now_ms)))
                 .collect()
         };
-        stage::found(engine, self.founding, &missing)?;
-        let create = |new: &Newcomer| vnode_record::first_clock(new.partition, randomness);
+        stage::found(engine, self.database, &missing)?;
+        let create = |new: &NewVnode| vnode_record::first_clock(new.partition, randomness);
         let mut clocks: Vec<_> = missing.iter().map(create).collect();
         lease_all(engine, &mut clocks)?;
         if missing.iter().any(|new| new.rebuilding.is_some()) {
@@ -184,9 +184,14 @@ impl Vnodes {
         Ok(())
     }
 
-    fn newcomer(&self, held: &Held, epoch: RingEpoch, (is_first, now_ms): (bool, u64)) -> Newcomer {
-        let origin = self.founding.origin(epoch, held.joins.is_some());
-        Newcomer {
+    fn new_vnode(
+        &self,
+        held: &HeldPartition,
+        epoch: RingEpoch,
+        (is_first, now_ms): (bool, u64),
+    ) -> NewVnode {
+        let origin = self.database.origin(epoch, held.joins.is_some());
+        NewVnode {
             partition: held.partition,
             rebuilding: origin.map(|origin| Rebuilding {
                 founds: is_first,
@@ -276,7 +281,7 @@ impl Vnodes {
     }
 
     /// Returns the records to write at a clean stop.
-    pub(in crate::replica) fn last_words(&self) -> Batch {
+    pub(in crate::replica) fn shutdown_batch(&self) -> Batch {
         let mut batch = Batch::new();
         for vnode in self.by_partition.read().values() {
             put_record(

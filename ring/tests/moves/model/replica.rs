@@ -99,19 +99,19 @@ impl World {
     }
 
     /// Takes a snapshot of a source, or merges one taken before.
-    pub(super) fn copy(&mut self, node: usize, it: &Move) {
+    pub(super) fn copy(&mut self, node: usize, mv: &Move) {
         if let Some((source, data)) = self.replicas[node].snapshots.pop() {
             self.replicas[node].data |= data;
             let id = self.id(source);
             let mut from = vec![id];
             if self.mistake == Mistake::OneSurvivorIsEnough {
-                let sources = self.sources(node, it);
+                let sources = self.sources(node, mv);
                 from = sources.into_iter().map(|source| self.id(source)).collect();
             }
             self.report(node).streamed.from.extend(from);
             return;
         }
-        let sources = self.sources(node, it);
+        let sources = self.sources(node, mv);
         let source = sources[self.below(sources.len())];
         if !self.is_alive(source) {
             return;
@@ -119,37 +119,37 @@ impl World {
         if self.replicas[source].held < self.replicas[node].held {
             self.learn(source, self.replicas[node].held);
         }
-        let allowed = self.replicas[source].acked >= it.since;
+        let allowed = self.replicas[source].acked >= mv.since;
         if allowed || self.mistake == Mistake::SnapshotBeforeBarrier {
             let data = self.replicas[source].data;
             self.replicas[node].snapshots.push((source, data));
         }
     }
 
-    pub(super) fn sources(&self, node: usize, it: &Move) -> Vec<usize> {
+    pub(super) fn sources(&self, node: usize, mv: &Move) -> Vec<usize> {
         let held = self.at(self.replicas[node].held);
-        let sources = held.sync_sources(it, index(node), 2);
+        let sources = held.sync_sources(mv, index(node), 2);
         sources.iter().map(place).collect()
     }
 
-    pub(super) fn compare(&mut self, node: usize, it: &Move) {
-        let sources = self.sources(node, it);
+    pub(super) fn compare(&mut self, node: usize, mv: &Move) {
+        let sources = self.sources(node, mv);
         if sources.is_empty() {
             return;
         }
         let source = sources[self.below(sources.len())];
-        if !self.is_alive(source) || self.replicas[source].acked < it.since {
+        if !self.is_alive(source) || self.replicas[source].acked < mv.since {
             return;
         }
-        if it.add.is_none() {
+        if mv.add.is_none() {
             self.replicas[node].data |= self.replicas[source].data;
         }
         let id = self.id(source);
         self.report(node).verified.push(id);
     }
 
-    pub(super) fn drain(&mut self, node: usize, it: &Move) {
-        if self.replicas[node].acked < it.since {
+    pub(super) fn drain(&mut self, node: usize, mv: &Move) {
+        if self.replicas[node].acked < mv.since {
             return;
         }
         let new = self.at(self.replicas[node].held).new_owners(P);
@@ -165,15 +165,15 @@ impl World {
         self.report(node).drained.push(id);
     }
 
-    pub(super) fn delete(&mut self, node: usize, it: &Move) -> Result<(), Violation> {
+    pub(super) fn delete(&mut self, node: usize, mv: &Move) -> Result<(), Violation> {
         let new = self.at(self.replicas[node].held).new_owners(P);
-        let had = new.iter().filter(|it| self.is_alive(place(*it)));
+        let had = new.iter().filter(|mv| self.is_alive(place(*mv)));
         let lacked = had.fold(0, |lacked, owner| {
             lacked | (self.replicas[node].data & !self.replicas[place(owner)].data)
         });
         self.replicas[node].data = 0;
         self.report(node).cleaned = true;
-        if lacked != 0 && !it.lost {
+        if lacked != 0 && !mv.lost {
             return Err(format!(
                 "the leaver deleted {lacked:b}, which new owners lack"
             ));

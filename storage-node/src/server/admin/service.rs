@@ -147,7 +147,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::GetMovesResponse>, Status> {
         let (moves, placement) = (self.status.moves(), self.status.placement());
         // Read first, because the acknowledged epoch only grows.
-        let acked_epoch = placement.acked().0;
+        let acked_epoch = placement.acknowledged().0;
         Ok(Response::new(pb::GetMovesResponse {
             epoch: placement.epoch().0,
             acked_epoch,

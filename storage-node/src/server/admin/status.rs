@@ -8,13 +8,13 @@ use std::time::Duration;
 use annulus_cluster::access::AccessStore;
 use annulus_cluster::antientropy::AntiEntropy;
 use annulus_cluster::coordinator::Coordinator;
-use annulus_cluster::disk_pace::DiskStanding;
 use annulus_cluster::hints::{Hints, TargetBacklog};
 use annulus_cluster::membership::{Liveness, Membership, Sighting};
 use annulus_cluster::moves::Moves;
 use annulus_cluster::peer::TonicTransport;
 use annulus_cluster::placement::PlacementStore;
 use annulus_cluster::reaping::{ReapingReport, ReapingStatus, turn};
+use annulus_cluster::slow_disk::DiskStanding;
 use annulus_proto::admin::v1::{
     self as pb, GetStatusResponse, HintBacklog, PeerStatus, ReapingBlock,
     ReapingStatus as WireReaping, RepairsNeeded,
@@ -279,7 +279,7 @@ impl StatusSource {
             epoch: placement
                 .as_ref()
                 .map_or(0, |placement| placement.epoch().0),
-            acked_epoch: self.0.placement.acked().0,
+            acked_epoch: self.0.placement.acknowledged().0,
             fingerprint: placement
                 .as_ref()
                 .map_or(0, |placement| placement.fingerprint()),

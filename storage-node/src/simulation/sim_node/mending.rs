@@ -1,16 +1,14 @@
 //! Settings of the background work that repairs a simulated node's copies and watches its disk, and what it finds.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::disk_pace::SlowDiskRules;
 use annulus_cluster::moves::MoveOptions;
 use annulus_cluster::rebuild::RebuildOptions;
+use annulus_cluster::slow_disk::SlowDiskRules;
 use annulus_ring::NodeId;
 
 use super::SimNode;
-use crate::simulation::reclaiming;
 
 /// Settings for rebuilding copies: fast, and with pages so small that a copy takes several.
 pub(super) const REBUILD: RebuildOptions = RebuildOptions {

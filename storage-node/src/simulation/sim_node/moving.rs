@@ -10,7 +10,7 @@ impl SimNode {
     pub fn moves_report(&self) -> Option<NodeReport> {
         let running = self.running.lock().clone()?;
         // Read first, because the acknowledged epoch can only grow.
-        let acked = running.placement.acked();
+        let acked = running.placement.acknowledged();
         Some(NodeReport {
             standing: Standing::Alive,
             acked,
@@ -38,7 +38,7 @@ impl SimNode {
     /// down.
     pub fn epochs_in_use(&self) -> Option<(RingEpoch, RingEpoch)> {
         let running = self.running.lock().clone()?;
-        Some((running.placement.acked(), running.placement.epoch()))
+        Some((running.placement.acknowledged(), running.placement.epoch()))
     }
 
     /// Returns the number of partitions of which the node has a copy that its placement does not assign to it; 0 while

@@ -28,9 +28,9 @@ pub(super) fn erased(
     let own = issued.index_of(*node);
     let mut targets = issued.write_sets(*partition).targets();
     // A node that joins may replace a leftover copy that was not made by its current move and that nobody reads yet.
-    let is_leftover = |it: &Move| {
-        let joins = it.add == own && !it.stage.serves_new();
-        joins && erased.joined != Some(it.id)
+    let is_leftover = |mv: &Move| {
+        let joins = mv.add == own && !mv.stage.serves_new();
+        joins && erased.joined != Some(mv.id)
     };
     let may_begin_again = issued.move_of(*partition).is_some_and(is_leftover);
     if !may_begin_again && own.is_some_and(|own| targets.any(|target| target == own)) {
@@ -45,16 +45,16 @@ pub(super) fn erased(
     let Some(held) = cluster.node(*node).held_placement() else {
         return Ok(());
     };
-    let is_leaver = |it: &Move| {
-        let leaves = it.remove.is_some() && it.remove == held.index_of(*node);
-        leaves && !it.lost && it.stage == Stage::Cleanup
+    let is_leaver = |mv: &Move| {
+        let leaves = mv.remove.is_some() && mv.remove == held.index_of(*node);
+        leaves && !mv.lost && mv.stage == Stage::Cleanup
     };
-    let Some(it) = held.move_of(*partition).filter(|it| is_leaver(it)) else {
+    let Some(mv) = held.move_of(*partition).filter(|mv| is_leaver(mv)) else {
         return Ok(());
     };
     let was_whole = |owner: &NodeId| {
         let mended = lossy.get(owner);
-        mended.is_none_or(|mended| mended.is_some_and(|epoch| epoch < it.id.epoch))
+        mended.is_none_or(|mended| mended.is_some_and(|epoch| epoch < mv.id.epoch))
     };
     let layout = cluster.layout();
     let owners = held.owners(*partition).iter();

@@ -57,18 +57,18 @@ pub(crate) fn check(
 
 /// Returns whether the node may still apply requests from before the move's stage. A process that has just started has
 /// acknowledged nothing yet, so its stored epoch counts.
-fn is_behind(cluster: &SimCluster, node: NodeId, it: &Move) -> bool {
+fn is_behind(cluster: &SimCluster, node: NodeId, mv: &Move) -> bool {
     let node = cluster.node(node);
     let acked = node.epochs_in_use().map(|(acked, _)| acked);
     let known = acked.filter(|acked| *acked > RingEpoch(0));
-    known.unwrap_or_else(|| node.kept_epoch()) < it.since
+    known.unwrap_or_else(|| node.kept_epoch()) < mv.since
 }
 
 /// Returns whether the move leaves a stage that ends with a barrier.
-fn ends_behind_barrier(after: &Placement, it: &Move) -> bool {
-    let is_same = |other: &&Move| other.id == it.id;
-    let now = after.move_of(it.partition()).filter(is_same);
-    match (it.stage, now.map(|now| now.stage)) {
+fn ends_behind_barrier(after: &Placement, mv: &Move) -> bool {
+    let is_same = |other: &&Move| other.id == mv.id;
+    let now = after.move_of(mv.partition()).filter(is_same);
+    match (mv.stage, now.map(|now| now.stage)) {
         (Stage::Dual, Some(now)) => now > Stage::Dual,
         (Stage::Verify, None) => true,
         (Stage::ReadNew, Some(now)) => now > Stage::ReadNew,

@@ -14,7 +14,7 @@ use super::{
     Scalar, Start, Step,
 };
 
-/// A key's draft: see the module.
+/// A key's draft.
 #[derive(Debug, Clone)]
 pub(super) struct KeyDraft {
     /// Condition under which the draft may be written: the key is still as it was found.

@@ -1,13 +1,9 @@
 //! Asks other nodes for the speed of their disks, and evaluates this node's own.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::clock::Clock;
 use annulus_replica::disk_meter::DiskReport;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::replica::Replica;
 use annulus_ring::{NodeId, Placement};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::sleep;
@@ -15,10 +11,7 @@ use tokio::time::sleep;
 use super::comparison::Comparison;
 use super::standing::{DiskStanding, Known};
 use super::{GIVEN_UP_AFTER, SlowDiskRules};
-use crate::membership::MembershipView;
 use crate::parts::NodeParts;
-use crate::peer::Peers;
-use crate::placement::PlacementStore;
 
 /// Most nodes that are asked in one round. In a larger ring a random sample is drawn each time.
 const ASKED_AT_MOST: usize = 16;

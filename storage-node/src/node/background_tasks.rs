@@ -6,25 +6,20 @@ use std::time::Duration;
 
 use annulus_cluster::antientropy::{AntiEntropy, AntiEntropyMetrics, Scrub, ScrubMetrics};
 use annulus_cluster::coordinator::{Coordinator, CoordinatorMetrics};
-use annulus_cluster::disk_pace::{Comparer, DiskStanding};
 use annulus_cluster::hints::{Replayer, ReplayerParts};
-use annulus_cluster::membership::MembershipView;
-use annulus_cluster::moves::{MoveMetrics, MovePace, Moves};
+use annulus_cluster::membership::{Membership, MembershipMetrics, MembershipParts, OwnState};
+use annulus_cluster::moves::{MoveMetrics, Moves};
 use annulus_cluster::parts::NodeParts;
-use annulus_cluster::peer::Peers;
 use annulus_cluster::reaping::{Reaper, ReapingMetrics};
-use annulus_cluster::rebuild::{OtherCopies, RebuildMetrics, Rebuilder};
-use annulus_cluster::site_notes::SiteNotes;
-use annulus_replica::clock::Clock;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::keyspace::Keyspaces;
+use annulus_cluster::rebuild::{RebuildMetrics, Rebuilder};
+use annulus_cluster::slow_disk::{Comparer, DiskStanding};
+use annulus_replica::clock::ComparedClock;
 use annulus_replica::storage::{DataDir, lost_database};
 use prometheus_client::registry::Registry;
 use tokio::time::sleep;
 
 use super::Background;
 use super::caches::Bounds;
-use super::data::Data;
 use crate::config::Config;
 
 /// Interval at which databases that were set aside as damaged are checked for removal.
@@ -35,7 +30,7 @@ const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(3600);
 const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts that maintenance tasks are built from.
-pub(super) struct Upkeep<'a> {
+pub(super) struct BackgroundTasks<'a> {
     pub(super) config: &'a Config,
     pub(super) parts: &'a NodeParts,
     /// The data directory; `None` in simulations.
@@ -43,7 +38,7 @@ pub(super) struct Upkeep<'a> {
     pub(super) disks: &'a DiskStanding,
 }
 
-impl Upkeep<'_> {
+impl BackgroundTasks<'_> {
     /// Starts hint delivery, anti-entropy, scrubs, rebuilding and the disk checks. They end at the background's `stop`.
     pub(super) fn start(&self, background: &Background, registry: &mut Registry) -> AntiEntropy {
         let Self { config, parts, .. } = self;
@@ -113,6 +108,27 @@ impl Upkeep<'_> {
         let Background { links, stop, .. } = background;
         links.spawn(moves.clone().run(stop.clone()));
         moves
+    }
+
+    /// Creates this node's part in gossip, which reports `own` and compares `clock` with the others.
+    pub(super) fn membership(
+        &self,
+        own: OwnState,
+        clock: &ComparedClock,
+        background: &Background,
+        registry: &mut Registry,
+    ) -> Membership {
+        Membership::new(MembershipParts {
+            options: self.config.gossip.clone(),
+            placement: self.parts.placement.clone(),
+            peers: self.parts.peers.clone(),
+            view: self.parts.membership.clone(),
+            own,
+            clock: clock.clone(),
+            randomness: self.parts.randomness.clone(),
+            tasks: background.links.clone(),
+            metrics: MembershipMetrics::registered(registry),
+        })
     }
 
     fn deliver_hints(&self, background: &Background) {

@@ -20,7 +20,7 @@ const FORMAT_VERSION: u32 = 1;
 
 /// Why the record can't be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum HomeError {
+pub enum VoteStorageError {
     /// The file system reported an error.
     #[error("{what} {}: {error}", path.display())]
     Io {
@@ -46,7 +46,7 @@ pub enum HomeError {
 
 /// Where the document and the vote are stored, so that they survive the process.
 #[derive(Debug, Clone)]
-pub enum Home {
+pub enum VoteStorage {
     /// In a file in the data directory.
     DataDir(Arc<DataDir>),
     /// In a file on a simulated disk.
@@ -60,9 +60,9 @@ struct Content {
     record: Record,
 }
 
-impl Home {
+impl VoteStorage {
     /// Reads the stored record. It is empty if none was written yet.
-    pub async fn read(&self) -> Result<Record, HomeError> {
+    pub async fn read(&self) -> Result<Record, VoteStorageError> {
         match self {
             Self::DataDir(data_dir) => {
                 let data_dir = data_dir.clone();
@@ -77,7 +77,7 @@ impl Home {
     }
 
     /// Stores a record. It is durable when this returns. Must not be called concurrently.
-    pub(super) async fn write(&self, record: &Record) -> Result<(), HomeError> {
+    pub(super) async fn write(&self, record: &Record) -> Result<(), VoteStorageError> {
         match self {
             Self::DataDir(data_dir) => {
                 let (data_dir, record) = (data_dir.clone(), record.clone());
@@ -93,13 +93,13 @@ impl Home {
     }
 }
 
-fn read(directory: &Path) -> Result<Record, HomeError> {
+fn read(directory: &Path) -> Result<Record, VoteStorageError> {
     let path = directory.join(FILE);
     let text = atomic_file::read(&path).map_err(io_error("read", &path))?;
     let Some(text) = text else {
         return Ok(Record::default());
     };
-    let damaged = |reason: String| HomeError::Damaged {
+    let damaged = |reason: String| VoteStorageError::Damaged {
         path: path.clone(),
         reason,
     };
@@ -115,7 +115,7 @@ fn read(directory: &Path) -> Result<Record, HomeError> {
     }
 }
 
-fn write(directory: &Path, record: Record) -> Result<(), HomeError> {
+fn write(directory: &Path, record: Record) -> Result<(), VoteStorageError> {
     let path = directory.join(FILE);
     let content = Content {
         format_version: FORMAT_VERSION,
@@ -125,9 +125,9 @@ fn write(directory: &Path, record: Record) -> Result<(), HomeError> {
     atomic_file::replace(&path, &text).map_err(io_error("write", &path))
 }
 
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> HomeError {
+fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VoteStorageError {
     let path = path.to_owned();
-    move |error| HomeError::Io { what, path, error }
+    move |error| VoteStorageError::Io { what, path, error }
 }
 
 #[cfg(test)]
@@ -141,14 +141,14 @@ mod tests {
     async fn a_document_outlives_the_process_and_a_damaged_one_is_named() {
         let directory = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
-        let home = Home::DataDir(Arc::new(data_dir));
-        assert_eq!(home.read().await.unwrap(), Record::default());
+        let storage = VoteStorage::DataDir(Arc::new(data_dir));
+        assert_eq!(storage.read().await.unwrap(), Record::default());
         let mut record = Record::default();
         record.learn(&first(&["carts"]));
-        home.write(&record).await.unwrap();
-        assert_eq!(home.read().await.unwrap(), record);
+        storage.write(&record).await.unwrap();
+        assert_eq!(storage.read().await.unwrap(), record);
         std::fs::write(directory.path().join(FILE), "{").unwrap();
-        let refused = home.read().await.unwrap_err().to_string();
+        let refused = storage.read().await.unwrap_err().to_string();
         assert!(refused.contains(FILE), "{refused}");
     }
 }

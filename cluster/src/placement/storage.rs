@@ -13,7 +13,7 @@ use super::store::InstallError;
 
 /// Where the placement is stored, so that it survives the process.
 #[derive(Debug)]
-pub enum Home {
+pub enum PlacementStorage {
     /// It is not stored, and ends with the process.
     #[cfg(any(test, feature = "simulation"))]
     Nowhere,
@@ -24,7 +24,7 @@ pub enum Home {
     Simulated(SimFile),
 }
 
-impl Home {
+impl PlacementStorage {
     /// Reads the stored placement; `None`: there is none yet.
     pub(super) async fn read(&self) -> Result<Option<Placement>, InstallError> {
         match self {

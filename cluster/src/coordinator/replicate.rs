@@ -39,7 +39,7 @@ impl Client {
 
 impl Coordinator {
     /// Sends a minted write to all owners, and tells `verdict` the result. Ends by the write's deadline.
-    pub(super) async fn spread(
+    pub(super) async fn replicate(
         &self,
         placement: Arc<Placement>,
         job: OwnWrite,
@@ -70,7 +70,7 @@ impl Coordinator {
             sloppy: false,
         };
         let what = (state, answer, Some(durable));
-        self.spread_state(placement, job, what, verdict).await;
+        self.replicate_state(placement, job, what, verdict).await;
     }
 
     /// Merges a state that was not written here into all owners' copies, in a background task. Once this succeeds,
@@ -99,7 +99,9 @@ impl Coordinator {
         let coordinator = self.clone();
         self.0.tasks.spawn(async move {
             let what = (state, answer, None);
-            coordinator.spread_state(placement, job, what, sender).await;
+            coordinator
+                .replicate_state(placement, job, what, sender)
+                .await;
         });
         let given = verdict_in_time(deadline, verdict, write_quorum).await;
         given.map(|_| ())
@@ -107,7 +109,7 @@ impl Coordinator {
 
     /// Sends a state to all owners, and tells `verdict` the result. If `durable` is given, this node has the state
     /// already, durably once that resolves.
-    async fn spread_state(
+    async fn replicate_state(
         &self,
         mut placement: Arc<Placement>,
         job: OwnWrite,
@@ -116,13 +118,16 @@ impl Coordinator {
     ) {
         let mut client = Client(Some(verdict));
         for _ in 0..MAX_ROUNDS {
-            let round = Round {
+            let round = ReplicationRound {
                 placement: &placement,
                 job: &job,
                 state: &state,
                 answer: &answer,
             };
-            let Some(epoch) = self.spread_round(round, durable.take(), &mut client).await else {
+            let Some(epoch) = self
+                .replicate_round(round, durable.take(), &mut client)
+                .await
+            else {
                 return;
             };
             self.await_placement(epoch, job.deadline).await;
@@ -137,9 +142,9 @@ impl Coordinator {
 
     /// Sends the state to the owners of one placement. Returns the epoch of a newer placement if some owner uses one
     /// already; `None`: the write is finished.
-    async fn spread_round(
+    async fn replicate_round(
         &self,
-        round: Round<'_>,
+        round: ReplicationRound<'_>,
         durable: Option<Durable>,
         client: &mut Client,
     ) -> Option<RingEpoch> {
@@ -196,7 +201,7 @@ impl Coordinator {
     /// Sends the state to one owner or, if the owner fails and the write is sloppy, to a node that stands in for it.
     async fn give_to(
         &self,
-        round: Round<'_>,
+        round: ReplicationRound<'_>,
         owner: NodeIndex,
         durable: Option<Durable>,
         standing_in: &StandingIn,
@@ -221,7 +226,7 @@ impl Coordinator {
 
     /// Keeps a hint, from which an owner that missed the write gets it later. This includes writes that failed: they
     /// are on this node's disk and will reach the other owners some day; better soon.
-    fn keep_for(&self, round: Round<'_>, owner: NodeIndex) {
+    fn keep_for(&self, round: ReplicationRound<'_>, owner: NodeIndex) {
         if self.is_self(round.placement, owner) {
             return; // its own log has failed
         }
@@ -236,12 +241,12 @@ impl Coordinator {
     /// it is durable.
     async fn give_to_owner(
         &self,
-        round: Round<'_>,
+        round: ReplicationRound<'_>,
         owner: NodeIndex,
         durable: Option<Durable>,
         deadline: Instant,
     ) -> Result<(), OwnerFailure> {
-        let Round {
+        let ReplicationRound {
             placement,
             job,
             state,
@@ -292,7 +297,7 @@ pub(super) fn passed_over(placement: &Placement, owner: NodeIndex) -> OwnerFailu
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Round<'a> {
+pub(super) struct ReplicationRound<'a> {
     pub(super) placement: &'a Placement,
     pub(super) job: &'a OwnWrite,
     pub(super) state: &'a SharedState,

@@ -14,7 +14,7 @@ use crate::peer::QuorumWrite;
 
 /// Whether a delete has anything to remove.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Sight {
+pub(super) enum DeleteTarget {
     /// There is something to delete: a tombstone with this context removes it.
     Something {
         /// Version vector of the versions that the tombstone covers.
@@ -30,19 +30,19 @@ pub(super) enum Sight {
 impl Coordinator {
     /// Finds out whether the delete has anything to remove. If it has a context, it is believed: unless this node's
     /// own copy shows that nothing covered by it is left, the delete is made without a read.
-    pub(super) async fn look_for_victims(
+    pub(super) async fn find_deletable(
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
         write: &QuorumWrite,
         deadline: Instant,
-    ) -> Result<Sight, RoundError> {
+    ) -> Result<DeleteTarget, RoundError> {
         let context = &write.context;
         if !context.is_empty() {
             let local = self.0.replica.read(address).await;
             let local = local.map_err(|error| OwnerFailure::of_own(error, placement))?;
             if sees_victim(local.as_ref(), write, self.0.clock.wall_ms()) {
-                return Ok(Sight::Something {
+                return Ok(DeleteTarget::Something {
                     context: context.clone(),
                 });
             }
@@ -76,7 +76,7 @@ fn sees_victim(local: Option<&KeyState>, write: &QuorumWrite, now_ms: u64) -> bo
 
 /// Decides from a read's state whether a delete has anything to remove. A retried delete that had taken effect finds
 /// its own tombstone, which counts as something to remove. It covers nothing more: there may be newer values.
-fn sight(state: &KeyState, write: &QuorumWrite, now_ms: u64) -> Sight {
+fn sight(state: &KeyState, write: &QuorumWrite, now_ms: u64) -> DeleteTarget {
     let is_blind = write.context.is_empty();
     let is_retry = state.known_request(write.request_id).is_some();
     let unseen = !state.clock().descends(&write.context);
@@ -91,14 +91,14 @@ fn sight(state: &KeyState, write: &QuorumWrite, now_ms: u64) -> Sight {
         } else {
             state.context()
         };
-        return Sight::Nothing { clock };
+        return DeleteTarget::Nothing { clock };
     }
     let context = if is_blind && !is_retry {
         state.context()
     } else {
         write.context.clone()
     };
-    Sight::Something { context }
+    DeleteTarget::Something { context }
 }
 
 #[cfg(test)]
@@ -158,9 +158,9 @@ mod tests {
         let state = written(&[Some("old"), None, Some("new")]);
         let context = state.context();
         let first = sight(&state, &blind_delete(id(4)), 9);
-        assert_eq!(first, Sight::Something { context });
+        assert_eq!(first, DeleteTarget::Something { context });
         let context = VersionVector::new();
         let retry = sight(&state, &blind_delete(id(2)), 9);
-        assert_eq!(retry, Sight::Something { context });
+        assert_eq!(retry, DeleteTarget::Something { context });
     }
 }

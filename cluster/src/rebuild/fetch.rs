@@ -15,7 +15,7 @@ use futures::future::join3;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use prometheus_client::metrics::counter::Counter;
 
-use super::Copy;
+use super::CopyId;
 use crate::overload::Throttle;
 use crate::peer::{PeerFailure, Peers};
 
@@ -27,7 +27,7 @@ const MERGES_AT_ONCE: usize = 64;
 
 /// Copies states that this node lacks from other nodes.
 #[derive(Debug)]
-pub struct Puller<'a> {
+pub struct CopyFetcher<'a> {
     pub replica: &'a Replica,
     /// The other nodes. Requests for a move carry its id.
     pub peers: &'a Peers,
@@ -41,28 +41,28 @@ pub struct Puller<'a> {
 
 /// How far a copy from one node came. Its progress is kept, and the next attempt continues from there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Pulled {
+pub enum Fetched {
     /// Everything was copied.
     All,
     /// It was interrupted, for this reason.
     Part(String),
 }
 
-impl Puller<'_> {
+impl CopyFetcher<'_> {
     /// Copies a node's states from where the last attempt stopped, until there are no more or that node fails. An error
     /// means that this node itself failed.
-    pub async fn pull(
+    pub async fn fetch(
         &self,
-        job: &Copy,
+        job: &CopyId,
         from: NodeId,
         rebuilding: &mut Rebuilding,
         throttle: &impl Throttle,
-    ) -> Result<Pulled, ReplicaError> {
+    ) -> Result<Fetched, ReplicaError> {
         let mut ahead = None;
         while !rebuilding.is_read(from) {
             if !self.replica.has_room_for_background() {
                 // It continues once there is free space again.
-                return Ok(Pulled::Part("this node's disk has no room for it".into()));
+                return Ok(Fetched::Part("this node's disk has no room for it".into()));
             }
             let answer = match ahead.take() {
                 Some(answer) => answer,
@@ -70,7 +70,7 @@ impl Puller<'_> {
             };
             let page = match answer {
                 Ok(page) => page,
-                Err(failure) => return Ok(Pulled::Part(failure.to_string())),
+                Err(failure) => return Ok(Fetched::Part(failure.to_string())),
             };
             // The merge, the rate limit and the next request run concurrently. One after the other, both nodes would be
             // slower than the rate allows.
@@ -89,19 +89,19 @@ impl Puller<'_> {
                 .await?;
             if !counted {
                 let why = format!("node {from} does not hold what it once held");
-                return Ok(Pulled::Part(why));
+                return Ok(Fetched::Part(why));
             }
             let (keys, bytes) = self.counters;
             keys.inc_by(taken.keys);
             bytes.inc_by(taken.bytes);
         }
-        Ok(Pulled::All)
+        Ok(Fetched::All)
     }
 
     /// Requests the page after this one, while this one is being merged.
     async fn after(
         &self,
-        job: &Copy,
+        job: &CopyId,
         from: NodeId,
         page: &StatesPage,
     ) -> Option<Result<StatesPage, PeerFailure>> {
@@ -111,7 +111,7 @@ impl Puller<'_> {
 
     async fn ask(
         &self,
-        job: &Copy,
+        job: &CopyId,
         from: NodeId,
         after: Option<Bytes>,
     ) -> Result<StatesPage, PeerFailure> {
@@ -121,7 +121,7 @@ impl Puller<'_> {
     /// Requests a page of states after a key, of at most `limit_bytes`.
     pub async fn ask_for_page(
         &self,
-        job: &Copy,
+        job: &CopyId,
         from: NodeId,
         after: Option<Bytes>,
         limit_bytes: u64,
@@ -137,7 +137,7 @@ impl Puller<'_> {
     }
 
     /// Merges a page's states. When this succeeds, all of them are in the log.
-    async fn merge_page(&self, job: &Copy, page: &StatesPage) -> Result<Page, ReplicaError> {
+    async fn merge_page(&self, job: &CopyId, page: &StatesPage) -> Result<Page, ReplicaError> {
         let merges: Vec<_> = page
             .states
             .iter()
@@ -154,7 +154,7 @@ impl Puller<'_> {
         })
     }
 
-    async fn merge(&self, job: &Copy, stored: &StoredState) -> Result<(), ReplicaError> {
+    async fn merge(&self, job: &CopyId, stored: &StoredState) -> Result<(), ReplicaError> {
         if self.keyspaces.is_deleted(&stored.keyspace) {
             return Ok(()); // the other node has yet to remove it
         }

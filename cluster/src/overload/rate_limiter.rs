@@ -9,9 +9,9 @@ use tokio::time::Instant;
 /// Longest time that a single use can cost, however many units it claims.
 const LONGEST_DEBT: Duration = Duration::from_secs(600);
 
-/// A rate limit. See the module's description.
+/// A rate limit.
 #[derive(Debug)]
-pub struct Allowance {
+pub struct RateLimiter {
     per_second: u64,
     /// Time for which the unused rate may accumulate.
     saves: Duration,
@@ -19,7 +19,7 @@ pub struct Allowance {
     paid_until: Instant,
 }
 
-impl Allowance {
+impl RateLimiter {
     /// Starts without debt, and without anything accumulated.
     pub fn new(per_second: u64, saves: Duration, now: Instant) -> Self {
         Self {
@@ -57,11 +57,11 @@ mod tests {
     #[test]
     fn no_more_than_the_rate_passes_in_the_long_run() {
         let began = Instant::now();
-        let mut allowance = Allowance::new(1000, SECOND, began);
+        let mut limiter = RateLimiter::new(1000, SECOND, began);
         let mut now = began;
         for _ in 0..100 {
-            allowance.spend(250, 1.0, now);
-            now += allowance.owed(now);
+            limiter.spend(250, 1.0, now);
+            now += limiter.owed(now);
         }
         let took = now.duration_since(began);
         assert!(took >= Duration::from_secs(24), "{took:?}");
@@ -71,11 +71,11 @@ mod tests {
     #[test]
     fn a_long_rest_saves_up_one_second() {
         let began = Instant::now();
-        let mut allowance = Allowance::new(1000, SECOND, began);
+        let mut limiter = RateLimiter::new(1000, SECOND, began);
         let later = began + Duration::from_secs(3600);
-        allowance.spend(1000, 1.0, later);
-        assert_eq!(allowance.owed(later), Duration::ZERO);
-        allowance.spend(500, 1.0, later);
-        assert_eq!(allowance.owed(later), Duration::from_millis(500));
+        limiter.spend(1000, 1.0, later);
+        assert_eq!(limiter.owed(later), Duration::ZERO);
+        limiter.spend(500, 1.0, later);
+        assert_eq!(limiter.owed(later), Duration::from_millis(500));
     }
 }

@@ -21,7 +21,7 @@ use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
 use crate::peer::{PeerFailure, Reachability};
 
 /// A client's request that one of the key's owners is to carry out.
-pub(super) trait Errand: Sync {
+pub(super) trait Forwardable: Sync {
     /// Answer of the owner that has carried out the request.
     type Answer: Send;
 
@@ -45,21 +45,25 @@ pub(super) trait Errand: Sync {
 
     /// Returns the answer, or an error if the answer means a refusal. The error takes into account what owners that
     /// were asked before may have done.
-    fn judge(&self, answer: Self::Answer, _doubts: &Doubts) -> Result<Self::Answer, RequestError> {
+    fn judge(
+        &self,
+        answer: Self::Answer,
+        _progress: &Progress,
+    ) -> Result<Self::Answer, RequestError> {
         Ok(answer)
     }
 }
 
 /// What is known of a request that has not succeeded yet.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct Progress {
     /// Whether some owner may have carried out the request.
     pub(super) may_have_happened: bool,
     /// Refusal of the first owner that refused, which says most to the client.
     refusal: Option<RequestError>,
 }
 
-impl Doubts {
+impl Progress {
     pub(super) fn refused(&mut self, error: RequestError) {
         self.refusal.get_or_insert(error);
     }
@@ -78,36 +82,36 @@ impl Doubts {
 
 impl Coordinator {
     /// Has one of the key's owners carry out the request.
-    pub(super) async fn entrust<E: Errand>(
+    pub(super) async fn ask_an_owner<E: Forwardable>(
         &self,
-        errand: &E,
+        request: &E,
         (keyspace, key): (&Arc<Keyspace>, &Key),
         deadline: Instant,
     ) -> Result<E::Answer, RequestError> {
-        let mut doubts = Doubts::default();
+        let mut progress = Progress::default();
         for _ in 0..MAX_ROUNDS {
             let placement = self
                 .0
                 .placement
                 .require()
-                .map_err(|error| doubts.end(error))?;
+                .map_err(|error| progress.end(error))?;
             let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
             match self
-                .try_owners(&placement, &address, errand, deadline, &mut doubts)
+                .try_owners(&placement, &address, request, deadline, &mut progress)
                 .await
             {
-                Ok(answer) => return errand.judge(answer, &doubts),
-                Err(RoundError::Failed(error)) => return Err(doubts.end(error)),
+                Ok(answer) => return request.judge(answer, &progress),
+                Err(RoundError::Failed(error)) => return Err(progress.end(error)),
                 Err(RoundError::Stale(epoch)) => self.await_placement(epoch, deadline).await,
             }
         }
-        Err(doubts.end(placement_keeps_changing()))
+        Err(progress.end(placement_keeps_changing()))
     }
 
     /// Carries out a request at this node that another node has forwarded.
-    pub(super) async fn oblige<E: Errand>(
+    pub(super) async fn serve_forwarded<E: Forwardable>(
         &self,
-        errand: &E,
+        request: &E,
         (keyspace, key): (&Arc<Keyspace>, &Key),
         deadline: Instant,
     ) -> Result<E::Answer, RequestError> {
@@ -115,7 +119,7 @@ impl Coordinator {
             let placement = self.0.placement.require()?;
             let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
             let place = (&placement, &address);
-            match errand.here(self, place, false, deadline).await {
+            match request.here(self, place, false, deadline).await {
                 Ok(answer) => return Ok(answer),
                 Err(RoundError::Failed(error)) => return Err(error),
                 Err(RoundError::Stale(epoch)) => self.await_placement(epoch, deadline).await,
@@ -124,13 +128,13 @@ impl Coordinator {
         Err(placement_keeps_changing())
     }
 
-    async fn try_owners<E: Errand>(
+    async fn try_owners<E: Forwardable>(
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        errand: &E,
+        request: &E,
         deadline: Instant,
-        doubts: &mut Doubts,
+        progress: &mut Progress,
     ) -> Result<E::Answer, RoundError> {
         let candidates = self.up(placement, self.minting_order(placement, address));
         for (place, owner) in candidates.iter().enumerate() {
@@ -139,10 +143,10 @@ impl Coordinator {
                 break;
             }
             if self.is_self(placement, *owner) {
-                let (at, is_again) = ((placement, address), doubts.may_have_happened);
-                match errand.here(self, at, is_again, deadline).await {
-                    Err(RoundError::Failed(error)) if helps_elsewhere(&error) => {
-                        doubts.refused(error);
+                let (at, is_again) = ((placement, address), progress.may_have_happened);
+                match request.here(self, at, is_again, deadline).await {
+                    Err(RoundError::Failed(error)) if worth_trying_next_owner(&error) => {
+                        progress.refused(error);
                     }
                     ended => return ended,
                 }
@@ -156,14 +160,14 @@ impl Coordinator {
                 deadline - left / 2
             };
             if let Some(answer) = self
-                .forward(placement, *owner, errand, attempt, doubts)
+                .forward(placement, *owner, request, attempt, progress)
                 .await?
             {
                 return Ok(answer);
             }
         }
         let owners = placement.owners(address.partition()).len();
-        Err(self.no_owner(owners, deadline, doubts).into())
+        Err(self.no_owner(owners, deadline, progress).into())
     }
 
     /// Returns the owners in the order in which they are tried.
@@ -196,27 +200,27 @@ impl Coordinator {
     }
 
     /// Has one other owner carry out the request; `None`: it did not, go on with the next owner.
-    async fn forward<E: Errand>(
+    async fn forward<E: Forwardable>(
         &self,
         placement: &Arc<Placement>,
         owner: NodeIndex,
-        errand: &E,
+        request: &E,
         deadline: Instant,
-        doubts: &mut Doubts,
+        progress: &mut Progress,
     ) -> Result<Option<E::Answer>, RoundError> {
         self.0.metrics.forwarded_writes.inc();
         let to = (placement.node(owner).id, placement.epoch());
-        let is_again = doubts.may_have_happened;
-        match errand.there(self, to, is_again, deadline).await {
+        let is_again = progress.may_have_happened;
+        match request.there(self, to, is_again, deadline).await {
             Ok(answer) => Ok(Some(answer)),
             Err(PeerFailure::Stale(epoch)) => Err(RoundError::Stale(epoch)),
-            Err(PeerFailure::Refused(error)) if helps_elsewhere(&error) => {
-                doubts.refused(named(placement.node(owner), error));
+            Err(PeerFailure::Refused(error)) if worth_trying_next_owner(&error) => {
+                progress.refused(named(placement.node(owner), error));
                 Ok(None)
             }
             Err(PeerFailure::Refused(error)) => Err(error.into()),
             Err(PeerFailure::Lost(_)) => {
-                doubts.may_have_happened = true;
+                progress.may_have_happened = true;
                 Ok(None)
             }
             Err(PeerFailure::NotSent(_) | PeerFailure::Behind(_)) => Ok(None),
@@ -227,15 +231,15 @@ impl Coordinator {
         &self,
         owners: usize,
         deadline: Instant,
-        doubts: &mut Doubts,
+        progress: &mut Progress,
     ) -> RequestError {
-        if let Some(refusal) = doubts.refusal.take() {
+        if let Some(refusal) = progress.refusal.take() {
             return refusal;
         }
         if self.0.clock.now() >= deadline {
             return RequestError::rejected(ErrorCode::Timeout, "no owner answered in time");
         }
-        let what = if doubts.may_have_happened {
+        let what = if progress.may_have_happened {
             "answered"
         } else {
             "can be reached"
@@ -258,7 +262,7 @@ pub(super) fn named(owner: &Node, error: RequestError) -> RequestError {
 }
 
 /// Returns whether the request had no effect, for a reason that may not apply to another owner.
-pub(super) fn helps_elsewhere(error: &RequestError) -> bool {
+pub(super) fn worth_trying_next_owner(error: &RequestError) -> bool {
     error.outcome == Outcome::Rejected
         && matches!(
             error.code,
