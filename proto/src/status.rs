@@ -19,7 +19,7 @@ pub fn write_status(error: &RequestError) -> Status {
         ("retryable".to_owned(), error.is_retryable().to_string()),
     ]);
     if let Some(context) = &error.context {
-        metadata.insert("context".to_owned(), hex(context));
+        metadata.insert("context".to_owned(), hex::encode(context));
     }
     if let Some(current) = error.current {
         metadata.insert("current".to_owned(), current.to_string());
@@ -57,7 +57,11 @@ pub fn read_status(status: &Status) -> RequestError {
             .get("outcome")
             .map_or(Outcome::Unknown, |text| Outcome::from_wire(text)),
         retry_after,
-        context: info.metadata.get("context").and_then(|text| unhex(text)),
+        context: info
+            .metadata
+            .get("context")
+            .and_then(|text| hex::decode(text).ok())
+            .map(Bytes::from),
         current: info
             .metadata
             .get("current")
@@ -133,26 +137,6 @@ fn code_of(code: Code) -> ErrorCode {
             ErrorCode::Unavailable
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}"); // writing to a String can't fail
-            text
-        })
-}
-
-fn unhex(text: &str) -> Option<Bytes> {
-    if !text.len().is_multiple_of(2) || !text.is_ascii() {
-        return None;
-    }
-    (0..text.len())
-        .step_by(2)
-        .map(|i| u8::from_str_radix(&text[i..i + 2], 16).ok())
-        .collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Requests over HTTP: `/kv/` with contexts, `/v1/data/` without.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
-use annulus_causality::context::TAG_BYTES;
 use annulus_causality::{Actor, Context};
 use annulus_checker::{Outcome, Shown, minted_dot};
 use anyhow::{Context as _, Result};
@@ -151,7 +149,7 @@ fn to_json(context: &Context) -> Value {
         .iter()
         .map(|(actor, counter)| (actor.to_string(), counter.into()))
         .collect();
-    json!({"vector_clock": clock, "tag": hex(tag)})
+    json!({"vector_clock": clock, "tag": hex::encode(tag)})
 }
 
 fn from_json(json: &Value) -> Option<Context> {
@@ -160,28 +158,10 @@ fn from_json(json: &Value) -> Option<Context> {
         .map(|(actor, counter)| Some((actor.parse::<Actor>().ok()?, counter.as_u64()?)))
         .collect();
     let tag = match json["tag"].as_str() {
-        Some(text) => Some(unhex(text)?),
+        Some(text) => Some(hex::FromHex::from_hex(text).ok()?),
         None => None,
     };
     Context::from_parts(entries?, tag).ok()
-}
-
-fn hex(tag: [u8; TAG_BYTES]) -> String {
-    tag.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}"); // writing to a String can't fail
-        text
-    })
-}
-
-fn unhex(text: &str) -> Option<[u8; TAG_BYTES]> {
-    let mut tag = [0; TAG_BYTES];
-    if text.len() != 2 * TAG_BYTES || !text.is_ascii() {
-        return None;
-    }
-    for (at, byte) in tag.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-    }
-    Some(tag)
 }
 
 #[cfg(test)]

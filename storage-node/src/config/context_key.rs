@@ -1,6 +1,7 @@
 //! Reads the secret key that signs causal contexts from its file.
 
 use annulus_causality::ContextKey;
+use hex::FromHex as _;
 
 use super::{Config, ConfigError};
 
@@ -39,24 +40,9 @@ fn parse_keys(content: &[u8]) -> Option<(Key, Option<Key>)> {
     }
     let words = content.split(u8::is_ascii_whitespace);
     let mut words = words.filter(|word| !word.is_empty());
-    let first = parse_text(words.next()?)?;
-    let other = match words.next() {
-        Some(word) => Some(parse_text(word)?),
-        None => None,
-    };
+    let first = Key::from_hex(words.next()?).ok()?;
+    let other = words.next().map(Key::from_hex).transpose().ok()?;
     words.next().is_none().then_some((first, other))
-}
-
-fn parse_text(text: &[u8]) -> Option<Key> {
-    if text.len() != 2 * KEY_BYTES {
-        return None;
-    }
-    let mut key = [0; KEY_BYTES];
-    for (byte, digits) in key.iter_mut().zip(text.chunks_exact(2)) {
-        let [high, low] = [digits[0], digits[1]].map(|digit| char::from(digit).to_digit(16));
-        *byte = u8::try_from(high? << 4 | low?).ok()?;
-    }
-    Some(key)
 }
 
 #[cfg(test)]
@@ -66,9 +52,7 @@ mod tests {
     #[test]
     fn a_key_is_raw_or_hexadecimal() {
         let raw: [u8; KEY_BYTES] = std::array::from_fn(|n| u8::try_from(n * 8).unwrap());
-        let hex = raw
-            .iter()
-            .fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"));
+        let hex = hex::encode(raw);
         assert_eq!(parse_keys(&raw), Some((raw, None)));
         assert_eq!(parse_keys(format!("{hex}\n").as_bytes()), Some((raw, None)));
         let other = "ab".repeat(KEY_BYTES);

@@ -50,7 +50,7 @@ impl Contexts {
                 .iter()
                 .map(|(actor, n)| (actor.to_string(), n))
                 .collect(),
-            tag: (!clock.is_empty()).then(|| hex(&tag)),
+            tag: (!clock.is_empty()).then(|| hex::encode(tag)),
         }
     }
 
@@ -80,7 +80,7 @@ impl Contexts {
             entries.push((actor, counter));
         }
         let tag = match json.tag {
-            Some(text) => Some(unhex(&text).ok_or_else(|| {
+            Some(text) => Some(hex::FromHex::from_hex(text).map_err(|_| {
                 refused(
                     field,
                     &format!("tag is not {} hexadecimal digits", 2 * TAG_BYTES),
@@ -112,28 +112,6 @@ impl Contexts {
 fn refused(field: &'static str, reason: &impl ToString) -> RequestError {
     let refused = FieldRefused::invalid(field, reason.to_string());
     RequestError::rejected(ErrorCode::InvalidArgument, refused.to_string())
-}
-
-/// Returns bytes as hexadecimal digits in lower case.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(DIGITS[usize::from(digit)]))
-        .collect()
-}
-
-fn unhex(text: &str) -> Option<[u8; TAG_BYTES]> {
-    let digits = text.as_bytes();
-    if digits.len() != 2 * TAG_BYTES {
-        return None;
-    }
-    let mut tag = [0; TAG_BYTES];
-    for (byte, pair) in tag.iter_mut().zip(digits.chunks_exact(2)) {
-        let [high, low] = [pair[0], pair[1]].map(|digit| char::from(digit).to_digit(16));
-        *byte = u8::try_from(high? << 4 | low?).ok()?;
-    }
-    Some(tag)
 }
 
 #[cfg(test)]

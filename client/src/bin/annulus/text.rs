@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use annulus_causality::context::TAG_BYTES;
 use annulus_causality::{Actor, Context as Clock};
 use annulus_client::{Context, FieldRefused, Key, TimeToLive};
 use base64::Engine;
@@ -90,16 +89,11 @@ fn opaque(readable: &Readable) -> Option<Vec<u8>> {
     let clock = readable.vector_clock.iter();
     let clock = clock.map(|(actor, counter)| Some((actor.parse::<Actor>().ok()?, *counter)));
     let tag = match &readable.tag {
-        Some(text) => Some(unhex(text)?),
+        Some(text) => Some(hex::FromHex::from_hex(text).ok()?),
         None => None,
     };
     let clock: Vec<_> = clock.collect::<Option<_>>()?;
     Some(Clock::from_parts(clock, tag).ok()?.encode())
-}
-
-fn unhex(text: &str) -> Option<[u8; TAG_BYTES]> {
-    let number = (text.len() == 2 * TAG_BYTES).then(|| u128::from_str_radix(text, 16))?;
-    Some(number.ok()?.to_be_bytes())
 }
 
 /// Formats a context in the form that `--context` takes.

@@ -29,7 +29,6 @@ use super::info;
 use super::reply::Reply;
 use super::store::{Draft, Written};
 use super::table::{self, Command, Run};
-use crate::server::contexts::hex;
 
 /// Most scripts that a node remembers; the least used one goes first.
 const MOST_KNOWN: usize = 1_000;
@@ -93,7 +92,7 @@ impl Default for Scripts {
 
 /// Returns the SHA-1 hash of a text in hexadecimal form, by which Redis names scripts.
 fn name_of(text: &[u8]) -> String {
-    hex(&Sha1::digest(text))
+    hex::encode(Sha1::digest(text))
 }
 
 impl Scripts {
