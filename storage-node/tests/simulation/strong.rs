@@ -57,7 +57,7 @@ fn contested(seed: u64, faults: &[Fault]) -> Plan {
     }
 }
 
-/// How many seeds each mistake takes has not been measured yet; with that they can move to the table in `mistakes.rs`.
+/// These mistakes take many seeds, which `docs/simulation.md` lists.
 #[test]
 #[ignore = "takes long: cargo test -p annulus-node --test simulation -- --ignored ballots"]
 fn mistakes_with_ballots_are_found() {
