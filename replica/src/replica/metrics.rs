@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 
 use super::error::ReplicaError;
 use crate::clock::Clock;
@@ -114,7 +114,11 @@ impl Collector for EngineCollector {
         let figures = self.0.estimates();
         for (name, help, figure) in [
             ("storage_keys", "Estimated number of keys", figures.keys),
-            ("storage_data_bytes", "Bytes of data files", figures.bytes),
+            (
+                "storage_data_bytes",
+                "Bytes of data, in files and in the log",
+                figures.bytes,
+            ),
             (
                 "storage_cache_bytes",
                 "Bytes of data files that keyspaces take that are caches",

@@ -299,6 +299,16 @@ fn a_small_cache_does_not_lose_all_that_it_has_at_once() {
     assert!((16..=32).contains(&held), "{held} of 32 that have room");
 }
 
+#[test]
+fn data_that_is_only_in_the_log_counts_for_the_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"k"[..], noise(1));
+    engine.write(&batch, Persistence::Synced).unwrap();
+    assert!(engine.estimates().bytes >= 32 << 10);
+}
+
 /// Returns 32 KiB that can't be compressed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
