@@ -66,11 +66,11 @@ use crate::cluster_controller::auto_grow::grown;
 use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
-use crate::cluster_controller::dereference::{World, dereference};
+use crate::cluster_controller::dereference::{ObservedCluster, dereference};
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
 use crate::cluster_controller::former_pools::with_former_pools;
-use crate::cluster_controller::gather_facts::{Round, gather_facts};
+use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
 pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
 pub(crate) use crate::cluster_controller::token_keys::TokenKeys;
@@ -149,7 +149,7 @@ async fn run<N: NodeClient>(
     context: &Context<N>,
 ) -> Result<Duration, ReconcileError> {
     let mut world = dereference(cluster, context).await?;
-    let mut round = Round::default();
+    let mut round = PassResults::default();
     let mut asked = with_former_pools(&scaled(cluster, context).await, &world);
     keep_plain(&mut asked, &world);
     let mut valid = match accept(&asked, &node_defaults(&context.defaults, &world)) {
@@ -209,7 +209,7 @@ fn stands_still(cluster: &KVCluster, now: Timestamp) -> bool {
 
 /// Returns the defaults for nodes whose cluster does not specify them. An operator that was installed without an image
 /// uses that of nodes that exist.
-fn node_defaults(installed: &NodeDefaults, world: &World) -> NodeDefaults {
+fn node_defaults(installed: &NodeDefaults, world: &ObservedCluster) -> NodeDefaults {
     let mut nodes = world.nodes.values();
     let known = || nodes.find_map(|view| Some(view.node.as_deref()?.spec.image.clone()));
     NodeDefaults {

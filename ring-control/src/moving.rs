@@ -1,6 +1,6 @@
 //! Decides how a founded ring changes: members join and leave, copies move. Pure.
 //!
-//! [`look`] computes everything again each time: what the ring is to become, how far it is, and the placement of the
+//! [`plan_change`] computes everything again each time: what the ring is to become, how far it is, and the placement of the
 //! next epoch. Its input is either recorded (the placement with its moves, and since when a node is missing) or
 //! reported by the nodes. Nothing else is remembered, so the process may be killed between any two writes, and the spec
 //! may change at any time. For example, if the number of nodes is lowered and raised again, the moves for the lower
@@ -97,7 +97,7 @@ pub struct Moving {
 }
 
 /// Returns the change that is under way, if any, and the placement of the next epoch, if there is one now.
-pub(crate) fn look(
+pub(crate) fn plan_change(
     ring: &Placement,
     observed: &Observed,
     desired: &Desired,

@@ -6,7 +6,7 @@ use annulus_ring::{Node, NodeId, Placement, RingEpoch};
 use thiserror::Error;
 
 use crate::adopting::adopt;
-use crate::moving::{Moving, look, losses};
+use crate::moving::{Moving, losses, plan_change};
 use crate::report::{HeldPlacement, NodeReport};
 use crate::view::{Desired, Observed, ObservedNode};
 
@@ -189,19 +189,19 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
     let mut is_old = false;
     for (name, report) in reports(observed) {
         match standing(ring, name, report) {
-            Standing::Current | Standing::NoMember => {}
-            Standing::Behind if observed.offered.contains(name) => {}
-            Standing::Behind => behind.push(name.to_owned()),
-            Standing::Ahead => is_old = true,
-            Standing::Replaced(lost) => findings.push(Finding::Replaced {
+            PlacementMatch::Current | PlacementMatch::NoMember => {}
+            PlacementMatch::Behind if observed.offered.contains(name) => {}
+            PlacementMatch::Behind => behind.push(name.to_owned()),
+            PlacementMatch::Ahead => is_old = true,
+            PlacementMatch::Replaced(lost) => findings.push(Finding::Replaced {
                 node: name.to_owned(),
                 lost,
                 wait: losses.waits.get(&lost).cloned(),
             }),
-            Standing::Foreign => findings.push(Finding::ForeignDisk {
+            PlacementMatch::Foreign => findings.push(Finding::ForeignDisk {
                 node: name.to_owned(),
             }),
-            Standing::Contradicts => {
+            PlacementMatch::Contradicts => {
                 let text = format!(
                     "{name} holds another placement of epoch {} than the recorded one",
                     ring.epoch()
@@ -235,7 +235,7 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
             moving: None,
         };
     }
-    let (moving, next) = look(ring, observed, desired, &losses);
+    let (moving, next) = plan_change(ring, observed, desired, &losses);
     let gone = losses.stranded.into_iter();
     findings.extend(gone.map(|(node, wait)| Finding::MachineGone { node, wait }));
     let surplus = surplus(ring, observed, desired);
@@ -271,7 +271,7 @@ fn surplus(ring: &Placement, observed: &Observed, desired: &Desired) -> Vec<Stri
 }
 
 /// How the placement and identity of a node that answers compare with the recorded placement.
-enum Standing {
+enum PlacementMatch {
     Current,
     Behind,
     Ahead,
@@ -282,28 +282,30 @@ enum Standing {
     Contradicts,
 }
 
-fn standing(ring: &Placement, name: &str, report: &NodeReport) -> Standing {
+fn standing(ring: &Placement, name: &str, report: &NodeReport) -> PlacementMatch {
     if report
         .holds
         .is_some_and(|held| held.cluster_id != ring.cluster_id())
     {
-        return Standing::Foreign;
+        return PlacementMatch::Foreign;
     }
     match (ring.node_by_id(report.id), report.holds) {
-        (_, Some(held)) if held.epoch > ring.epoch() => Standing::Ahead,
+        (_, Some(held)) if held.epoch > ring.epoch() => PlacementMatch::Ahead,
         (None, _) => {
             let member = ring.nodes().iter().find(|node| node.name == name);
-            member.map_or(Standing::NoMember, |member| Standing::Replaced(member.id))
+            member.map_or(PlacementMatch::NoMember, |member| {
+                PlacementMatch::Replaced(member.id)
+            })
         }
-        (Some(member), _) if member.name != name => Standing::Foreign,
+        (Some(member), _) if member.name != name => PlacementMatch::Foreign,
         (Some(_), Some(held)) if held.epoch == ring.epoch() => {
             if held.fingerprint == ring.fingerprint() {
-                Standing::Current
+                PlacementMatch::Current
             } else {
-                Standing::Contradicts
+                PlacementMatch::Contradicts
             }
         }
-        (Some(_), _) => Standing::Behind,
+        (Some(_), _) => PlacementMatch::Behind,
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use annulus_ring::NodeId;
 
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::node_client::{NodeReport, Room};
 use crate::status::{Ailment, Ailments};
 
 /// Returns the problems of all existing nodes, by name.
-pub(crate) fn ailments(world: &World) -> Ailments {
+pub(crate) fn ailments(world: &ObservedCluster) -> Ailments {
     let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
     let hung = reports.flat_map(|report| &report.health.hung);
     let hung: BTreeSet<NodeId> = hung.copied().collect();
@@ -19,7 +19,7 @@ pub(crate) fn ailments(world: &World) -> Ailments {
     ailments.filter(|(_, found)| !found.is_empty()).collect()
 }
 
-fn of_node(view: &NodeView, hung: &BTreeSet<NodeId>, world: &World) -> Vec<Ailment> {
+fn of_node(view: &NodeView, hung: &BTreeSet<NodeId>, world: &ObservedCluster) -> Vec<Ailment> {
     let id = view.id();
     // A node that serves has since told the others otherwise; of a node that does not run, the reports are out of date.
     let may_hang = !view.serves() && view.admin_address().is_some();

@@ -27,7 +27,7 @@ use crate::cluster_controller::build::{
 };
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::covers::covers;
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::given_up::gives_up;
@@ -55,7 +55,7 @@ pub(crate) struct Applied {
 /// Creates and updates all objects of the cluster.
 pub(crate) async fn apply<N: NodeClient>(
     cluster: &ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     evictions: &Evictions,
     context: &Context<N>,
 ) -> Applied {
@@ -128,7 +128,7 @@ fn wanted_revisions(
 }
 
 /// Returns the nodes that are to exist: those of the spec, and those that are still members of the ring.
-pub(crate) fn seats(cluster: &ValidCluster, world: &World) -> BTreeMap<String, NodeSeat> {
+pub(crate) fn seats(cluster: &ValidCluster, world: &ObservedCluster) -> BTreeMap<String, NodeSeat> {
     let mut seats = cluster.nodes.clone();
     let members = world.ring.placement().map(Placement::nodes);
     for member in members.unwrap_or_default() {
@@ -173,7 +173,7 @@ async fn apply_cluster<N: NodeClient>(
 /// Whether a node has still to read the context key, because its pod has to be made or waits for its volumes. The
 /// operator may not read whether there is a key, and to try to create one at every run would cost a refused request
 /// each time.
-fn needs_context_key(world: &World, node: &str) -> bool {
+fn needs_context_key(world: &ObservedCluster, node: &str) -> bool {
     let pod = world.nodes.get(node).and_then(|view| view.pod.as_deref());
     pod.is_none_or(waits_for_volumes)
 }

@@ -10,7 +10,7 @@
 //! changed, and nothing shrinks.
 
 use crate::cluster_controller::build::{asked_size, granted};
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::growth::is_given_up;
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
@@ -29,7 +29,7 @@ pub(crate) struct Grown {
 }
 
 /// Computes the sizes of all pools' disks.
-pub(crate) fn grown(cluster: &ValidCluster, world: &World) -> Grown {
+pub(crate) fn grown(cluster: &ValidCluster, world: &ObservedCluster) -> Grown {
     let mut grown = Grown {
         cluster: cluster.clone(),
         begun: Vec::new(),
@@ -59,7 +59,7 @@ pub(crate) fn grown(cluster: &ValidCluster, world: &World) -> Grown {
 
 impl Grown {
     /// Returns an event for each growth step that began in this run, which is when claims ask for its size.
-    pub(crate) fn events(self, world: &World) -> Vec<(Reason, String)> {
+    pub(crate) fn events(self, world: &ObservedCluster) -> Vec<(Reason, String)> {
         let Self { cluster, begun } = self;
         let is_asked = |(pool, size, _): &(String, u64, String)| {
             let mut disks = disks(&cluster, pool, world).into_iter();
@@ -85,7 +85,7 @@ struct Disk {
     can_grow: bool,
 }
 
-fn disks(cluster: &ValidCluster, pool: &str, world: &World) -> Vec<Disk> {
+fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Disk> {
     let is_here = |node: &str| cluster.seat_of(node).is_some_and(|seat| seat.pool == pool);
     let nodes = world
         .nodes

@@ -6,7 +6,7 @@ use kube::runtime::reflector::ObjectRef;
 
 use crate::cluster_controller::apply::{Applier, delete, refuse_foreign};
 use crate::cluster_controller::build::backups;
-use crate::cluster_controller::dereference::World;
+use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::revisions::usual_image;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
@@ -16,7 +16,7 @@ use crate::names;
 /// Creates, updates or deletes the CronJob for backups. Returns the errors.
 pub(super) async fn apply_backups<N>(
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Vec<WriteError> {
     let (seen, mut errors) = (&context.cache.cron_jobs, Vec::new());

@@ -16,7 +16,7 @@ use kube::{Resource, ResourceExt};
 use crate::certificates::{Authorities, Issue, Place, next};
 use crate::cluster_controller::apply::{Created, create, described, post_params};
 use crate::cluster_controller::build::{NodeSource, certificate, has_certificates};
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::{
     goes_by, of_authority, of_clients, of_stages, presumably_goes_by, refused,
 };
@@ -134,7 +134,7 @@ fn identity(cluster: &str, node: &str) -> Identity {
 /// Decides which certificates the nodes are to be given, and whether pods are to have certificates.
 pub(crate) async fn certify<N>(
     cluster: &mut ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> Result<Certified, WriteError> {
     let target = match cluster.tls.nodes {
@@ -200,7 +200,7 @@ fn wanted_rung(cluster: &ValidCluster, authorities: &Authorities, now: Timestamp
 
 /// Whether nodes may authenticate clients: all nodes that run know the users' rights, or some nodes authenticate
 /// clients already.
-fn know_users(world: &World) -> bool {
+fn know_users(world: &ObservedCluster) -> bool {
     let asks = |view: &NodeView| view.issue().is_some_and(|it| it.clients == Clients::Known);
     let is_told = |view: &NodeView| view.report.as_ref().is_none_or(|it| !it.access.is_empty());
     world.nodes.values().any(asks) || world.nodes.values().all(is_told)
@@ -209,7 +209,7 @@ fn know_users(world: &World) -> bool {
 /// Returns the authorities. Makes them if there are none, and replaces them as far as all nodes have followed.
 async fn authorities<N>(
     cluster: &ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
     events: &mut Vec<(Reason, String)>,
 ) -> Result<Kept, WriteError> {
@@ -254,7 +254,10 @@ async fn authorities<N>(
 
 /// Returns how far each node is on the way from plain to encrypted connections: 0 without a certificate, then one step
 /// for each stage. `uses` says which terms a node uses.
-fn stages(world: &World, uses: fn(&NodeView) -> Option<Issue>) -> BTreeMap<&String, Place> {
+fn stages(
+    world: &ObservedCluster,
+    uses: fn(&NodeView) -> Option<Issue>,
+) -> BTreeMap<&String, Place> {
     let rung = |issue: Issue| match issue.stage {
         Stage::Accept => 1,
         Stage::Speak => 2,

@@ -4,7 +4,7 @@
 //! later operator nor a field that is left out ever locks applications out, or lets strangers in. What counts is
 //! remembered in `status.acceptedSpec`.
 
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::validate::InvalidSpec;
 use crate::crd::{ClientEncryption, Encryption, KVCluster, KVClusterSpec, Tls};
 
@@ -65,7 +65,7 @@ impl Connections {
 }
 
 /// Keeps a cluster plain whose status was lost while its pods run without certificates. It would count as new otherwise.
-pub(super) fn keep_plain(cluster: &mut KVCluster, world: &World) {
+pub(super) fn keep_plain(cluster: &mut KVCluster, world: &ObservedCluster) {
     let runs = world
         .nodes
         .values()

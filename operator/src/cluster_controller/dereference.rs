@@ -34,7 +34,7 @@ const CONCURRENT_QUESTIONS: usize = 32;
 
 /// Everything that was observed of a cluster.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct ObservedCluster {
     /// The cluster's nodes, by name.
     pub(crate) nodes: BTreeMap<String, NodeView>,
     /// The recorded placement.
@@ -49,7 +49,7 @@ pub(crate) struct World {
     pub(crate) issuing: Option<Issuing>,
 }
 
-impl World {
+impl ObservedCluster {
     /// Whether data moves between nodes.
     pub(crate) fn moves(&self) -> bool {
         let ring = self.ring.placement();
@@ -299,7 +299,7 @@ impl NodeView {
 pub(crate) async fn dereference<N: NodeClient>(
     cluster: &KVCluster,
     context: &Context<N>,
-) -> Result<World, ReconcileError> {
+) -> Result<ObservedCluster, ReconcileError> {
     context.cache.wait_until_synced().await?;
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
@@ -307,10 +307,10 @@ pub(crate) async fn dereference<N: NodeClient>(
     let ring = ring.map_err(ReconcileError::ReadRing)?;
     let left_over = left_over(cluster, ring.as_ref(), context);
     if !left_over.is_empty() {
-        return Ok(World {
+        return Ok(ObservedCluster {
             left_over,
             seen: (context.now)(),
-            ..World::default()
+            ..ObservedCluster::default()
         });
     }
     let ring = ring.as_ref().map_or(RingView::Absent, RingView::of);
@@ -324,7 +324,7 @@ pub(crate) async fn dereference<N: NodeClient>(
     find_zones(&mut nodes, context).await;
     find_lost_machines(&mut nodes, &context.client).await;
     find_ending_claims(&mut nodes, ring.placement());
-    Ok(World {
+    Ok(ObservedCluster {
         nodes,
         ring,
         left_over,

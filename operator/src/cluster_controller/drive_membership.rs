@@ -23,7 +23,7 @@ use crate::cluster_controller::apply::{
     delete, delete_unchanged, described, patch_params, post_params,
 };
 use crate::cluster_controller::build;
-use crate::cluster_controller::dereference::{NodeView, RingView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::ending_claims::is_empty;
 use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
 use crate::cluster_controller::relocating::relocated;
@@ -56,7 +56,7 @@ pub(crate) struct MembershipRound {
 /// Carries out all steps that are possible now.
 pub(crate) async fn drive_membership<N: NodeClient>(
     cluster: &ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> MembershipRound {
     let mut round = MembershipRound {
@@ -124,7 +124,7 @@ fn without_machine(plan: &Plan) -> Option<String> {
 async fn give_up_disk<N>(
     name: &str,
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Result<Option<(Reason, String)>, WriteError> {
     let Some(view) = world.nodes.get(name) else {
@@ -152,7 +152,7 @@ async fn take<N: NodeClient>(
     step: &Step,
     cluster: &ValidCluster,
     desired: &Desired,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
     round: &mut MembershipRound,
 ) -> Result<bool, WriteError> {
@@ -233,7 +233,7 @@ fn first_placement<N>(
 }
 
 /// Returns the placement of a new epoch in a format that all of its nodes can read.
-fn readable(next: &Placement, world: &World) -> Placement {
+fn readable(next: &Placement, world: &ObservedCluster) -> Placement {
     next.readable_by(formats_read(next, &world.nodes))
 }
 
@@ -253,7 +253,7 @@ pub(super) fn formats_read(
 /// `kubectl delete --cascade=orphan`.
 async fn own_ring<N>(
     cluster: &ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
     match &world.ring {
@@ -271,7 +271,7 @@ async fn own_ring<N>(
 async fn record<N>(
     placement: Placement,
     cluster: &ValidCluster,
-    world: &mut World,
+    world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &cluster.namespace);
@@ -295,7 +295,7 @@ async fn record<N>(
 
 async fn read_placement<N: NodeClient>(
     holder: &str,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Option<Placement> {
     let address = world.nodes.get(holder)?.admin_address()?;
@@ -309,7 +309,11 @@ async fn read_placement<N: NodeClient>(
 }
 
 /// Hands the recorded placement to the nodes, and notes which of them hold it now.
-async fn hand_over<N: NodeClient>(nodes: &[String], world: &mut World, context: &Context<N>) {
+async fn hand_over<N: NodeClient>(
+    nodes: &[String],
+    world: &mut ObservedCluster,
+    context: &Context<N>,
+) {
     let Some(placement) = world.ring.placement().cloned() else {
         return;
     };
@@ -347,7 +351,11 @@ async fn hand_over<N: NodeClient>(nodes: &[String], world: &mut World, context: 
 
 /// Sets the transfer rate of the members that take part in moves. It is set at each run, because a node that was
 /// restarted has forgotten it.
-async fn limit_rates<N: NodeClient>(cluster: &ValidCluster, world: &World, context: &Context<N>) {
+async fn limit_rates<N: NodeClient>(
+    cluster: &ValidCluster,
+    world: &ObservedCluster,
+    context: &Context<N>,
+) {
     let Some(ring) = world
         .ring
         .placement()
@@ -379,7 +387,7 @@ async fn limit_rates<N: NodeClient>(cluster: &ValidCluster, world: &World, conte
 async fn remove_surplus<N>(
     name: &str,
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
     let kvnodes: Api<KVNode> = Api::namespaced(context.client.clone(), &cluster.namespace);
@@ -407,7 +415,7 @@ async fn remove_surplus<N>(
     delete(&kvnodes, node).await
 }
 
-fn desired(cluster: &ValidCluster, world: &World) -> Desired {
+fn desired(cluster: &ValidCluster, world: &ObservedCluster) -> Desired {
     Desired {
         rules: rules(cluster, world),
         limits: MoveLimits::default(),
@@ -433,7 +441,7 @@ fn desired(cluster: &ValidCluster, world: &World) -> Desired {
 /// Returns the observed state in the form that the state machine takes. A claim without a KVNode is not a node.
 fn observed<N>(
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
     offered: &BTreeSet<String>,
 ) -> Observed {

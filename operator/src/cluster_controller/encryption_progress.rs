@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use annulus_tls::Clients;
 
 use crate::certificates::{Authorities, Issue, Place};
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::status::{Reason, listed};
 
 /// Returns the certificates and terms that a node reports to use.
@@ -28,7 +28,7 @@ pub(super) fn presumably_goes_by(view: &NodeView) -> Option<Issue> {
 }
 
 /// Returns the first complaint of a node about the files of a certificate.
-pub(super) fn refused(world: &World) -> Option<(Reason, String)> {
+pub(super) fn refused(world: &ObservedCluster) -> Option<(Reason, String)> {
     world.nodes.iter().find_map(|(name, view)| {
         let report = view.report.as_ref()?;
         let complaints = [

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use annulus_ring::{Node, NodeId, Placement, partitions_below};
 use annulus_ring_control::is_displaced;
 
-use crate::cluster_controller::dereference::{NodeView, RingView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::cluster_controller::validate::{ValidCluster, copies};
@@ -49,7 +49,7 @@ impl Evictions {
 }
 
 /// Decides which nodes may be evicted now.
-pub(crate) fn evictions(cluster: &ValidCluster, world: &World) -> Evictions {
+pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evictions {
     let Some(ring) = world.ring.placement() else {
         return without_ring(cluster, world);
     };
@@ -85,7 +85,7 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &World) -> Evictions {
 /// every copy, the restart is allowed although it interrupts them.
 pub(crate) fn can_spare(
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     evictions: &Evictions,
     name: &str,
 ) -> bool {
@@ -98,7 +98,7 @@ pub(crate) fn can_spare(
 /// all others if requests need every copy. The last copy is never given up.
 pub(crate) fn can_lose(
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     evictions: &Evictions,
     name: &str,
 ) -> bool {
@@ -111,7 +111,7 @@ pub(crate) fn can_lose(
 /// Whether the other members hold enough copies of each partition. `least`: how many are enough, by the number of
 /// owners. `None`: the node is no member.
 fn others_hold(
-    world: &World,
+    world: &ObservedCluster,
     evictions: &Evictions,
     name: &str,
     least: impl Fn(usize) -> usize,
@@ -126,7 +126,7 @@ fn others_hold(
 
 /// Decides about evictions when no placement is recorded. Before the founding there is nothing to lose. If only the
 /// record was lost, the ring still is on the disks.
-fn without_ring(cluster: &ValidCluster, world: &World) -> Evictions {
+fn without_ring(cluster: &ValidCluster, world: &ObservedCluster) -> Evictions {
     let holds = |view: &NodeView| {
         let report = view.report.as_ref();
         report.is_some_and(|report| report.holds.is_some())
@@ -143,7 +143,7 @@ fn without_ring(cluster: &ValidCluster, world: &World) -> Evictions {
 }
 
 /// Returns the members that can't be relied on, and what each lacks.
-fn lacking(ring: &Placement, world: &World) -> (Vec<NodeId>, Vec<String>) {
+fn lacking(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String>) {
     let members = ring.nodes().iter();
     let lacking = members.filter_map(|member| Some((member.id, lacks(member, world)?)));
     lacking.unzip()
@@ -151,7 +151,7 @@ fn lacking(ring: &Placement, world: &World) -> (Vec<NodeId>, Vec<String>) {
 
 /// Returns the members that would lose their disk if they were evicted, and what to say of each. They have all of their
 /// data, so others can be restarted meanwhile; but a budget can't tell which node may go.
-fn ending(ring: &Placement, world: &World) -> (Vec<NodeId>, Vec<String>) {
+fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String>) {
     let ending = ring.nodes().iter().filter(|member| {
         let view = world.nodes.get(&member.name);
         view.is_some_and(|view| view.ending == Some(Ending::InUse))
@@ -165,7 +165,7 @@ fn ending(ring: &Placement, world: &World) -> (Vec<NodeId>, Vec<String>) {
 }
 
 /// Returns a function that says how many copies a request needs of a partition with a given number of owners.
-fn needed(cluster: &ValidCluster, world: &World) -> impl Fn(usize) -> usize {
+fn needed(cluster: &ValidCluster, world: &ObservedCluster) -> impl Fn(usize) -> usize {
     let levels = levels(cluster, world);
     move |owners| {
         let factor = u8::try_from(owners).unwrap_or(u8::MAX);
@@ -176,7 +176,7 @@ fn needed(cluster: &ValidCluster, world: &World) -> impl Fn(usize) -> usize {
 }
 
 /// Returns the consistency levels of requests: those of the spec, and those that nodes still use.
-fn levels(cluster: &ValidCluster, world: &World) -> BTreeSet<String> {
+fn levels(cluster: &ValidCluster, world: &ObservedCluster) -> BTreeSet<String> {
     let wanted = [&cluster.consistency.read, &cluster.consistency.write];
     let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
     let told = reports.flat_map(|report| &report.levels);
@@ -185,7 +185,7 @@ fn levels(cluster: &ValidCluster, world: &World) -> BTreeSet<String> {
 }
 
 /// Returns a description of the data that a member lacks and that Kubernetes can't see; `None` if it lacks none.
-fn lacks(member: &Node, world: &World) -> Option<String> {
+fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
     if is_displaced(member) {
         let name = names::of_node_address(&member.addresses.peer);
         let name = name.map_or(member.name.as_str(), |(node, _)| node);
@@ -228,7 +228,7 @@ fn lacks(member: &Node, world: &World) -> Option<String> {
 
 /// Returns the name of a member that serves but is not connected to this one, as for seconds after a restart. For
 /// requests to that member, this copy is missing.
-fn out_of_reach<'a>(member: &Node, world: &'a World) -> Option<&'a str> {
+fn out_of_reach<'a>(member: &Node, world: &'a ObservedCluster) -> Option<&'a str> {
     let ring = world.ring.placement()?;
     let is_blind = |view: &NodeView| {
         let report = view.report.as_ref().filter(|_| view.serves());

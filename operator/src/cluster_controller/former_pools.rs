@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use annulus_ring::Placement;
 use kube::ResourceExt;
 
-use crate::cluster_controller::dereference::World;
+use crate::cluster_controller::dereference::ObservedCluster;
 use crate::crd::{KVCluster, Pool};
 use crate::names;
 
 /// Returns the cluster with the removed pools that still have nodes added to its spec.
-pub(crate) fn with_former_pools(cluster: &KVCluster, world: &World) -> KVCluster {
+pub(crate) fn with_former_pools(cluster: &KVCluster, world: &ObservedCluster) -> KVCluster {
     let name = cluster.name_any();
     let nodes = world.nodes.values().filter_map(|view| view.node.as_deref());
     let members = world.ring.placement().map(Placement::nodes);

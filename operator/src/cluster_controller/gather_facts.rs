@@ -15,7 +15,7 @@ use crate::cluster_controller::ailments::ailments;
 use crate::cluster_controller::apply::seats;
 use crate::cluster_controller::build::granted;
 use crate::cluster_controller::certify::Certified;
-use crate::cluster_controller::dereference::{NodeView, RingView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::drive_membership::MembershipRound;
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
@@ -37,7 +37,7 @@ const HALTED_AFTER: SignedDuration = SignedDuration::from_secs(60);
 
 /// Results of a run of the reconcile loop.
 #[derive(Default)]
-pub(crate) struct Round {
+pub(crate) struct PassResults {
     /// Parts of the spec that cannot be carried out.
     pub(crate) invalid: Vec<InvalidSpec>,
     /// The spec that was carried out instead.
@@ -56,7 +56,7 @@ pub(crate) struct Round {
     pub(crate) membership: Option<MembershipRound>,
 }
 
-impl Round {
+impl PassResults {
     fn errors(&self) -> impl Iterator<Item = &WriteError> {
         let membership = self.membership.iter().flat_map(|round| &round.errors);
         self.errors.iter().chain(membership)
@@ -79,8 +79,8 @@ impl Round {
 pub(crate) fn gather_facts(
     cluster: &KVCluster,
     valid: Option<&ValidCluster>,
-    world: &World,
-    round: &Round,
+    world: &ObservedCluster,
+    round: &PassResults,
 ) -> Facts {
     let nodes = node_names(valid, world);
     let ring = world.ring.placement();
@@ -136,14 +136,14 @@ fn joining(ring: Option<&Placement>, nodes: &[String]) -> Vec<String> {
     nodes.iter().filter(is_new).cloned().collect()
 }
 
-fn moving(round: &Round) -> Option<&Moving> {
+fn moving(round: &PassResults) -> Option<&Moving> {
     round.membership.as_ref()?.plan.as_ref()?.moving.as_ref()
 }
 
 /// Returns the change of the ring that is under way. Where it waits for nodes that do not answer, the reason is added.
 fn explained_moving(
     cluster: &KVCluster,
-    round: &Round,
+    round: &PassResults,
     problems: &BTreeMap<String, String>,
 ) -> Option<Moving> {
     let mut moving = moving(round)?.clone();
@@ -158,7 +158,7 @@ fn explained_moving(
     Some(moving)
 }
 
-fn node_names(valid: Option<&ValidCluster>, world: &World) -> Vec<String> {
+fn node_names(valid: Option<&ValidCluster>, world: &ObservedCluster) -> Vec<String> {
     if let Some(valid) = valid {
         return seats(valid, world).into_keys().collect();
     }
@@ -186,7 +186,7 @@ fn is_member(ring: Option<&Placement>, name: &str, view: &NodeView) -> bool {
 fn ring_facts(
     ring: &Placement,
     valid: Option<&ValidCluster>,
-    world: &World,
+    world: &ObservedCluster,
     ready: &[String],
     ailments: &Ailments,
 ) -> RingFacts {
@@ -255,7 +255,12 @@ fn zones_away(ring: &Placement, serving: &BTreeSet<NodeId>) -> BTreeMap<String, 
 
 /// Counts the partitions whose quorum is not certain: without nodes that do not answer the operator, and without copies
 /// that are being mended, too few are left.
-fn doubtful(ring: &Placement, world: &World, serving: &BTreeSet<NodeId>, quorum: usize) -> usize {
+fn doubtful(
+    ring: &Placement,
+    world: &ObservedCluster,
+    serving: &BTreeSet<NodeId>,
+    quorum: usize,
+) -> usize {
     let (silent, none) = (silent(world), BTreeSet::new());
     // What each member mends; `None`: none of its copies is certain.
     let mended = |node: &Node| {
@@ -302,7 +307,7 @@ fn holds(ring: &Placement, id: NodeId, view: &NodeView) -> bool {
 
 /// Returns the problem of each node that has one: why Kubernetes does not run its pod, what the node reports, or why it
 /// does not answer.
-fn problems(world: &World, ailments: &Ailments) -> BTreeMap<String, String> {
+fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, String> {
     let nodes = world.nodes.iter();
     let hidden = "; the operator may not see whether its disk went with a machine";
     let problem = |name: &String, view: &NodeView| {
@@ -336,7 +341,7 @@ fn missing_disk(view: &NodeView) -> Option<String> {
 
 /// Returns a node that has the new revision and does not run, while other nodes still have the old revision or it has
 /// never served with the new one.
-fn halted(world: &World) -> Option<(Reason, String)> {
+fn halted(world: &ObservedCluster) -> Option<(Reason, String)> {
     let others_wait = world.nodes.values().any(|view| view.outdated);
     let counts = |view: &NodeView| !view.outdated && (others_wait || view.is_on_trial());
     let mut made_anew = world.nodes.iter().filter(|(_, view)| counts(view));
@@ -361,7 +366,7 @@ fn halted(world: &World) -> Option<(Reason, String)> {
 }
 
 /// Returns the reason why no node may be evicted. If the spec can't be carried out, the last budget stays in force.
-fn eviction_refused(round: &Round) -> Option<String> {
+fn eviction_refused(round: &PassResults) -> Option<String> {
     match &round.evictions {
         Some(evictions) => evictions.refused.clone(),
         None => Some("the spec can't be carried out: what was allowed before still is".to_owned()),
@@ -369,7 +374,7 @@ fn eviction_refused(round: &Round) -> Option<String> {
 }
 
 /// Returns the common size of each pool's claims, by the pool's name.
-fn disk_sizes(world: &World) -> BTreeMap<String, String> {
+fn disk_sizes(world: &ObservedCluster) -> BTreeMap<String, String> {
     let mut sizes: BTreeMap<String, (u64, String)> = BTreeMap::new();
     for claim in world
         .nodes
@@ -390,8 +395,8 @@ fn disk_sizes(world: &World) -> BTreeMap<String, String> {
 
 /// Returns the problems that only a person can solve: the most serious reason, and a text with all of them.
 fn stalled(
-    world: &World,
-    round: &Round,
+    world: &ObservedCluster,
+    round: &PassResults,
     growth: &Growth,
     is_paused: bool,
 ) -> Option<(Reason, String)> {
@@ -426,7 +431,7 @@ fn stalled(
 }
 
 /// Returns the errors of the parts of the spec that cannot be carried out.
-fn invalid(round: &Round) -> Option<(Reason, String)> {
+fn invalid(round: &PassResults) -> Option<(Reason, String)> {
     let wishes: Vec<String> = round.invalid.iter().map(ToString::to_string).collect();
     let instead = if round.accepted.is_some() {
         "; status.acceptedSpec is carried out until then"
@@ -439,7 +444,7 @@ fn invalid(round: &Round) -> Option<(Reason, String)> {
 
 /// Returns the objects that the API server refuses. Only the first gets its full message, because the others are mostly
 /// refused for the same reason.
-fn refused(round: &Round) -> Option<(Reason, String)> {
+fn refused(round: &PassResults) -> Option<(Reason, String)> {
     let mut refused = round.errors().filter_map(|error| match error {
         WriteError::Refused { object, .. } => Some((object, error.to_string())),
         WriteError::Unknown { .. } => None,
@@ -485,7 +490,7 @@ fn wish_beyond_the_ring(finding: &Finding) -> Option<(Reason, String)> {
     }
 }
 
-fn disks(world: &World, round: &Round) -> Vec<(Reason, String)> {
+fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> {
     let plan = round
         .membership
         .as_ref()
@@ -517,7 +522,7 @@ fn disks(world: &World, round: &Round) -> Vec<(Reason, String)> {
 
 /// Describes the disks that are declared destroyed and are no members. That stalls nothing, because every disk that was
 /// rightly named ends up like this.
-fn unknown_disks(destroyed: &BTreeSet<NodeId>, world: &World) -> Option<String> {
+fn unknown_disks(destroyed: &BTreeSet<NodeId>, world: &ObservedCluster) -> Option<String> {
     let ring = world.ring.placement()?;
     let described = |id: &NodeId| {
         let node = world.nodes.iter().find(|(_, view)| view.id() == Some(*id));
@@ -536,7 +541,7 @@ fn unknown_disks(destroyed: &BTreeSet<NodeId>, world: &World) -> Option<String> 
 }
 
 /// Returns the problem of each running node whose disk is lost with its pod, because its claim is being deleted.
-fn ending_disks(world: &World) -> impl Iterator<Item = (Reason, String)> {
+fn ending_disks(world: &ObservedCluster) -> impl Iterator<Item = (Reason, String)> {
     let nodes = world.nodes.iter();
     let ending = nodes.filter(|(_, view)| view.pod.is_some() && view.ending == Some(Ending::InUse));
     ending.map(|(name, _)| {
@@ -545,7 +550,7 @@ fn ending_disks(world: &World) -> impl Iterator<Item = (Reason, String)> {
     })
 }
 
-fn with_its_machine(node: &str, wait: Option<&str>, world: &World) -> String {
+fn with_its_machine(node: &str, wait: Option<&str>, world: &ObservedCluster) -> String {
     let machine = world.nodes.get(node).and_then(NodeView::machine);
     let wait = wait.map_or("it gets an empty one", when);
     let machine = machine.unwrap_or_default();
@@ -558,8 +563,8 @@ fn when(wait: &str) -> &str {
 }
 
 fn waiting_for(
-    world: &World,
-    round: &Round,
+    world: &ObservedCluster,
+    round: &PassResults,
     problems: &BTreeMap<String, String>,
 ) -> Option<String> {
     if !world.left_over.is_empty() {

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 
 use crate::cluster_controller::build::{asked_size, disk_size};
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::pod_state::quoted;
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
@@ -31,7 +31,7 @@ pub(crate) struct Growth {
 
 /// Looks for disks that are too small. A claim that asks for no more than it has was refused by the API server, which
 /// is reported elsewhere.
-pub(crate) fn growth(cluster: &ValidCluster, world: &World) -> Growth {
+pub(crate) fn growth(cluster: &ValidCluster, world: &ObservedCluster) -> Growth {
     let mut growth = Growth::default();
     for (name, view) in &world.nodes {
         let pool = cluster.seat_of(name).map(|seat| seat.pool);

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::cluster_controller::apply::{delete_unchanged, described, next_pod};
 use crate::cluster_controller::build::Revision;
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::evictions::{Evictions, can_lose, can_spare};
 use crate::cluster_controller::growth::needs_restart;
 use crate::cluster_controller::pod_state::revision;
@@ -35,7 +35,7 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Everything that a rollout is decided from.
 pub(super) struct Planned<'a> {
     pub(super) cluster: &'a ValidCluster,
-    pub(super) world: &'a World,
+    pub(super) world: &'a ObservedCluster,
     pub(super) evictions: &'a Evictions,
     /// Revision that the spec asks for, by node.
     pub(super) wanted: &'a BTreeMap<String, String>,
@@ -115,7 +115,7 @@ impl Planned<'_> {
 /// Evicts or deletes the pod that the rollout names, if any.
 pub(super) async fn make_room<N>(
     rollout: &Rollout,
-    world: &World,
+    world: &ObservedCluster,
     evictions: &Evictions,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
@@ -139,7 +139,7 @@ pub(super) async fn make_room<N>(
 
 /// Returns the pod that is to be deleted: one that has ended comes first. Another one stays if its next revision could
 /// not be recorded, because it would come back unchanged, and be deleted again.
-fn goes<'a>(rollout: &Rollout, world: &'a World) -> Option<(&'a Pod, &'a NodeView)> {
+fn goes<'a>(rollout: &Rollout, world: &'a ObservedCluster) -> Option<(&'a Pod, &'a NodeView)> {
     if let Some(name) = &rollout.dead {
         let view = world.nodes.get(name)?;
         return Some((view.pod.as_deref()?, view));

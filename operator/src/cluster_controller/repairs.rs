@@ -5,14 +5,14 @@
 use annulus_ring::NodeId;
 use jiff::SignedDuration;
 
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 
 /// Longest time that a node which is back counts as lacking writes. What is not repaired by then, because its disk is
 /// full or it is always too slow, must not block drains for ever. The condition `CopiesCompared` goes on reporting it.
 const MENDED_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
 
 /// Returns how many comparisons of partitions a node's repair still needs, as the nodes report that have to make them.
-pub(crate) fn repairs_needed(node: NodeId, world: &World) -> u64 {
+pub(crate) fn repairs_needed(node: NodeId, world: &ObservedCluster) -> u64 {
     let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
     let needed = reports.filter_map(|report| report.health.repairs.get(&node));
     needed.map(|needed| u64::from(*needed)).sum()
@@ -20,7 +20,11 @@ pub(crate) fn repairs_needed(node: NodeId, world: &World) -> u64 {
 
 /// Returns how many comparisons a node's repair still needs; 0 once it has served for so long that it is relied on in
 /// any case. A node that is away counts: when it comes back, the budget has already taken it into account.
-pub(crate) fn repairs_awaited(node: NodeId, view: Option<&NodeView>, world: &World) -> u64 {
+pub(crate) fn repairs_awaited(
+    node: NodeId,
+    view: Option<&NodeView>,
+    world: &ObservedCluster,
+) -> u64 {
     let since = view.and_then(NodeView::serves_since);
     if since.is_some_and(|since| world.seen.duration_since(since) >= MENDED_WITHIN) {
         return 0;

@@ -12,7 +12,7 @@ use crate::cluster_controller::apply::{
     Created, create, delete, described, patch_params, refuse_foreign,
 };
 use crate::cluster_controller::build::{Revision, revision, revision_id};
-use crate::cluster_controller::dereference::{World, belongs};
+use crate::cluster_controller::dereference::{ObservedCluster, belongs};
 use crate::cluster_controller::pod_state;
 use crate::cluster_controller::rollout::Rollout;
 use crate::cluster_controller::validate::ValidCluster;
@@ -27,7 +27,7 @@ impl Revisions {
     /// Returns all existing revisions, and makes those that the spec asks for and that do not exist yet.
     pub(crate) async fn complete<N>(
         cluster: &ValidCluster,
-        world: &World,
+        world: &ObservedCluster,
         context: &Context<N>,
         errors: &mut Vec<WriteError>,
     ) -> Self {
@@ -64,7 +64,7 @@ impl Revisions {
         &self,
         cluster: &ValidCluster,
         rollout: &Rollout,
-        world: &World,
+        world: &ObservedCluster,
         context: &Context<N>,
     ) -> Vec<WriteError> {
         let pools = cluster.pools.values();
@@ -124,7 +124,7 @@ impl Revisions {
 
 /// Returns the image that most nodes serve with. It becomes the default image of a cluster when its spec first names
 /// none. So a new operator with a new default changes no node.
-pub(super) fn usual_image(cluster: &ValidCluster, world: &World) -> String {
+pub(super) fn usual_image(cluster: &ValidCluster, world: &ObservedCluster) -> String {
     let mut images: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for view in world.nodes.values() {
         if let Some(node) = view.node.as_deref() {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::pod_state::{
     is_idle, is_late, is_unscheduled, makes_room, problem, revision,
@@ -53,7 +53,7 @@ pub(crate) struct Rules<'a> {
 }
 
 /// Decides which revision each node has, and which node is restarted now.
-pub(crate) fn rollout(world: &World, rules: &Rules<'_>) -> Rollout {
+pub(crate) fn rollout(world: &ObservedCluster, rules: &Rules<'_>) -> Rollout {
     let nodes = Nodes { world, rules };
     let names = rules.wanted.keys();
     let mut revisions: BTreeMap<String, String> =
@@ -87,7 +87,7 @@ fn loses_disk(view: &NodeView) -> bool {
 }
 
 struct Nodes<'a> {
-    world: &'a World,
+    world: &'a ObservedCluster,
     rules: &'a Rules<'a>,
 }
 

@@ -6,12 +6,12 @@
 
 use annulus_ring::Rules;
 
-use crate::cluster_controller::dereference::World;
+use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::validate::{ValidCluster, copies};
 
 /// Returns the smallest quorums, considering both the replication factor of the spec and the smallest number of copies
 /// that any partition has now.
-pub(super) fn rules(cluster: &ValidCluster, world: &World) -> Rules {
+pub(super) fn rules(cluster: &ValidCluster, world: &ObservedCluster) -> Rules {
     let wanted = cluster.replication_factor;
     // While the replication factor is being raised, most partitions have fewer copies than the ring is to have.
     let ring = world.ring.placement();

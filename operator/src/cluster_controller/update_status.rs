@@ -11,7 +11,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use crate::cluster_controller::ReconcileError;
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::repairs::repairs_needed;
@@ -34,7 +34,7 @@ const CONCURRENT_WRITES: usize = 16;
 /// Writes the statuses of the cluster and its nodes, and publishes events.
 pub(crate) async fn update_status<N: NodeClient>(
     cluster: &KVCluster,
-    world: &World,
+    world: &ObservedCluster,
     facts: &Facts,
     context: &Context<N>,
 ) -> Result<(), ReconcileError> {
@@ -130,7 +130,7 @@ fn cut(text: &str, bytes: usize) -> &str {
 /// Writes the statuses of nodes that have news. If figures are due, writes those of all nodes.
 async fn update_nodes<N>(
     cluster: &KVCluster,
-    (world, facts): (&World, &Facts),
+    (world, facts): (&ObservedCluster, &Facts),
     figures_are_due: bool,
     context: &Context<N>,
 ) -> Result<(), ReconcileError> {
@@ -201,7 +201,7 @@ async fn write_node(
 
 /// Returns the parts of a node's status that are written at once: everything but figures and the text of a problem.
 /// While data moves, epochs and vnodes count as figures, too.
-fn without_figures(status: &KVNodeStatus, world: &World) -> KVNodeStatus {
+fn without_figures(status: &KVNodeStatus, world: &ObservedCluster) -> KVNodeStatus {
     let moves = world.moves();
     KVNodeStatus {
         data_bytes: 0,

@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::cluster_controller::apply::{Created, create, described};
 use crate::cluster_controller::build::{first_user, user_secret};
 use crate::cluster_controller::certify::{Issuing, replace};
-use crate::cluster_controller::dereference::{NodeView, World};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::user_secrets::{Contents, digest, marks, passwords};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
@@ -31,7 +31,7 @@ const CONCURRENT_HANDOVERS: usize = 16;
 /// Tells all nodes about the users of a cluster, and writes the users' Secrets for applications. Returns the errors.
 pub(crate) async fn admit_users<N: NodeClient>(
     cluster: &ValidCluster,
-    world: &World,
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Vec<WriteError> {
     if cluster.tls.clients == ClientEncryption::Disabled {
@@ -216,7 +216,11 @@ fn grant(access: &UserAccess) -> Grant {
 }
 
 /// Tells the users to those nodes that have another list. Returns the nodes that serve and still have another list.
-async fn tell<N: NodeClient>(access: &Access, world: &World, context: &Context<N>) -> Vec<String> {
+async fn tell<N: NodeClient>(
+    access: &Access,
+    world: &ObservedCluster,
+    context: &Context<N>,
+) -> Vec<String> {
     let certified = world.nodes.iter().filter(|(_, view)| view.is_certified());
     let unaware = certified.filter_map(|(name, view)| {
         let report = view.report.as_ref();

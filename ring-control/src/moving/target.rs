@@ -96,7 +96,7 @@ pub(super) fn target(
 ) -> Target {
     let replication_factor =
         ReplicationFactor::new(desired.replication_factor).unwrap_or(ring.replication_factor());
-    let mut making = Making {
+    let mut builder = TargetBuilder {
         ring,
         observed,
         desired,
@@ -115,18 +115,18 @@ pub(super) fn target(
         },
     };
     for (name, seat) in &desired.nodes {
-        making.seat(name, seat);
+        builder.seat(name, seat);
     }
-    making.members_without_seat();
-    making.hold_until_joined();
+    builder.members_without_seat();
+    builder.hold_until_joined();
     let is_away = |member: &&Node| presence(member, observed) != Presence::Present;
     let away = ring.nodes().iter().filter(is_away);
-    making.target.now.away = away.map(|member| member.id).collect();
-    making.target.kind = making.kind();
-    making.target
+    builder.target.now.away = away.map(|member| member.id).collect();
+    builder.target.kind = builder.kind();
+    builder.target
 }
 
-struct Making<'a> {
+struct TargetBuilder<'a> {
     ring: &'a Placement,
     observed: &'a Observed,
     desired: &'a Desired,
@@ -134,7 +134,7 @@ struct Making<'a> {
     target: Target,
 }
 
-impl Making<'_> {
+impl TargetBuilder<'_> {
     /// Decides about a node that the spec asks for.
     fn seat(&mut self, name: &str, seat: &Seat) {
         let seen = self.observed.nodes.get(name);

@@ -51,7 +51,7 @@ pub(crate) enum Writes {
 }
 
 /// The health of one node, as far as the command could find out.
-pub(crate) struct Standing<'a> {
+pub(crate) struct NodeHealth<'a> {
     pub(crate) id: NodeId,
     pub(crate) name: &'a str,
     /// Whether the node answers requests.
@@ -66,8 +66,8 @@ pub(crate) struct Standing<'a> {
 
 impl Health {
     /// Derives the health from the nodes' status. Pure function.
-    pub(crate) fn of(placement: &Placement, nodes: &[Standing<'_>]) -> Self {
-        let names = |those: fn(&Standing<'_>) -> bool| {
+    pub(crate) fn of(placement: &Placement, nodes: &[NodeHealth<'_>]) -> Self {
+        let names = |those: fn(&NodeHealth<'_>) -> bool| {
             let named = nodes.iter().filter(|node| those(node));
             named.map(|node| node.name).collect::<Vec<_>>().join(", ")
         };
@@ -181,7 +181,11 @@ impl Health {
 }
 
 /// Returns the partitions that can't be read or written. A copy that is still being filled takes part in writes only.
-fn unserved(placement: &Placement, nodes: &[Standing<'_>], quorum: usize) -> BTreeSet<PartitionId> {
+fn unserved(
+    placement: &Placement,
+    nodes: &[NodeHealth<'_>],
+    quorum: usize,
+) -> BTreeSet<PartitionId> {
     let absent = ids(nodes, |node| !node.serves);
     let mut unserved: BTreeSet<_> = partitions_below(placement, &absent, |_| quorum).collect();
     unserved.extend(short_of(placement, nodes, quorum, |_| true));
@@ -191,7 +195,7 @@ fn unserved(placement: &Placement, nodes: &[Standing<'_>], quorum: usize) -> BTr
 /// Returns the partitions that take no values: too few copies have room, or no owner can put a timestamp on them.
 fn unwritable(
     placement: &Placement,
-    nodes: &[Standing<'_>],
+    nodes: &[NodeHealth<'_>],
     quorum: usize,
 ) -> BTreeSet<PartitionId> {
     let without_room = ids(nodes, |node| !node.serves || node.writes == Writes::Refuses);
@@ -203,7 +207,7 @@ fn unwritable(
     unwritable
 }
 
-fn ids(nodes: &[Standing<'_>], those: fn(&Standing<'_>) -> bool) -> Vec<NodeId> {
+fn ids(nodes: &[NodeHealth<'_>], those: fn(&NodeHealth<'_>) -> bool) -> Vec<NodeId> {
     let ids = nodes.iter().filter(|node| those(node));
     ids.map(|node| node.id).collect()
 }
@@ -211,9 +215,9 @@ fn ids(nodes: &[Standing<'_>], those: fn(&Standing<'_>) -> bool) -> Vec<NodeId> 
 /// Returns the partitions that have fewer than `needed` sound copies on such nodes that serve.
 fn short_of(
     placement: &Placement,
-    nodes: &[Standing<'_>],
+    nodes: &[NodeHealth<'_>],
     needed: usize,
-    such: fn(&Standing<'_>) -> bool,
+    such: fn(&NodeHealth<'_>) -> bool,
 ) -> impl Iterator<Item = PartitionId> {
     let mut unsound = vec![None; placement.nodes().len()];
     for node in nodes.iter().filter(|node| node.serves && such(node)) {
@@ -259,9 +263,9 @@ mod tests {
         Health::of(ring, &standings(ring, away, unwell))
     }
 
-    fn standings<'a>(ring: &'a Placement, away: &[usize], unwell: &[usize]) -> Vec<Standing<'a>> {
+    fn standings<'a>(ring: &'a Placement, away: &[usize], unwell: &[usize]) -> Vec<NodeHealth<'a>> {
         let nodes = ring.nodes().iter().enumerate();
-        let nodes = nodes.map(|(at, node)| Standing {
+        let nodes = nodes.map(|(at, node)| NodeHealth {
             unsound: BTreeSet::new(),
             writes: Writes::Stamps,
             id: node.id,

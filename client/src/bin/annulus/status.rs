@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::admin;
 use crate::args::Connection;
 use crate::exit::Exit;
-use crate::health::{Health, Standing, Writes};
+use crate::health::{Health, NodeHealth, Writes};
 use crate::moves::{self, Moves};
 use crate::output::{self, Format, say};
 use crate::status::seen::{Seen, seen};
@@ -259,14 +259,14 @@ async fn standing<'a>(
         &'a (Node, Result<GetStatusResponse, String>),
         &'a NodeStatus,
     ),
-) -> Standing<'a> {
+) -> NodeHealth<'a> {
     let status = answer.as_ref().ok();
     let status = status.filter(|status| status.node_id == node.id.to_string());
     let unsound = match status {
         Some(status) if status.vnodes_unsound > 0 => admin::unsound(&node.addresses.admin).await,
         _ => BTreeSet::new(),
     };
-    Standing {
+    NodeHealth {
         id: node.id,
         name: &node.name,
         serves: status.is_some_and(|status| status.phase() == NodePhase::Serving),
