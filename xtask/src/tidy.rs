@@ -69,6 +69,7 @@ pub(crate) fn run() -> Result<()> {
         eprintln!("{}:{line}: {what}", file.display());
     }
     if findings.is_empty() {
+        layers::print(&sources);
         println!("{} files are tidy", sources.len());
         return Ok(());
     }

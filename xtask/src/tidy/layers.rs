@@ -29,10 +29,7 @@ struct Module<'a> {
 type Layer<'a> = (Module<'a>, usize);
 
 pub(super) fn check(sources: &[Source]) -> Vec<Finding> {
-    let document = sources
-        .iter()
-        .find(|source| source.path == Path::new(DOCUMENT));
-    let Some(document) = document else {
+    let Some(document) = document(sources) else {
         return Vec::new();
     };
     let layers = layers(document);
@@ -50,6 +47,21 @@ pub(super) fn check(sources: &[Source]) -> Vec<Finding> {
     });
     let imports = sources.iter().flat_map(|source| imports(source, &layers));
     gone.chain(imports).collect()
+}
+
+/// Prints the order of modules that is checked, a line for each crate.
+pub(super) fn print(sources: &[Source]) {
+    let layers = document(sources).map(layers).unwrap_or_default();
+    for of_crate in layers.chunk_by(|(one, _), (other, _)| one.folder == other.folder) {
+        let names: Vec<_> = of_crate.iter().map(|(module, _)| module.name).collect();
+        println!("{}: {}", of_crate[0].0.folder, names.join(" > "));
+    }
+}
+
+fn document(sources: &[Source]) -> Option<&Source> {
+    sources
+        .iter()
+        .find(|source| source.path == Path::new(DOCUMENT))
 }
 
 fn layers(document: &Source) -> Vec<Layer<'_>> {
