@@ -452,6 +452,9 @@ fn in_the_end_no_tombstone_is_left_at_any_site() {
     }
 }
 
+/// The first seed in which a value comes back without the rule on filling. Searching for it takes minutes.
+const RARE: u64 = 177_622;
+
 #[test]
 fn without_any_one_rule_a_value_comes_back() {
     for (without, shape) in [
@@ -468,6 +471,7 @@ fn without_any_one_rule_a_value_comes_back() {
         (Without::SameClusters, Shape::Replaced),
     ] {
         let comes_back = |seed| Life::new(seed, shape, without).live_until(2 * BUSY);
-        assert!((0..200_000).any(comes_back), "{without:?}, {shape:?}");
+        let mut seeds = [RARE].into_iter().chain(0..200_000);
+        assert!(seeds.any(comes_back), "{without:?}, {shape:?}");
     }
 }
