@@ -26,7 +26,7 @@ test: deps ## Run everything: checks, unit, property and process tests, and thos
 	@xtask/install-packages tests
 	cargo xtask test $(if $(filter no,$(E2E)),--without-cluster)
 
-up: deps ## Start a real Kubernetes with the operator and a KVCluster; the first time takes a quarter of an hour
+up: deps ## Start a real Kubernetes with the operator and a KVCluster; the first time compiles for 20 to 30 minutes
 	cargo xtask up
 
 down: ## End what `make up` started
