@@ -173,7 +173,7 @@ spec:
                 format: int64
                 type: integer
               servedRevision:
-                description: The revision of the pod in which it served last. A rollout is not over while `spec.revision` is another one.
+                description: The revision with which it served last; empty once it has tried another. A rollout is not over while `spec.revision` differs.
                 nullable: true
                 type: string
               silentSince:

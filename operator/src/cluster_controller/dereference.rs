@@ -150,11 +150,17 @@ impl NodeView {
     }
 
     /// Returns the revision with which the node serves, or served last; `None` if it is not known to have served.
+    ///
+    /// It is empty once another revision was tried since: that one may have left data which the earlier one refuses.
     pub(crate) fn served_revision(&self) -> Option<&str> {
-        let serving = self.pod.as_deref().filter(|_| self.serves());
-        let status = self.node.as_deref().and_then(|node| node.status.as_ref());
-        let recorded = || status?.served_revision.as_deref();
-        serving.and_then(revision).or_else(recorded)
+        let present = self.pod.as_deref().and_then(revision);
+        if self.serves() && present.is_some() {
+            return present;
+        }
+        let status = self.node.as_deref()?.status.as_ref()?;
+        let recorded = status.served_revision.as_deref()?;
+        let has_tried_another = present.is_some_and(|present| present != recorded);
+        Some(if has_tried_another { "" } else { recorded })
     }
 
     /// Whether a rollout has given the node a revision with which it has not served yet.

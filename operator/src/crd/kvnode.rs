@@ -119,7 +119,7 @@ pub struct KVNodeStatus {
     /// Version of the program that it runs.
     #[serde(default)]
     pub version: String,
-    /// The revision of the pod in which it served last. A rollout is not over while `spec.revision` is another one.
+    /// The revision with which it served last; empty once it has tried another. A rollout is not over while `spec.revision` differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_revision: Option<String>,
     /// Since when Kubernetes has not had the machine that the node's disk is on.

@@ -508,6 +508,25 @@ async fn a_rollout_whose_last_node_does_not_run_is_halted_like_any_other() {
 }
 
 #[tokio::test]
+async fn a_rollout_that_is_set_back_is_not_over_before_its_node_serves_again() {
+    let lab = Lab::halted().await;
+    let mut pods = lab.live_pods().into_iter();
+    let name = pods
+        .find(|pod| image(pod) == "broken:1")
+        .unwrap()
+        .name_any();
+    lab.set_image("node:1");
+    while lab.images() != ["node:1"; 3] {
+        lab.run().await.unwrap();
+    }
+    lab.crash(&name).await;
+    assert_eq!(lab.condition("Progressing").1, "RollingOut");
+    assert_eq!(lab.condition("Stalled").1, "RolloutHalted");
+    lab.run_until("Ready").await;
+    assert_eq!(lab.condition("Progressing").0, "False");
+}
+
+#[tokio::test]
 async fn a_node_that_waits_for_the_copies_of_its_lost_disk_halts_no_rollout() {
     let lab = Lab::ready(3).await;
     let name = lab.first_with_another_image().await;
