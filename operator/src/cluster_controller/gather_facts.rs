@@ -230,14 +230,18 @@ fn ring_facts(
         doubtful: doubtful(ring, world, &serving, quorum),
         spread: zone_spread(ring),
         machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
-        zones_away: zones_away(ring, &serving),
+        zones_away: zones_away(ring, world, &serving),
         pending: pending.collect(),
     }
 }
 
-/// Returns the zones in which no member serves, each with the number of its members. Returns none if no member serves
-/// at all, because the zones are then not the cause.
-fn zones_away(ring: &Placement, serving: &BTreeSet<NodeId>) -> BTreeMap<String, usize> {
+/// Returns the zones in which no member serves or answers, each with the number of its members. Returns none if no
+/// member serves at all, because the zones are then not the cause.
+fn zones_away(
+    ring: &Placement,
+    world: &ObservedCluster,
+    serving: &BTreeSet<NodeId>,
+) -> BTreeMap<String, usize> {
     let mut zones: BTreeMap<String, usize> = BTreeMap::new();
     if serving.is_empty() {
         return zones;
@@ -246,7 +250,13 @@ fn zones_away(ring: &Placement, serving: &BTreeSet<NodeId>) -> BTreeMap<String, 
     for member in members.clone().filter(|node| !is_displaced(node)) {
         *zones.entry(member.zone.0.clone()).or_default() += 1;
     }
-    for member in members.filter(|node| serving.contains(&node.id)) {
+    let answers = |node: &Node| {
+        world
+            .nodes
+            .get(&node.name)
+            .is_some_and(|view| view.report.is_some())
+    };
+    for member in members.filter(|node| serving.contains(&node.id) || answers(node)) {
         zones.remove(&member.zone.0);
     }
     zones.remove(NO_ZONE);

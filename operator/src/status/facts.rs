@@ -79,7 +79,7 @@ pub(crate) struct RingFacts {
     pub(crate) spread: ZoneSpread,
     /// Copies of the same partition that share a machine.
     pub(crate) machines: MachineSpread,
-    /// Zones in which no member serves while some serve elsewhere, each with the number of its members.
+    /// Zones in which no member serves or answers while some serve elsewhere, each with the number of its members.
     pub(crate) zones_away: BTreeMap<String, usize>,
     /// Members that are not known to hold the recorded placement.
     pub(crate) pending: Vec<String>,

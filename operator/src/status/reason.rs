@@ -150,7 +150,7 @@ reasons! {
     NotReconciled, Silent, "No operator has looked at the cluster yet.", "If it lasts: does an operator run, and does it look after this namespace?";
     HandingOver, Silent, "Nodes are being given the recorded placement.", "Wait.";
     NodesNotReady, Warning, "Some nodes do not serve. Their pods are being recreated or restarted.", "If it lasts, see to what the message says of each, or describe its pod.";
-    ZoneAway, Warning, "No node of a zone serves, and the zone has several. The operator takes this for an outage that ends, and moves no data.", "Bring back the machines of the zone that the message names, and lose no node elsewhere. If its disks never return, [name them](scaling.md#a-lost-disk).";
+    ZoneAway, Warning, "No node of a zone answers, and the zone has several. The operator takes this for an outage that ends, and replaces no disk.", "Bring back the machines of the zone that the message names, and lose no node elsewhere. If its disks never return, [name them](scaling.md#a-lost-disk).";
     NodesSilent, Warning, "Nodes do not answer the operator, though Kubernetes finds them ready. How they are is not known; requests may go on.", "Let the operator reach port 9603 of all nodes: see the namespace's NetworkPolicies, and exclude that port from a service mesh. The message says since when, and how it fails.";
     NotFounded, Silent, "There is no ring yet.", "Wait until the ring is founded.";
     RingFounded, Normal, "The first placement was recorded.", "None needed.";

@@ -65,7 +65,7 @@ fn summary(facts: &Facts, conditions: &[Condition]) -> String {
         Some(_) if is(ConditionType::Degraded, "True") => "Degraded",
         Some(_) if !facts.silent.is_empty() => "Unknown",
         Some(_) if is(ConditionType::Progressing, "True") => "Changing",
-        Some(ring) if !ring.pending.is_empty() => "Converging",
+        Some(ring) if !ring.pending.is_empty() || is(ConditionType::Ready, "False") => "Converging",
         Some(_) => "Ready",
     };
     word.to_owned()

@@ -279,6 +279,18 @@ async fn a_zone_in_which_no_node_serves_is_named() {
 }
 
 #[tokio::test]
+async fn a_zone_whose_nodes_answer_is_not_away_while_they_get_ready() {
+    let lab = Lab::ready(6).await;
+    for name in ["orders-default-1", "orders-default-4"] {
+        let mut pod = lab.api.get("pods", name).unwrap();
+        pod["status"]["conditions"][0]["status"] = json!("False");
+        lab.api.put("pods", pod);
+    }
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("Degraded").1, "NodesNotReady");
+}
+
+#[tokio::test]
 async fn the_only_node_of_a_zone_is_no_failure_of_the_zone() {
     let lab = Lab::ready(3).await;
     lab.unschedule("orders-default-1");
