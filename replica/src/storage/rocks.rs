@@ -299,7 +299,8 @@ impl Engine for RocksEngine {
             // What is in memtables is on disk too, in the log.
             bytes: all(properties::TOTAL_SST_FILES_SIZE)
                 + self.blob_bytes()
-                + data(properties::CUR_SIZE_ALL_MEM_TABLES),
+                + data(properties::CUR_SIZE_ALL_MEM_TABLES)
+                + self.figure(Space::Cache, properties::CUR_SIZE_ALL_MEM_TABLES),
             // Files that were deleted but are still being read don't count.
             cache_bytes: self.figure(Space::Cache, properties::LIVE_SST_FILES_SIZE),
             memtable_bytes: all(properties::SIZE_ALL_MEM_TABLES),
