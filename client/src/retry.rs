@@ -87,17 +87,17 @@ pub(crate) enum Verdict {
 pub(crate) fn decide(
     policy: &RetryPolicy,
     failure: Failure,
-    standing: AttemptState,
+    state: AttemptState,
     budget: &mut Budget,
     jitter: f64,
 ) -> Verdict {
-    if standing.attempts >= policy.max_attempts || !standing.may_repeat {
+    if state.attempts >= policy.max_attempts || !state.may_repeat {
         return Verdict::GiveUp;
     }
-    let pause = pause(policy, standing.attempts, jitter);
+    let pause = pause(policy, state.attempts, jitter);
     let (node, pause) = match failure {
         // Trying the next node at once costs nothing: the unreachable node never got the request.
-        Failure::Unreached if standing.untried_nodes => {
+        Failure::Unreached if state.untried_nodes => {
             return Verdict::Retry {
                 node: Node::Next,
                 pause: Duration::ZERO,
@@ -110,7 +110,7 @@ pub(crate) fn decide(
             (node_after(code), pause.max(retry_after.unwrap_or_default()))
         }
     };
-    if pause >= standing.remaining || !budget.take() {
+    if pause >= state.remaining || !budget.take() {
         return Verdict::GiveUp;
     }
     Verdict::Retry { node, pause }
@@ -176,18 +176,12 @@ mod tests {
 
     #[test]
     fn what_would_do_harm_twice_is_not_repeated() {
-        let standing = AttemptState {
+        let state = AttemptState {
             may_repeat: false,
             ..FRESH
         };
         let policy = RetryPolicy::default();
-        let verdict = decide(
-            &policy,
-            Failure::Broken,
-            standing,
-            &mut Budget::default(),
-            0.0,
-        );
+        let verdict = decide(&policy, Failure::Broken, state, &mut Budget::default(), 0.0);
         assert_eq!(verdict, Verdict::GiveUp);
     }
 
@@ -296,8 +290,8 @@ mod tests {
         #[test]
         fn attempts_and_pauses_stay_within_their_bounds(attempts in 1u32..100, jitter in 0.0f64..1.0) {
             let policy = RetryPolicy::default();
-            let standing = AttemptState { attempts, ..FRESH };
-            match decide(&policy, Failure::Broken, standing, &mut Budget::default(), jitter) {
+            let state = AttemptState { attempts, ..FRESH };
+            match decide(&policy, Failure::Broken, state, &mut Budget::default(), jitter) {
                 Verdict::GiveUp => prop_assert!(attempts >= policy.max_attempts),
                 Verdict::Retry { pause, .. } => {
                     prop_assert!(attempts < policy.max_attempts);

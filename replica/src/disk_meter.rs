@@ -2,7 +2,7 @@
 //!
 //! `window` computes the 99th percentile of the last minute (pure).
 //!
-//! Not here: the code that is measured (`replica`), and the decision which disks are slow (`disk_pace`).
+//! Not here: the code that is measured (`replica`), and the decision which disks are slow (`slow_disk`).
 
 mod window;
 

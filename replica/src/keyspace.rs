@@ -20,7 +20,7 @@ pub mod examples;
 mod known;
 mod rules;
 
-use annulus_proto::model::{Consistency, ErrorCode, KeyspaceName, RequestError, TimeToLive};
+use annulus_proto::model::{Consistency, KeyspaceName, TimeToLive};
 
 pub use known::Keyspaces;
 pub use rules::KeyspaceRules;
@@ -122,18 +122,6 @@ impl Keyspace {
             evict: None,
             max_bytes: 0,
         }
-    }
-
-    /// Refuses a keyspace with typed values, for clients that read and write values as plain bytes.
-    pub fn check_has_bytes(&self) -> Result<(), RequestError> {
-        if self.conflict != ConflictPolicy::Types {
-            return Ok(());
-        }
-        let name = &self.name;
-        let message = format!(
-            "keyspace: the values of {name} have types; use /v1/keyspaces/{name}/types, or Types of gRPC"
-        );
-        Err(RequestError::rejected(ErrorCode::InvalidArgument, message))
     }
 
     /// Returns whether a majority of the owners agrees on each change.

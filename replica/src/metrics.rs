@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 /// Declares a struct of metrics, whose clones share their values.
 ///
 /// Each field is `name: Type as "metric"`, then optionally `in Unit`, and `= value` for types without a default. Its doc
-/// comment is the metric's help. The struct gets `Default`, and `registered`, which also adds it to a registry.
+/// comment, of one line, is the metric's help. The struct gets `Default`, and `registered`, which also adds it to a registry.
 #[macro_export]
 macro_rules! metrics {
     (

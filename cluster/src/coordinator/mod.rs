@@ -6,7 +6,7 @@
 //! | [`get`] | the driver of reads |
 //! | [`hot_keys`] | which keys clients want far more often than others (pure) |
 //! | [`key_copies`] | shows which state each owner holds of a key |
-//! | [`put`], [`forwarding`] | writes and deletes; finding an owner that does them |
+//! | [`write`](mod@write), [`forwarding`] | writes and deletes; finding an owner that does them |
 //! | [`listing`] | the driver of listings, and its decisions |
 //! | [`update`], [`own_update`] | updates of typed values: finding an owner; the update at that owner |
 //! | [`ends`] | elements at the ends of lists, which are given to one pop each |
@@ -59,7 +59,6 @@ mod metrics;
 mod own_update;
 mod own_write;
 mod owners;
-mod put;
 mod quorum;
 mod read_plan;
 mod read_repair;
@@ -74,6 +73,7 @@ mod together;
 mod update;
 mod values;
 mod waiting_values;
+mod write;
 
 #[cfg(any(test, feature = "simulation"))]
 pub mod tests;

@@ -1,6 +1,6 @@
 //! Updates typed values: finds an owner that makes the update.
 //!
-//! This works as for writes (`request`), with one difference. Some updates do harm if they are made twice, or would
+//! This works as for writes (`forwarding`), with one difference. Some updates do harm if they are made twice, or would
 //! then be answered wrongly: they are not tried again once an owner may have made them. All coordinators prefer the
 //! same owner, so that each update sees the ones before it.
 

@@ -158,7 +158,7 @@ impl Replayer {
     ) -> Result<Vec<HintReceipt>, PeerFailure> {
         let handed_over = places.iter().filter_map(|place| {
             let (key, hint) = page[*place].content.as_ref().ok()?;
-            Some(handover(key, hint))
+            Some(delivered_hint(key, hint))
         });
         let handed_over: Vec<_> = handed_over.collect();
         if receiver == self.0.parts.placement.node() {
@@ -173,7 +173,7 @@ impl Replayer {
         }
         let bytes: usize = handed_over
             .iter()
-            .map(|handover| handover.state.len())
+            .map(|delivered_hint| delivered_hint.state.len())
             .sum();
         self.await_credit(placement, receiver, bytes as u64).await?;
         let (peers, epoch) = (self.0.parts.peers.clone(), placement.epoch());
@@ -282,7 +282,7 @@ fn routes(
     routes
 }
 
-fn handover(key: &DecodedKey, hint: &Hint) -> DeliveredHint {
+fn delivered_hint(key: &DecodedKey, hint: &Hint) -> DeliveredHint {
     DeliveredHint {
         keyspace: key.keyspace.clone(),
         key: key.key.clone(),

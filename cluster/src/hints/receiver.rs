@@ -37,8 +37,10 @@ impl Hints {
         handed_over: Vec<DeliveredHint>,
         deadline: Instant,
     ) -> Vec<HintReceipt> {
-        let each = handed_over.into_iter().map(|handover| async move {
-            let taken = self.take_one((placement, own), handover, deadline).await;
+        let each = handed_over.into_iter().map(|delivered_hint| async move {
+            let taken = self
+                .take_one((placement, own), delivered_hint, deadline)
+                .await;
             self.0.metrics.received(taken.as_str());
             taken
         });
@@ -60,20 +62,20 @@ impl Hints {
     async fn take_one(
         &self,
         (placement, own): (&Placement, Option<NodeIndex>),
-        handover: DeliveredHint,
+        delivered_hint: DeliveredHint,
         deadline: Instant,
     ) -> HintReceipt {
-        let Ok(keyspace) = self.0.keyspaces.get(&handover.keyspace) else {
-            return self.without_keyspace(&handover.keyspace);
+        let Ok(keyspace) = self.0.keyspaces.get(&delivered_hint.keyspace) else {
+            return self.without_keyspace(&delivered_hint.keyspace);
         };
-        let Ok(state) = KeyState::decode(&handover.state) else {
+        let Ok(state) = KeyState::decode(&delivered_hint.state) else {
             return HintReceipt::Refused;
         };
         // A write can't be younger than the latest timestamp in the state, whatever the sender says.
         let youngest = state.max_stamp().unwrap_or_default();
-        let written = handover.written.min(youngest);
+        let written = delivered_hint.written.min(youngest);
         let expired = is_expired(written, self.0.clock.wall_ms(), self.0.limits.ttl);
-        if expired && !handover.sloppy {
+        if expired && !delivered_hint.sloppy {
             return HintReceipt::Expired;
         }
         // In a keyspace that no longer allows sloppy hints, tombstones are removed without waiting for such hints. An
@@ -81,11 +83,11 @@ impl Hints {
         let rule = self.0.replica.tombstone_rule();
         let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
         let may_be_forgotten = is_expired(written, self.0.clock.wall_ms(), forgotten_after);
-        if handover.sloppy && !keyspace.allow_sloppy && may_be_forgotten {
+        if delivered_hint.sloppy && !keyspace.allow_sloppy && may_be_forgotten {
             return HintReceipt::Refused;
         }
-        let address =
-            KeyAddress::of(placement, keyspace, handover.key).with_member(handover.member);
+        let address = KeyAddress::of(placement, keyspace, delivered_hint.key)
+            .with_member(delivered_hint.member);
         // A replica that is being given up must not receive what may be the only copy of a write.
         if !own.is_some_and(|own| takes_writes(placement, address.partition(), own)) {
             return HintReceipt::NotOwner;

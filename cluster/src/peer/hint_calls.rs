@@ -97,7 +97,7 @@ impl Peers {
         hints: Vec<DeliveredHint>,
         deadline: Instant,
     ) -> Result<Vec<HintReceipt>, PeerFailure> {
-        let hints = hints.into_iter().map(write_handover).collect();
+        let hints = hints.into_iter().map(write_delivered).collect();
         let body = request::Body::DeliverHints(DeliverHints { hints });
         match self.ask(to, epoch, body, deadline).await? {
             reply::Body::DeliverHints(reply) => Ok(reply.outcomes().map(read_outcome).collect()),
@@ -142,20 +142,20 @@ impl Peers {
     }
 }
 
-fn write_handover(handover: DeliveredHint) -> Hint {
+fn write_delivered(delivered_hint: DeliveredHint) -> Hint {
     Hint {
         key: Some(wire::key_ref(
-            &handover.keyspace,
-            &handover.key,
-            handover.member.as_ref(),
+            &delivered_hint.keyspace,
+            &delivered_hint.key,
+            delivered_hint.member.as_ref(),
         )),
-        state: handover.state,
-        written: handover.written.0,
-        sloppy: handover.sloppy,
+        state: delivered_hint.state,
+        written: delivered_hint.written.0,
+        sloppy: delivered_hint.sloppy,
     }
 }
 
-pub fn read_handover(hint: Hint) -> Result<DeliveredHint, FieldRefused> {
+pub fn read_delivered(hint: Hint) -> Result<DeliveredHint, FieldRefused> {
     let (keyspace, key, member) = wire::read_key_ref(hint.key)?;
     Ok(DeliveredHint {
         keyspace,

@@ -15,7 +15,7 @@ pub struct QuorumWrite {
     pub value: Option<Bytes>,
     /// The versions that the client has seen.
     pub context: VersionVector,
-    /// Time to live; `None`: the value does not expire.
+    /// Time to live; `None`: the keyspace's default.
     pub ttl: Option<TimeToLive>,
     /// Number of owners that must hold the write.
     pub write_quorum: usize,

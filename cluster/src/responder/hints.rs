@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::Responder;
 use crate::hints::KeepFor;
-use crate::peer::hint_calls::{read_handover, write_outcome};
+use crate::peer::hint_calls::{read_delivered, write_outcome};
 use crate::peer::{Grant, wire};
 
 /// Most hints in one delivery.
@@ -39,7 +39,7 @@ impl Responder {
             let reason = format!("are {}, at most {MAX_HINTS}", delivered.hints.len());
             return Err(FieldRefused::invalid("hints", reason).into());
         }
-        let hints = delivered.hints.into_iter().map(read_handover);
+        let hints = delivered.hints.into_iter().map(read_delivered);
         let hints = hints.collect::<Result<_, _>>()?;
         let own = self.placement().own_index(placement);
         let taken = self.hints().take((placement, own), hints, deadline).await;

@@ -8,7 +8,7 @@
 //! | [`refused`] | keyspaces that a site does not accept (pure) |
 //! | [`filled`] | partitions that a site has been sent as a whole (pure) |
 //! | [`gate`] | keyspaces that this site does not serve |
-//! | [`standing`] | whether tombstones may be removed together with a site (pure) |
+//! | [`site_state`] | whether tombstones may be removed together with a site (pure) |
 //!
 //! An owner notes only writes that it creates itself, and none that it merges, so that no write circulates between
 //! sites. If there is no room for a note, the partition is marked, and compared with the other site as a whole.
@@ -26,7 +26,7 @@ mod lives_test;
 mod marks;
 mod notes;
 mod refused;
-mod standing;
+mod site_state;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ use self::marks::Marks;
 use self::notes::Notes;
 pub use self::notes::Sent;
 use self::refused::Refused;
-pub use self::standing::{Group, Obstacle, SiteState, same_group};
+pub use self::site_state::{Group, Obstacle, SiteState, same_group};
 
 /// Time from the reading of a state until no other site merges it any more. The pause of reaping covers it.
 pub const STATE_LIFETIME: Duration = Duration::from_secs(15);

@@ -115,8 +115,13 @@ impl Keyspaces {
     /// typed values are refused.
     pub fn of_bytes(&self, name: &KeyspaceName) -> Result<Arc<Keyspace>, RequestError> {
         let keyspace = self.get(name)?;
-        keyspace.check_has_bytes()?;
-        Ok(keyspace)
+        if keyspace.conflict != ConflictPolicy::Types {
+            return Ok(keyspace);
+        }
+        let message = format!(
+            "keyspace: the values of {name} have types; use /v1/keyspaces/{name}/types, or Types of gRPC"
+        );
+        Err(RequestError::rejected(ErrorCode::InvalidArgument, message))
     }
 
     /// Returns the keyspace with this name, which a user gave it.

@@ -1,5 +1,5 @@
-//! Background maintenance of the node's data: delivery of hints, anti-entropy, scrubs, rebuilding of lost copies,
-//! removal of tombstones, and detection of a slow disk.
+//! Builds the components that have tasks of their own: the coordinator, gossip, moves, delivery of hints, anti-entropy,
+//! scrubs, rebuilding of lost copies, removal of tombstones, and detection of a slow disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(3600);
 /// removed is lost when the process ends.
 const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 
-/// The parts that maintenance tasks are built from.
+/// Builds the components that have tasks of their own, and starts those.
 pub(super) struct BackgroundTasks<'a> {
     pub(super) config: &'a Config,
     pub(super) parts: &'a NodeParts,

@@ -212,7 +212,7 @@ async fn hand_over(cluster: &Cluster, ask: &Ask, written_ms: u64, sloppy: bool) 
     })
     .await;
     let state = cluster.nodes[1].copy(ask).await.unwrap();
-    let handover = DeliveredHint {
+    let delivered_hint = DeliveredHint {
         keyspace: ask.keyspace.clone(),
         key: ask.key.clone(),
         member: None,
@@ -225,7 +225,7 @@ async fn hand_over(cluster: &Cluster, ask: &Ask, written_ms: u64, sloppy: bool) 
     let own = cluster.nodes[0].placement.own_index(&placement);
     let taken = cluster.nodes[0]
         .hints
-        .take((&placement, own), vec![handover], deadline);
+        .take((&placement, own), vec![delivered_hint], deadline);
     taken.await[0]
 }
 

@@ -31,7 +31,7 @@ impl Replica {
         bytes: usize,
     ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let standing = VnodeCondition::of(&vnode)?;
+        let condition = VnodeCondition::of(&vnode)?;
         let limit = ScanLimit {
             entries: STATES_PAGE_ENTRIES,
             bytes,
@@ -43,13 +43,13 @@ impl Replica {
         let began_empty = bytes == 0 && self.began_empty(partition).await?;
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
-        if VnodeCondition::of(&vnode)? != standing {
+        if VnodeCondition::of(&vnode)? != condition {
             return Err(ReplicaError::Rebuilding { partition });
         }
         Ok(StatesPage {
-            vnode: standing.vnode,
+            vnode: condition.vnode,
             // A caller that requests no states wants to know which owners it can rely on.
-            serving: standing.serving && (bytes > 0 || !vnode.has_met_damage()),
+            serving: condition.serving && (bytes > 0 || !vnode.has_met_damage()),
             states,
             last: found.last().map(|entry| entry.key.clone()),
             copy_bytes,

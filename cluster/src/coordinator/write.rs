@@ -52,7 +52,8 @@ impl Coordinator {
     /// Writes or deletes a key.
     pub async fn write(&self, request: WriteRequest) -> Result<Written, RequestError> {
         let (keyspace, deadline) = (&request.keyspace, request.deadline);
-        keyspace.check_has_bytes()?;
+        // It may have been deleted while the client sent the value.
+        self.0.keyspaces.of_bytes(&keyspace.name)?;
         self.0.heat.count(Use::Write, &keyspace.name, &request.key);
         check_sloppy(keyspace, request.sloppy)?;
         if keyspace.is_strong() {
