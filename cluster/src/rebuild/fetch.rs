@@ -80,7 +80,14 @@ impl CopyFetcher<'_> {
                 self.after(job, from, &page),
             )
             .await;
-            let taken = taken?;
+            let mut taken = taken?;
+            if taken.serving && rebuilding.may_begin_empty() {
+                // A source that began empty has nothing of the earlier owners either: it counts like a new one.
+                match self.ask_for_page(job, from, None, 0).await {
+                    Ok(source) => taken.serving = !source.began_empty,
+                    Err(failure) => return Ok(Fetched::Part(failure.to_string())),
+                }
+            }
             ahead = next;
             let counted = rebuilding.take(from, &taken);
             let kept = rebuilding.clone();

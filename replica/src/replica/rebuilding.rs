@@ -146,9 +146,12 @@ impl Rebuilding {
     pub fn began_empty(&self) -> bool {
         let serving = self.sources.values();
         let serving = serving.filter(|source| source.done && source.serving);
-        self.origin == Origin::New
-            && !self.founds
-            && serving.count() < owners_needed(self.sources.len())
+        self.may_begin_empty() && serving.count() < owners_needed(self.sources.len())
+    }
+
+    /// Returns whether the vnode was given its partition without a move, after the ring was founded.
+    pub fn may_begin_empty(&self) -> bool {
+        self.origin == Origin::New && !self.founds
     }
 
     /// Returns whether the vnode may serve. `others` are the partition's other owners.

@@ -54,6 +54,11 @@ async fn copies_that_a_forged_placement_takes_away_are_kept_and_serve_again() {
         let tried = || node.moves.kept_aside() == owned.len();
         eventually("it was tried to delete all copies", tried).await;
         assert_eq!(node.replica.released().len(), owned.len());
+        // Also those that were filled last, from two others that served by then.
+        for vnode in node.replica.vnodes() {
+            let began_empty = node.replica.began_empty(vnode.partition).await.unwrap();
+            assert!(began_empty, "{}", vnode.partition);
+        }
     }
     // The new owners serve, and know of nothing; what they are sent now, nobody else has.
     let meanwhile = Ask::key("key-0").w("all");
