@@ -52,17 +52,17 @@ impl Coordinator {
             encoded,
             clock,
             version,
-            existed,
             replayed,
             durable,
+            ..
         } = minted;
         let state = SharedState {
             state,
             encoded,
             stamped: (!replayed).then_some(job.began),
         };
-        // A delete only gets here if there was something to delete; a retry's answer is the first one's.
-        let existed = existed || replayed || job.write.value.is_none();
+        // A delete only gets here if there was something to delete.
+        let existed = job.write.value.is_none();
         let answer = Written {
             clock,
             version,

@@ -113,9 +113,12 @@ impl Coordinator {
         let keyspace = &request.keyspace;
         check_levels(keyspace, request.read, request.write)?;
         check_no_context(keyspace, &request.context)?;
-        let ttl = request.ttl.or(keyspace.default_ttl);
+        let (ttl, is_delete) = (
+            request.ttl.or(keyspace.default_ttl),
+            request.value.is_none(),
+        );
         let change = Change {
-            ttl: ttl.filter(|_| request.value.is_some()),
+            ttl: ttl.filter(|_| !is_delete),
             value: request.value,
             ends_at_ms: None,
             condition: request.condition,
@@ -127,7 +130,7 @@ impl Coordinator {
         Ok(Written {
             clock: VersionVector::default(),
             version,
-            existed,
+            existed: existed && is_delete,
             sloppy: false,
         })
     }

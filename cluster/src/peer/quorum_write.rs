@@ -34,7 +34,7 @@ pub struct Written {
     pub clock: VersionVector,
     /// Version of the key, in `lww` and `strong` keyspaces.
     pub version: u64,
-    /// For a delete: whether there was anything to delete.
+    /// Whether it was a delete that found anything to delete.
     pub existed: bool,
     /// Whether fewer owners than asked for hold the write, and fallback nodes keep it for the others.
     pub sloppy: bool,
