@@ -10,7 +10,8 @@
 //! | [`slow_disk`] | detecting disks that work, but slowly |
 //! | [`moves`] | this node's part in moving partitions between nodes |
 //! | [`membership`] | which other nodes are alive, as far as this one knows |
-//! | [`parts`] | the parts of a node that all of these work with |
+//! | [`parts`], [`components`] | the parts of a node that all of these work with; how they are assembled |
+//! | [`tasks`] | the tasks of a node, and how they are stopped |
 //! | [`peer`] | sending requests to other nodes |
 //! | [`placement`] | which node owns which partitions in each epoch, kept on this node's disk |
 //! | [`responder`] | answering requests from other nodes |
@@ -37,6 +38,8 @@
 pub mod access;
 pub mod agreement;
 pub mod antientropy;
+mod backoff;
+pub mod components;
 pub mod coordinator;
 pub mod hints;
 pub mod membership;
@@ -52,3 +55,4 @@ pub mod responder;
 pub mod site_notes;
 pub mod sites;
 pub mod slow_disk;
+pub mod tasks;

@@ -1,7 +1,4 @@
 //! The parts of a node that all of its components work with.
-//!
-//! The node, the simulation and the coordinator's tests each build one [`NodeParts`], and every component from it. So
-//! they can differ in disk, network, clock and settings, but not in which component uses which part.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +14,7 @@ use crate::overload::{BackgroundClass, Overload, Pacer, RateLimiter};
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
+use crate::tasks::Tasks;
 
 /// The parts of a node that all of its components work with. Clones share the same parts.
 #[derive(Debug, Clone)]
@@ -37,6 +35,8 @@ pub struct NodeParts {
     pub site_notes: SiteNotes,
     /// Decides how far background work gives way to clients' requests.
     pub overload: Overload,
+    /// Tracks the tasks, and stops them.
+    pub tasks: Tasks,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Source of randomness.

@@ -9,6 +9,7 @@
 //! | [`keyspace`] | keyspaces: groups of keys with the same rules |
 //! | [`clock`], [`entropy`] | time and randomness, passed in so that tests and simulations control them |
 //! | [`metrics`](mod@metrics) | how components declare their metrics |
+//! | [`latencies`] | the histogram from which all percentiles are taken |
 //! | [`watched`] | values whose changes can be awaited |
 //! | [`config_fields`] | parsers for single fields of the configuration |
 //! | [`versions`] | versions of the data format and of the protocol between nodes |
@@ -34,6 +35,7 @@ pub mod disk_meter;
 pub mod entropy;
 pub mod hash_tree;
 pub mod keyspace;
+pub mod latencies;
 pub mod metrics;
 pub mod mistake;
 pub mod replica;

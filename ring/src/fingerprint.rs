@@ -60,8 +60,8 @@ pub(crate) fn of(content: &Content<'_>) -> u64 {
     if !content.moves.is_empty() {
         hasher.update(&(content.moves.len() as u64).to_le_bytes());
     }
-    for it in content.moves {
-        add_move(&mut hasher, it);
+    for mv in content.moves {
+        add_move(&mut hasher, mv);
     }
     hasher.digest()
 }

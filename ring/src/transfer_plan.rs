@@ -193,8 +193,8 @@ impl TransferPlan {
 
     /// Returns the placement after all transfers, at the epoch after the current one.
     pub fn after(self, current: &Placement) -> Result<Placement, PlanError> {
-        if let Some(it) = current.moves().first() {
-            return Err(PlanError::Moving(it.id));
+        if let Some(mv) = current.moves().first() {
+            return Err(PlanError::Moving(mv.id));
         }
         let epoch = current
             .epoch()

@@ -8,9 +8,9 @@
 //!
 //! Leaves to others: everything that happens while the node runs.
 
-mod background_tasks;
 mod caches;
 mod data;
+mod directory;
 mod edges;
 pub(crate) mod own_state;
 mod simulated;
@@ -23,14 +23,15 @@ use std::time::Duration;
 
 use annulus_causality::ContextKey;
 use annulus_cluster::agreement::{Agreement, AgreementSettings};
+use annulus_cluster::components::{ComponentMetrics, Components, Inputs};
 use annulus_cluster::hints::Hints;
 use annulus_cluster::membership::{Membership, MembershipView, OwnState};
 use annulus_cluster::net::{Network, Resolver};
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, Peers, TonicTransport};
-use annulus_cluster::reaping::{Reaper, ReapingStatus};
 use annulus_cluster::rebuild::OtherCopies;
 use annulus_cluster::slow_disk::DiskStanding;
+use annulus_cluster::tasks::Tasks;
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
 use annulus_replica::entropy::{Randomness, SystemRandomness};
 use annulus_replica::keyspace::Keyspaces;
@@ -41,10 +42,7 @@ use annulus_ring::NodeId;
 use annulus_tls::{Certificates, ClientCertificate, Role};
 use prometheus_client::registry::Registry;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use self::background_tasks::BackgroundTasks;
 use self::data::Data;
 use self::edges::{Core, Edges, Listeners};
 use self::own_state::own_state;
@@ -59,9 +57,6 @@ pub use self::simulated::Simulated;
 
 /// File in the data directory that keeps the last known addresses of other nodes.
 const ADDRESSES: &str = "peer-addresses";
-
-/// Longest time that a stopping node waits for the streams to and from other nodes to end.
-const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest time spent on telling other nodes that this one stops. It is short because they detect the stop by
 /// themselves anyway.
@@ -123,35 +118,7 @@ pub struct Node {
     others: OtherCopies,
     edges: Edges,
     membership: Membership,
-    background: Background,
-}
-
-/// Background tasks, apart from client requests.
-#[derive(Debug, Clone, Default)]
-struct Background {
-    /// Rest of the work on client requests, such as late replies from replicas, and read repairs. These tasks end by
-    /// themselves.
-    coordinator: TaskTracker,
-    /// Streams to and from other nodes, maintenance tasks and watchers of the placement. These tasks end at `stop`.
-    links: TaskTracker,
-    stop: CancellationToken,
-}
-
-impl Background {
-    fn until_stopped(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.links.spawn(async move {
-            // Whether it was cancelled or ended by itself does not matter.
-            let _ = stop.run_until_cancelled(work).await;
-        });
-    }
-
-    /// Starts the reaper, and returns its status.
-    fn reap(&self, reaper: Reaper) -> ReapingStatus {
-        let status = reaper.status();
-        self.links.spawn(reaper.run(self.stop.clone()));
-        status
-    }
+    tasks: Tasks,
 }
 
 /// The node's environment (clocks, randomness, network) and its opened data.
@@ -161,7 +128,7 @@ struct Environment {
     network: Network,
     context_key: ContextKey,
     keyspaces: Arc<Keyspaces>,
-    background: Background,
+    tasks: Tasks,
     data: Data,
     sites: SitesPort,
     registry: Registry,
@@ -187,8 +154,8 @@ impl Node {
         let randomness: Arc<dyn Randomness> = Arc::new(SystemRandomness);
         let mut registry = Metrics::registry();
         let keyspaces = Arc::new(Keyspaces::unknown());
-        let background = Background::default();
-        let with = (&keyspaces, &background.coordinator);
+        let tasks = Tasks::default();
+        let with = (&keyspaces, &tasks.requests);
         let data = data::open(&config, &clock, &randomness, &mut registry, with).await?;
         registry.register_collector(Box::new(CertificateCollector {
             own: network.certificates().cloned(),
@@ -196,10 +163,10 @@ impl Node {
         }));
         if let Some(certificates) = network.certificates() {
             let following = certificates.clone().follow(CERTIFICATES_READ_EVERY);
-            background.until_stopped(following);
+            tasks.until_stopped(following);
         }
         if let Some(shown) = shown {
-            background.until_stopped(shown.follow(CERTIFICATES_READ_EVERY));
+            tasks.until_stopped(shown.follow(CERTIFICATES_READ_EVERY));
         }
         let around = Environment {
             clocks,
@@ -207,7 +174,7 @@ impl Node {
             network,
             context_key,
             keyspaces,
-            background,
+            tasks,
             data,
             sites,
             registry,
@@ -223,13 +190,13 @@ impl Node {
             network,
             context_key,
             keyspaces,
-            background,
+            tasks,
             data,
             sites,
             mut registry,
         } = around;
         // Before any other task, which would take an older disk for the latest one.
-        let (own, vouches) = begin_to_vouch(&data, &keyspaces, &background);
+        let (own, vouches) = begin_to_vouch(&data, &keyspaces, &tasks);
         let clock = clocks.registered(&mut registry);
         let transport = TonicTransport::start(
             network,
@@ -237,8 +204,8 @@ impl Node {
             data.placement.clone(),
             clock.clone(),
             randomness.clone(),
-            background.links.clone(),
-            background.stop.clone(),
+            tasks.background.clone(),
+            tasks.stop.clone(),
         );
         let peers = Peers::new(
             Arc::new(transport.clone()),
@@ -254,50 +221,48 @@ impl Node {
             hints: data.hints.clone(),
             site_notes: config.sites.notes(&data.replica),
             overload: data.overload.clone(),
+            tasks: tasks.clone(),
             clock,
             randomness,
         };
-        let disks = DiskStanding::registered(&mut registry);
-        let tasks = BackgroundTasks {
-            config,
-            parts: &parts,
-            dir: data.dir.as_ref(),
-            disks: &disks,
-        };
-        let anti_entropy = tasks.start(&background, &mut registry);
-        let moves = tasks.moves(&background, &mut registry);
-        let coordinator = tasks.coordinator(&background, &mut registry);
-        let reaper = tasks.reaper(&coordinator, &mut registry);
-        let (sites, other_sites) = sites.serve(&tasks, &coordinator, &background, &mut registry);
+        let (sites, other_sites) = sites.send(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
-        let others = OtherCopies(parts.clone());
-        let membership = tasks.membership(own, &clocks, &background, &mut registry);
+        let disks = DiskStanding::registered(&mut registry);
+        let inputs = Inputs {
+            own,
+            clock: clocks.clone(),
+            disks: disks.clone(),
+            agreement: Some(agreement.clone()),
+            other_sites,
+        };
+        let metrics = ComponentMetrics::registered(&mut registry);
+        let components = Components::assemble(&parts, config.components(), inputs, metrics);
+        components.anti_entropy.register(&mut registry);
+        components.start(|_| true);
+        if let Some(dir) = &data.dir {
+            directory::look_after(dir, config, &parts);
+        }
         let metrics = Metrics::complete(registry, &config.data_dir);
         if let Some(sites) = sites {
-            sites.begin(config, &metrics, &background);
+            sites.serve(config, components.coordinator.clone(), &metrics);
         }
 
         let phase = Arc::new(PhaseSetter::new());
+        let (membership, others) = (components.membership.clone(), OtherCopies(parts.clone()));
         let core = Core {
             data,
             parts,
-            coordinator,
-            membership: membership.clone(),
-            anti_entropy,
+            components,
             transport,
-            reaping: background.reap(reaper.beside(other_sites)),
-            moves,
             disks,
             vouches,
             agreement,
             contexts: Contexts::new(context_key),
             metrics,
             clock: clocks,
-            background: background.clone(),
         };
         let (id, dir) = (core.data.node_id, core.data.dir.clone());
         let (replica, hints) = (core.data.replica.clone(), core.data.hints.clone());
-        begin_to_talk(&membership, core.agreement.clone(), &background);
         let edges = Edges::serve(listeners, core, config, &phase);
         tracing::info!(node_id = %id, addresses = ?edges.addresses(), "listening");
         Self {
@@ -310,7 +275,7 @@ impl Node {
             others,
             edges,
             membership,
-            background,
+            tasks,
         }
     }
 
@@ -353,15 +318,9 @@ impl Node {
     /// admin port, and the time of the last write to disk.
     pub async fn drain(self) -> Result<(), UncleanEnd> {
         self.phase.set(Phase::Draining);
-        let Background {
-            coordinator,
-            links,
-            stop,
-        } = &self.background;
         let finished = async {
             self.edges.finish_clients().await;
-            coordinator.close();
-            coordinator.wait().await;
+            self.tasks.finish_requests().await;
         };
         if timeout(self.drain_timeout, finished).await.is_err() {
             tracing::warn!(timeout = ?self.drain_timeout, "requests are cut off");
@@ -372,11 +331,7 @@ impl Node {
         if left.is_err() {
             tracing::debug!("nobody hears that this node stops");
         }
-        stop.cancel();
-        links.close();
-        if timeout(LINKS_TIMEOUT, links.wait()).await.is_err() {
-            tracing::warn!("peers' streams are cut off");
-        }
+        self.tasks.stop_background().await;
         let ended = self
             .replica
             .stop()
@@ -441,23 +396,16 @@ fn agree(config: &Config, parts: &NodeParts, data: &Data, secret: &ContextKey) -
     Agreement::new(parts, settings, data.agreed.1.clone())
 }
 
-/// Starts gossip, and the task that follows the keyspaces that the ring agrees on.
-fn begin_to_talk(membership: &Membership, agreement: Agreement, background: &Background) {
-    let gossip = membership.clone().run(background.stop.clone());
-    background.links.spawn(gossip);
-    background.until_stopped(agreement.run(membership.clone()));
-}
-
 /// Returns the state that this node reports by gossip, and whether it vouches for its disk, before which it serves
 /// nothing. Also starts the task that acts on what other nodes know of this disk.
 fn begin_to_vouch(
     data: &Data,
     keyspaces: &Arc<Keyspaces>,
-    background: &Background,
+    tasks: &Tasks,
 ) -> (OwnState, Arc<Watched<bool>>) {
     let placement = data.placement.current();
     let (verdicts, vouches, acting) = vouching::begin(&data.replica, placement.as_deref());
-    background.until_stopped(acting);
+    tasks.until_stopped(acting);
     let load = data.overload.clone();
     let in_flight = move || u32::try_from(load.requests_in_flight()).unwrap_or(u32::MAX);
     let own = own_state(&data.replica, &data.hints, keyspaces, in_flight, verdicts);

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
-use tokio_util::sync::CancellationToken;
 
 use super::comparison::{Comparison, ComparisonError, PATIENCE, Purpose};
 use super::exchange::{Outcome, RoundLimit};
@@ -132,13 +131,8 @@ impl AntiEntropy {
         self.0.schedule.lock().statuses(now)
     }
 
-    /// Runs comparisons until it is stopped.
-    pub async fn run(self, stop: CancellationToken) {
-        // It makes no difference whether it was stopped or ended by itself.
-        let _ = stop.run_until_cancelled(self.work()).await;
-    }
-
-    async fn work(&self) {
+    /// Runs comparisons until it is dropped, which is safe at any moment.
+    pub async fn run(self) {
         let mut held = RingEpoch(0);
         loop {
             let seen = self.0.parts.placement.epoch();

@@ -10,6 +10,8 @@ use std::time::Duration;
 use annulus_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
+
 /// A pair of replicas: this node's of a partition, and that of another owner.
 pub(super) type PairId = (PartitionId, NodeId);
 
@@ -53,10 +55,11 @@ pub struct Timing {
     pub outage: Duration,
 }
 
-/// Pause before the first retry of a comparison that failed. It doubles with each further failure, up to
-/// `LONGEST_RETRY` or the interval.
-const FIRST_RETRY: Duration = Duration::from_secs(2);
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
+/// Pauses before a comparison that failed is tried again. None is longer than the interval.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(2),
+    longest: Duration::from_secs(60),
+};
 
 /// Time over which the first comparisons are spread after a start.
 const START_SPREAD: Duration = Duration::from_secs(10);
@@ -191,8 +194,7 @@ impl Schedule {
             // was compared.
             pair.due = pair.due.or(regular);
         } else {
-            let doubled = FIRST_RETRY.saturating_mul(1 << pair.failures.min(10));
-            let wait = doubled.min(LONGEST_RETRY).min(interval);
+            let wait = BACKOFF.pause(pair.failures).min(interval);
             pair.failures += 1;
             let wait = wait.mul_f64(0.5) + share(wait.mul_f64(0.5), draw);
             pair.due = Some((now + wait, Reason::Again));

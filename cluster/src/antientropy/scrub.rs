@@ -14,7 +14,6 @@ use annulus_replica::replica::ReplicaError;
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use super::runner::{AntiEntropy, SAVES};
 use super::schedule::Reason;
@@ -85,13 +84,8 @@ impl Scrub {
         }
     }
 
-    /// Scrubs vnodes until it is stopped.
-    pub async fn run(mut self, stop: CancellationToken) {
-        // It makes no difference whether it was stopped or ended by itself.
-        let _ = stop.run_until_cancelled(self.work()).await;
-    }
-
-    async fn work(&mut self) {
+    /// Scrubs vnodes until it is dropped, which is safe at any moment.
+    pub async fn run(mut self) {
         loop {
             if let Some((placement, partition)) = self.next_due().await {
                 let scrubbed = self.scrub(&placement, partition).await;

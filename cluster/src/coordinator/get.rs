@@ -94,16 +94,12 @@ impl Coordinator {
             let (up, what) = (candidates.len(), are_up(count - candidates.len(), count));
             return Err(too_few(&what, up, needed, None, Outcome::Rejected).into());
         }
-        let evicting;
-        let read = if needed == read.needed {
-            read
-        } else {
-            evicting = Read {
-                needed,
-                ..read.clone()
-            };
-            &evicting
-        };
+        // A partition may have fewer owners than were asked for.
+        let fewer = (needed != read.needed).then(|| Read {
+            needed,
+            ..read.clone()
+        });
+        let read = fewer.as_ref().unwrap_or(read);
         let (_under_way, joins) = self.0.gathering.begin(self.0.clock.now());
         let found = if joins {
             self.find_with_others(placement, &candidates, read).await

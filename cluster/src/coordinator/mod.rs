@@ -160,14 +160,8 @@ struct Inner {
 }
 
 impl Coordinator {
-    /// Creates a coordinator. `tasks` tracks the work that goes on after a client was answered. Wait for it when the node
-    /// stops: it ends by its requests' deadlines.
-    pub fn new(
-        parts: &NodeParts,
-        disks: DiskStanding,
-        tasks: TaskTracker,
-        metrics: CoordinatorMetrics,
-    ) -> Self {
+    /// Creates a coordinator.
+    pub fn new(parts: &NodeParts, disks: DiskStanding, metrics: CoordinatorMetrics) -> Self {
         let NodeParts {
             placement,
             keyspaces,
@@ -191,7 +185,7 @@ impl Coordinator {
             site_notes,
             clock,
             randomness,
-            tasks,
+            tasks: parts.tasks.requests.clone(),
             metrics,
             speculation: Mutex::new(SpeculationBudget::new()),
             listings: Semaphore::new(listing::AT_ONCE),

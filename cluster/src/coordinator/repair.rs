@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{KeyState, VersionVector};
+use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_proto::peer::v1::MergeReason;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::Write;
 use annulus_ring::{NodeIndex, OwnerSet, Placement};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -96,7 +95,10 @@ impl Coordinator {
         };
         let repair = decide(spread, read.needed, owners / 2 + 1);
         if mistake::is_made(Mistake::RepairMints) && !finding.stale.is_empty() {
-            self.mint_what_was_found(placement, read, &merged).await?;
+            let (replica, epoch) = (&self.0.replica, placement.epoch());
+            replica
+                .mint_as_its_own(&read.address, &merged, read.deadline, epoch)
+                .await;
         }
         let (tally, kind) = match repair {
             Repair::None => return Ok(()),
@@ -126,29 +128,6 @@ impl Coordinator {
         let targets = stale.chain(beside).collect();
         self.merge_until(placement, read, state, (targets, spare), tally)
             .await
-    }
-
-    /// Makes the deliberate mistake [`Mistake::RepairMints`], which tests have to notice.
-    async fn mint_what_was_found(
-        &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-        found: &KeyState,
-    ) -> Result<(), RoundError> {
-        for sibling in found.siblings() {
-            let write = Write {
-                address: read.address.clone(),
-                content: sibling.value(0).cloned(),
-                context: VersionVector::new(),
-                ttl: None,
-                request_id: None,
-                deadline: read.deadline,
-                fence: placement.epoch(),
-            };
-            let minted = self.0.replica.mint(write).await;
-            minted.map_err(|error| OwnerFailure::of_own(error, placement))?;
-        }
-        Ok(())
     }
 
     /// Merges a state into all `targets`. With a tally, waits until that is reached, and uses a spare owner for each

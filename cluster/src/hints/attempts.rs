@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Pause after the first failure. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+use crate::backoff::Backoff;
 
-/// Longest pause after a failure.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Pauses after failed deliveries.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    longest: Duration::from_secs(30),
+};
 
 /// Whether to try a delivery now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,9 +77,9 @@ impl Attempts {
 
     /// Notes that the owner could not be reached, or did not accept everything.
     pub(super) fn failed(&mut self, now: Instant) {
-        let pause = FIRST_PAUSE.saturating_mul(1 << self.failures.min(10));
+        let pause = BACKOFF.pause(self.failures);
         self.failures = self.failures.saturating_add(1);
-        self.not_before = now + pause.min(LONGEST_PAUSE);
+        self.not_before = now + pause;
     }
 }
 
@@ -128,12 +130,12 @@ mod tests {
                 let Next::Wait(until) = attempts.next(true, 0, now) else {
                     panic!("no pause after a failure");
                 };
-                prop_assert!(until - now >= last && until - now <= LONGEST_PAUSE);
+                prop_assert!(until - now >= last && until - now <= BACKOFF.longest);
                 last = until - now;
             }
             attempts.succeeded();
             attempts.failed(now);
-            prop_assert_eq!(attempts.next(true, 0, now), Next::Wait(now + FIRST_PAUSE));
+            prop_assert_eq!(attempts.next(true, 0, now), Next::Wait(now + BACKOFF.first));
         }
     }
 }

@@ -11,8 +11,6 @@ use annulus_ring::{NodeId, RingEpoch};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::attempts::{Attempts, Next};
 use super::delivery::Page;
@@ -20,6 +18,7 @@ use super::store::Hints;
 use crate::membership::{Liveness, MembershipView};
 use crate::peer::{Peers, Reachability};
 use crate::placement::PlacementStore;
+use crate::tasks::Tasks;
 
 /// Time between two checks whether a target can be reached. Changes of its liveness are noticed at once.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -47,9 +46,7 @@ pub struct ReplayerParts {
     /// Source of randomness, for pauses.
     pub randomness: Arc<dyn Randomness>,
     /// Tracks the tasks that deliver hints.
-    pub tasks: TaskTracker,
-    /// Stops all deliveries when cancelled.
-    pub stop: CancellationToken,
+    pub tasks: Tasks,
 }
 
 /// Delivers hints to their targets. Clones share the same state.
@@ -71,7 +68,7 @@ impl fmt::Debug for Replayer {
 }
 
 impl Replayer {
-    /// Creates a replayer. It delivers nothing before [`Self::start`].
+    /// Creates a replayer. It delivers nothing before [`Self::run`].
     pub fn new(parts: ReplayerParts) -> Self {
         Self(Arc::new(Inner {
             parts,
@@ -79,16 +76,8 @@ impl Replayer {
         }))
     }
 
-    /// Starts to deliver, until `stop` is cancelled.
-    pub fn start(&self) {
-        let (replayer, stop) = (self.clone(), self.0.parts.stop.clone());
-        self.0.parts.tasks.spawn(async move {
-            // It makes no difference whether it was cancelled or ended by itself.
-            let _ = stop.run_until_cancelled(replayer.watch()).await;
-        });
-    }
-
-    async fn watch(&self) {
+    /// Starts a task for each target that has hints, until it is dropped.
+    pub async fn run(self) {
         let mut changes = self.0.parts.hints.changes();
         loop {
             for (target, _) in self.0.parts.hints.backlog() {
@@ -104,15 +93,11 @@ impl Replayer {
         if !self.0.served.lock().insert(target) {
             return;
         }
-        let (replayer, stop) = (self.clone(), self.0.parts.stop.clone());
-        self.0.parts.tasks.spawn(async move {
-            let _ = stop
-                .run_until_cancelled(replayer.serve_to_the_end(target))
-                .await;
-        });
+        let serving = self.clone().serve_to_the_end(target);
+        self.0.parts.tasks.until_stopped(serving);
     }
 
-    async fn serve_to_the_end(&self, target: NodeId) {
+    async fn serve_to_the_end(self, target: NodeId) {
         let mut delivery = Delivery {
             attempts: Attempts::new(
                 self.0.parts.hints.0.limits.replay_jitter,

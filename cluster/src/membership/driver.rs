@@ -22,7 +22,6 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::facts::{DiskState, NodeFacts, ProgramVersion};
@@ -146,8 +145,8 @@ impl Membership {
         membership
     }
 
-    /// Gossips until the token is cancelled.
-    pub async fn run(self, stop: CancellationToken) {
+    /// Gossips until it is dropped.
+    pub async fn run(self) {
         let parts = &self.0.parts;
         let interval = parts.options.interval;
         let mut epoch = parts.placement.epoch();
@@ -165,7 +164,6 @@ impl Membership {
         loop {
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
                 () = parts.placement.epoch_after(epoch) => {
                     epoch = parts.placement.epoch();
                     self.match_placement();

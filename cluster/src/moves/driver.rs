@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use super::duty::{Duty, duty};
 use super::findings::MoveProgressTable;
@@ -130,13 +129,8 @@ impl Moves {
         report::of_all(&placement, own, &parts.replica, table)
     }
 
-    /// Works on moves until it is stopped, which is safe at any moment.
-    pub async fn run(self, stop: CancellationToken) {
-        // It makes no difference whether it was stopped or ended by itself.
-        let _ = stop.run_until_cancelled(self.work()).await;
-    }
-
-    async fn work(&self) {
+    /// Works on moves until it is dropped, which is safe at any moment.
+    pub async fn run(self) {
         let Inner { parts, table, .. } = &*self.0;
         let mut running: FuturesUnordered<BoxFuture<'static, JobId>> = FuturesUnordered::new();
         let mut under_way: BTreeMap<JobId, Slot> = BTreeMap::new();

@@ -38,8 +38,8 @@ impl Moves {
         } else {
             aside.lock().remove(&partition);
         }
-        if let Some(it) = placement.move_of(partition) {
-            table.attempted(it, obstacle);
+        if let Some(mv) = placement.move_of(partition) {
+            table.attempted(mv, obstacle);
         }
     }
 

@@ -42,12 +42,12 @@ impl MoveMetrics {
     /// Counts the moves that name this node, by stage.
     pub(super) fn show(&self, placement: &Placement, own: Option<NodeIndex>) {
         let mut counts: BTreeMap<Stage, i64> = Stage::ALL.map(|stage| (stage, 0)).into();
-        let named = |own| move |it: &&annulus_ring::Move| it.names(own);
-        for it in own
+        let named = |own| move |mv: &&annulus_ring::Move| mv.names(own);
+        for mv in own
             .into_iter()
             .flat_map(|own| placement.moves().iter().filter(named(own)))
         {
-            *counts.entry(it.stage).or_default() += 1;
+            *counts.entry(mv.stage).or_default() += 1;
         }
         for (stage, count) in counts {
             let stage = stage.name().to_ascii_lowercase();

@@ -13,10 +13,10 @@
 
 use std::time::Duration;
 
+use annulus_replica::latencies::Latencies;
 use tokio::time::Instant;
 
 use super::ENOUGH;
-use super::latencies::Latencies;
 
 /// Longest time that requests may spend in the queue.
 const LONGEST_LINE: Duration = Duration::from_millis(50);

@@ -2,7 +2,6 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | `latencies` | the latencies of requests in one window of time (pure) |
 //! | `usual` | the latency that is usual on this node (pure) |
 //! | `limit` | the limit on concurrent requests, chosen so that none waits in a queue for long (pure) |
 //! | `rate_limiter` | rate limits, for example in bytes per second (pure) |
@@ -19,7 +18,6 @@
 //! `antientropy`, `rebuild`, `reaping`).
 
 mod background;
-mod latencies;
 mod limit;
 mod metrics;
 mod rate_limiter;
@@ -31,13 +29,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_replica::clock::Clock;
+use annulus_replica::latencies::Latencies;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::background::Shares;
-use self::latencies::Latencies;
 pub use self::limit::Bounds;
 use self::limit::ConcurrencyLimit;
 use self::metrics::OverloadMetrics;

@@ -30,6 +30,7 @@ use tonic::transport::Endpoint;
 use super::cluster_name::ClusterName;
 use super::outbox::{MAX_CALL_BYTES, Outbox};
 use super::transport::Reachability;
+use crate::backoff::Backoff;
 use crate::net::Network;
 use crate::placement::PlacementStore;
 
@@ -43,14 +44,14 @@ pub const WINDOW_BYTES: u32 = 8 << 20;
 /// Timeout for a connection, including its greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pause after the first failed attempt to connect. It doubles with each further failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// Pauses between attempts to connect.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(2),
+};
 
 /// Shortest life of a stream that counts as a success. If it breaks sooner, the next attempt comes after a pause.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
-
-/// Longest pause between two attempts to connect.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// How long to wait for requests in flight before a stream is reconnected. New requests are held back meanwhile.
 const FINISH_WITHIN: Duration = Duration::from_millis(500);
@@ -293,8 +294,7 @@ impl Link {
     /// Returns the pause before the next attempt to connect. It doubles with each failure up to a limit, and varies
     /// randomly by half in either direction, so that many nodes don't reconnect to a restarted one at the same moment.
     fn pause(&self, failures: u32) -> Duration {
-        let doublings = failures.saturating_sub(1).min(10);
-        let pause = (FIRST_PAUSE * 2_u32.pow(doublings)).min(LONGEST_PAUSE);
+        let pause = BACKOFF.pause(failures.saturating_sub(1));
         let percent = u32::try_from(50 + self.randomness.u64() % 100).expect("below 150");
         pause * percent / 100
     }

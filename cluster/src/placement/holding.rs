@@ -24,20 +24,20 @@ pub(super) fn held_by(
 }
 
 fn is_given_up(placement: &Placement, partition: PartitionId, node: NodeIndex) -> bool {
-    let it = placement.move_of(partition);
+    let mv = placement.move_of(partition);
     let deletes_at = if mistake::is_made(Mistake::CleanupBeforeCommit) {
         Stage::ReadNew
     } else {
         Stage::Cleanup
     };
-    it.is_some_and(|it| it.stage >= deletes_at && it.remove == Some(node))
+    mv.is_some_and(|mv| mv.stage >= deletes_at && mv.remove == Some(node))
 }
 
 /// Returns the move by which the node is becoming an owner of the partition; `None`: there is none, or it already is
 /// one.
 pub fn joins(placement: &Placement, partition: PartitionId, node: NodeIndex) -> Option<MoveId> {
-    let it = placement.move_of(partition)?;
-    (it.add == Some(node) && !it.stage.serves_new()).then_some(it.id)
+    let mv = placement.move_of(partition)?;
+    (mv.add == Some(node) && !mv.stage.serves_new()).then_some(mv.id)
 }
 
 /// Returns whether writes of the partition are sent to the node. If so, hints are kept for it and delivered to it.

@@ -18,7 +18,6 @@ use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::{NodeId, PartitionId, Placement};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use super::candidate::Candidate;
 use super::metrics::ReapingMetrics;
@@ -140,13 +139,8 @@ impl Reaper {
         Self { sites, ..self }
     }
 
-    /// Works until it is stopped. Anything unfinished is found again after the next start.
-    pub async fn run(mut self, stop: CancellationToken) {
-        // It makes no difference whether it was stopped or ended by itself.
-        let _ = stop.run_until_cancelled(self.work()).await;
-    }
-
-    async fn work(&mut self) {
+    /// Works until it is dropped. Anything unfinished is found again after the next start.
+    pub async fn run(mut self) {
         let keyspaces = self.parts.keyspaces.clone();
         let mut seen = keyspaces.deletions();
         loop {

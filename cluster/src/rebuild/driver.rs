@@ -149,8 +149,8 @@ impl Rebuilder {
     fn job(&self, placement: &Arc<Placement>, vnode: &UnsoundVnode) -> Option<Job> {
         let own = self.parts.placement.own_index(placement)?;
         let owners = placement.owners(vnode.partition);
-        let it = placement.move_of(vnode.partition);
-        let leaves = it.is_some_and(|it| it.remove == Some(own));
+        let mv = placement.move_of(vnode.partition);
+        let leaves = mv.is_some_and(|mv| mv.remove == Some(own));
         if !leaves && !owners.contains(&own) {
             return None;
         }

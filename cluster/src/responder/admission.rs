@@ -73,8 +73,8 @@ impl Responder {
         let partition = u16::try_from(scan.partition).map(PartitionId);
         let held = self.placement().current();
         let since = held.zip(partition.ok()).and_then(|(held, partition)| {
-            let it = held.move_of(partition)?;
-            Some(it.since)
+            let mv = held.move_of(partition)?;
+            Some(mv.since)
         });
         let acknowledged = self.placement().acknowledged();
         request.session.is_empty() || since.is_none_or(|since| acknowledged >= since)

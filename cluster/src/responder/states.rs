@@ -55,9 +55,9 @@ impl Responder {
         placement: &Placement,
         partition: PartitionId,
     ) -> Result<(), RequestError> {
-        let it = placement.move_of(partition);
+        let mv = placement.move_of(partition);
         let acknowledged = self.0.placement.acknowledged();
-        let is_settled = it.is_some_and(|it| it.stage >= Stage::Stream && acknowledged >= it.since);
+        let is_settled = mv.is_some_and(|mv| mv.stage >= Stage::Stream && acknowledged >= mv.since);
         if is_settled || mistake::is_made(Mistake::SnapshotBeforeBarrier) {
             return Ok(());
         }

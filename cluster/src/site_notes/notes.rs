@@ -12,14 +12,16 @@ use annulus_replica::mistake::{self, Mistake};
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
+
 /// Approximate memory of a note in bytes, in addition to its key.
 const NOTE_BYTES: usize = 300;
 
-/// Pause before a refused key is sent again. It doubles with each further refusal.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-
-/// Longest pause after a refusal.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Pauses before a refused key is sent again.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(250),
+    longest: Duration::from_secs(60),
+};
 
 /// A key that is being sent to the other site.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,10 +144,10 @@ impl Notes {
         let Some(note) = self.by_key.get_mut(&sent.key) else {
             return;
         };
-        let pause = FIRST_PAUSE * 2_u32.pow(note.refusals.min(8));
+        let pause = BACKOFF.pause(note.refusals);
         note.refusals += 1;
         (note.is_sent, note.again) = (false, None);
-        let due = now + pause.min(LONGEST_PAUSE);
+        let due = now + pause;
         // At the front of the queue the key is sent again at once, in place of younger ones.
         let holds_up = mistake::is_made(Mistake::RefusedKeyHoldsUp);
         let due = if holds_up { note.since } else { due };

@@ -27,6 +27,7 @@ use tonic::{Code, Status};
 
 use super::time::HeardTime;
 use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
+use crate::backoff::Backoff;
 use crate::net::Network;
 use crate::peer::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
 use crate::placement::PlacementStore;
@@ -49,11 +50,11 @@ const LASTS: Duration = Duration::from_secs(600);
 /// limits how often new connections are made.
 const LASTS_IN_VAIN: Duration = Duration::from_secs(1);
 
-/// Pause after the first failure. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-
-/// Longest pause after a failure.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Pauses after failed calls.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(200),
+    longest: Duration::from_secs(5),
+};
 
 /// Sizes of the calls that are compressed, in bytes. Smaller ones are not worth it, and larger ones are rare.
 const COMPRESSED: Range<usize> = 4 << 10..MOST_UNPACKED_BYTES / 2;
@@ -330,9 +331,9 @@ impl Way {
         if self.failures == 0 || is_first_refusal {
             tracing::warn!(site = self.site.name(), %error, "another site is not reached; it is tried again");
         }
-        let pause = FIRST_PAUSE * 2_u32.pow(self.failures.min(5));
+        let pause = BACKOFF.pause(self.failures);
         self.failures = self.failures.saturating_add(1);
-        pause.min(LONGEST_PAUSE)
+        pause
     }
 
     /// Notes that a call succeeded, so that the next failure has a short pause again.

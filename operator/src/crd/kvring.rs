@@ -304,14 +304,14 @@ fn owners_parsed(
 }
 
 impl From<&Move> for RingMove {
-    fn from(it: &Move) -> Self {
+    fn from(mv: &Move) -> Self {
         Self {
-            id: it.id.to_string(),
-            add: it.add.map(|node| i32::from(node.0)),
-            remove: it.remove.map(|node| i32::from(node.0)),
-            stage: it.stage.to_string(),
-            since: saturating(it.since.0),
-            lost: it.lost,
+            id: mv.id.to_string(),
+            add: mv.add.map(|node| i32::from(node.0)),
+            remove: mv.remove.map(|node| i32::from(node.0)),
+            stage: mv.stage.to_string(),
+            since: saturating(mv.since.0),
+            lost: mv.lost,
         }
     }
 }
@@ -319,18 +319,18 @@ impl From<&Move> for RingMove {
 impl TryFrom<&RingMove> for Move {
     type Error = RingDocumentError;
 
-    fn try_from(it: &RingMove) -> Result<Self, Self::Error> {
+    fn try_from(mv: &RingMove) -> Result<Self, Self::Error> {
         let node = |field, node: Option<i32>| {
             let index = node.map(|node| u16::try_from(node).map_err(|_| bad(field, node)));
             index.map(|index| index.map(NodeIndex)).transpose()
         };
         Ok(Self {
-            id: parsed("moves[].id", &it.id)?,
-            add: node("moves[].add", it.add)?,
-            remove: node("moves[].remove", it.remove)?,
-            stage: parsed("moves[].stage", &it.stage)?,
-            since: RingEpoch(u64::try_from(it.since).map_err(|_| bad("moves[].since", it.since))?),
-            lost: it.lost,
+            id: parsed("moves[].id", &mv.id)?,
+            add: node("moves[].add", mv.add)?,
+            remove: node("moves[].remove", mv.remove)?,
+            stage: parsed("moves[].stage", &mv.stage)?,
+            since: RingEpoch(u64::try_from(mv.since).map_err(|_| bad("moves[].since", mv.since))?),
+            lost: mv.lost,
         })
     }
 }

@@ -7,14 +7,14 @@ use crate::model::FieldRefused;
 use crate::ring::v1 as wire;
 
 impl From<&Move> for wire::Move {
-    fn from(it: &Move) -> Self {
+    fn from(mv: &Move) -> Self {
         Self {
-            id: it.id.to_string(),
-            add: it.add.map(|node| node.0.into()),
-            remove: it.remove.map(|node| node.0.into()),
-            stage: wire::MoveStage::from(it.stage).into(),
-            since: it.since.0,
-            lost: it.lost,
+            id: mv.id.to_string(),
+            add: mv.add.map(|node| node.0.into()),
+            remove: mv.remove.map(|node| node.0.into()),
+            stage: wire::MoveStage::from(mv.stage).into(),
+            since: mv.since.0,
+            lost: mv.lost,
         }
     }
 }
@@ -22,20 +22,20 @@ impl From<&Move> for wire::Move {
 impl TryFrom<wire::Move> for Move {
     type Error = FieldRefused;
 
-    fn try_from(it: wire::Move) -> Result<Self, Self::Error> {
-        let stage = stage(it.stage())
+    fn try_from(mv: wire::Move) -> Result<Self, Self::Error> {
+        let stage = stage(mv.stage())
             .ok_or_else(|| FieldRefused::invalid("moves.stage", "is not given or not known"))?;
-        let id = it.id.parse().map_err(|refused| {
+        let id = mv.id.parse().map_err(|refused| {
             FieldRefused::invalid("moves.id", format!("is refused: {refused}"))
         })?;
         let node = |field, node: Option<u32>| node.map(|node| node_index(field, node)).transpose();
         Ok(Self {
             id,
-            add: node("moves.add", it.add)?,
-            remove: node("moves.remove", it.remove)?,
+            add: node("moves.add", mv.add)?,
+            remove: node("moves.remove", mv.remove)?,
             stage,
-            since: RingEpoch(it.since),
-            lost: it.lost,
+            since: RingEpoch(mv.since),
+            lost: mv.lost,
         })
     }
 }

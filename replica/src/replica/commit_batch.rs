@@ -128,8 +128,6 @@ pub(super) struct LogWrite {
     vnodes: BTreeMap<PartitionId, OfVnode>,
     /// Bytes in the batch that belong to caches.
     pub(super) cached_bytes: u64,
-    /// Changes for the injected bug [`Mistake::TreeInItsOwnBatch`].
-    pub(super) late: Batch,
 }
 
 /// The changes of one vnode in a log write, other than its records.
@@ -181,13 +179,8 @@ impl LogWrite {
 
     /// Adds the changes of the hash trees, after the last operation.
     fn seal(&mut self) {
-        let batch = if mistake::is_made(Mistake::TreeInItsOwnBatch) {
-            &mut self.late
-        } else {
-            &mut self.batch
-        };
         for (partition, of_vnode) in &self.vnodes {
-            of_vnode.tree.put_into(batch, *partition);
+            of_vnode.tree.put_into(&mut self.batch, *partition);
         }
     }
 

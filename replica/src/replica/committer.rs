@@ -22,6 +22,7 @@ use super::damage::intact;
 use super::error::ReplicaError;
 use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
+use super::mistaken;
 use super::operation::{Merge, Merged, Minted, Write};
 use super::stage::{self, StageChange};
 use super::stored_tree::{self, Checked};
@@ -479,9 +480,10 @@ impl Committer {
         self.metrics.log_bytes.inc_by(log.batch.bytes() as u64);
         let before = self.engine.sequence();
         let under_way = self.meter.begin(begun);
-        self.engine.write(&log.batch, persistence)?;
-        if !log.late.is_empty() {
-            self.engine.write(&log.late, Persistence::Buffered)?;
+        if mistake::is_made(Mistake::TreeInItsOwnBatch) {
+            mistaken::write_trees_apart(self.engine.as_ref(), &log.batch, persistence)?;
+        } else {
+            self.engine.write(&log.batch, persistence)?;
         }
         drop(under_way);
         log.written();

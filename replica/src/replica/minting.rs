@@ -60,7 +60,6 @@ impl Committer {
             encoded: record.state(),
             clock: transition.clock,
             version: transition.version,
-            existed: transition.existed,
             replayed: transition.replayed,
             durable: Durable {
                 done: waits,

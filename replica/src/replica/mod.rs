@@ -9,6 +9,7 @@
 //! | [`transition`] | pure: the new state of a key after a write or a merge |
 //! | [`committer`], [`commit_batch`] | the single writer thread of a partition: group commit, unflushed states |
 //! | [`minting`] | what a committer does with a key's versions: new events, and merges |
+//! | [`mistaken`] | wrong behaviour of a committer, for simulations |
 //! | [`before`] | the state of a key before an operation |
 //! | [`update`], [`apply`] | updates of typed values, and the records that result (pure) |
 //! | [`updating`], [`crowds`], [`lists`] | the same in the committer thread; member counts; the ends of lists |
@@ -61,6 +62,7 @@ mod handle;
 mod lists;
 mod metrics;
 mod minting;
+mod mistaken;
 mod operation;
 mod rebuilding;
 mod reclaiming;

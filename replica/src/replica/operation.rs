@@ -87,8 +87,6 @@ pub struct Minted {
     pub clock: VersionVector,
     /// Version of the write, which [`super::version_at`] computes from its timestamp.
     pub version: u64,
-    /// Whether the key had a live value on this replica before the write.
-    pub existed: bool,
     /// Whether the write is a retry that had been applied before; the first answer is returned again.
     pub replayed: bool,
     /// Completes when the write counts as held by this replica.

@@ -25,7 +25,6 @@ pub(super) struct Transition {
     pub(super) dot: Dot,
     pub(super) clock: VersionVector,
     pub(super) version: u64,
-    pub(super) existed: bool,
     pub(super) replayed: bool,
 }
 
@@ -64,7 +63,6 @@ pub(super) fn mint(
     Ok(Transition {
         clock,
         version: stamp.map_or(0, version_at),
-        existed: local.is_some_and(|local| !local.is_deleted(now_ms)),
         replayed: minted.replayed,
         dot: minted.dot,
         state: minted.state,

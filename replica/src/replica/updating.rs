@@ -257,7 +257,6 @@ fn write_touched(
         encoded: record.state(),
         clock: VersionVector::new(),
         version: 0,
-        existed: true,
         replayed: false,
         durable: Durable {
             done: waits,

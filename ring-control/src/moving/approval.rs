@@ -68,8 +68,8 @@ fn pairs(
         node.map_or_else(|| "-".to_owned(), |node| node.name.clone())
     };
     let mut counts: BTreeMap<(Option<NodeId>, Option<NodeId>), usize> = BTreeMap::new();
-    for it in moves {
-        *counts.entry((it.remove, it.add)).or_default() += 1;
+    for mv in moves {
+        *counts.entry((mv.remove, mv.add)).or_default() += 1;
     }
     let counts = counts.into_iter();
     let mut pairs: Vec<_> = counts

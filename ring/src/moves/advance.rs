@@ -33,19 +33,19 @@ pub fn advance(
     cancelled: &BTreeSet<MoveId>,
 ) -> Advance {
     let mut decided = Advance::default();
-    for it in placement.moves() {
+    for mv in placement.moves() {
         let view = View {
             placement,
-            it,
+            mv,
             evidence,
             rules,
-            cancelled: cancelled.contains(&it.id),
+            cancelled: cancelled.contains(&mv.id),
         };
         match view.step() {
             Ok(change) => decided.changes.push(change),
             Err(reason) => decided.waits.push(Wait {
-                id: it.id,
-                stage: it.stage,
+                id: mv.id,
+                stage: mv.stage,
                 reason,
             }),
         }
@@ -59,7 +59,7 @@ type Step = Result<Change, WaitReason>;
 /// One move together with everything that its next step is decided by.
 struct View<'a> {
     placement: &'a Placement,
-    it: &'a Move,
+    mv: &'a Move,
     evidence: &'a Evidence,
     rules: Rules,
     cancelled: bool,
@@ -67,21 +67,21 @@ struct View<'a> {
 
 impl View<'_> {
     fn step(&self) -> Step {
-        let id = self.it.id;
-        let hopeless = self.is_given_up(self.it.add) || self.all_new(Standing::is_given_up);
-        if self.it.stage.can_be_cancelled() && (self.cancelled || hopeless) {
+        let id = self.mv.id;
+        let hopeless = self.is_given_up(self.mv.add) || self.all_new(Standing::is_given_up);
+        if self.mv.stage.can_be_cancelled() && (self.cancelled || hopeless) {
             return self.call_off();
         }
         // All new owners are destroyed: the leaver's copy is the best there is, so the move goes back to READ_NEW,
         // where it can be cancelled.
-        if self.it.stage == Stage::Commit && self.all_new(|it| it == Standing::Destroyed) {
+        if self.mv.stage == Stage::Commit && self.all_new(|it| it == Standing::Destroyed) {
             return self.enter(Stage::ReadNew);
         }
-        let needed = !self.it.lost && self.it.stage < Stage::Cleanup;
-        if needed && self.is_given_up(self.it.remove) {
+        let needed = !self.mv.lost && self.mv.stage < Stage::Cleanup;
+        if needed && self.is_given_up(self.mv.remove) {
             return Ok(Change::GiveUpLeaver { id });
         }
-        match self.it.stage {
+        match self.mv.stage {
             Stage::Prepare => self.prepare(),
             Stage::Dual => self.dual(),
             Stage::Stream => self.stream(),
@@ -97,8 +97,8 @@ impl View<'_> {
     /// Reads that asked the new owners must be over before writes to the old owners alone are enough. So READ_NEW goes
     /// back to VERIFY, and VERIFY ends with a barrier, whichever way it was entered.
     fn call_off(&self) -> Step {
-        let id = self.it.id;
-        match self.it.stage {
+        let id = self.mv.id;
+        match self.mv.stage {
             Stage::ReadNew => self.enter(Stage::Verify),
             Stage::Verify => {
                 self.barrier()?;
@@ -109,7 +109,7 @@ impl View<'_> {
     }
 
     fn prepare(&self) -> Step {
-        if let Some(joins) = self.it.add
+        if let Some(joins) = self.mv.add
             && !self.report(joins).is_some_and(|report| report.ready)
         {
             let node = self.name(joins);
@@ -120,7 +120,7 @@ impl View<'_> {
 
     fn dual(&self) -> Step {
         self.barrier()?;
-        self.enter(match self.it.add {
+        self.enter(match self.mv.add {
             Some(_) => Stage::Stream,
             None => Stage::Verify,
         })
@@ -148,11 +148,11 @@ impl View<'_> {
 
     fn commit(&self) -> Step {
         self.barrier()?;
-        let id = self.it.id;
-        let Some(leaver) = self.it.remove else {
+        let id = self.mv.id;
+        let Some(leaver) = self.mv.remove else {
             return Ok(Change::Close { id });
         };
-        if !self.it.lost {
+        if !self.mv.lost {
             self.drained(leaver)?;
         }
         self.enter(Stage::Cleanup)
@@ -166,15 +166,15 @@ impl View<'_> {
     /// Where an owner is given up, the leaver keeps its copy until the partition has all its copies again. That takes
     /// another move, so this one ends before.
     fn cleanup(&self) -> Step {
-        let id = self.it.id;
-        let Some(leaver) = self.it.remove else {
+        let id = self.mv.id;
+        let Some(leaver) = self.mv.remove else {
             return Ok(Change::Close { id });
         };
-        if self.it.lost && !self.is_given_up(self.it.add) {
+        if self.mv.lost && !self.is_given_up(self.mv.add) {
             self.verified()?;
         }
         let cleaned = self.report(leaver).is_some_and(|report| report.cleaned);
-        let mut owners = self.placement.owners(self.it.partition()).iter();
+        let mut owners = self.placement.owners(self.mv.partition()).iter();
         let lacks_owner = owners.any(|owner| self.standing(*owner).is_given_up());
         if cleaned || lacks_owner || self.standing(leaver).is_given_up() {
             return Ok(Change::Close { id });
@@ -185,12 +185,12 @@ impl View<'_> {
 
     #[expect(clippy::unnecessary_wraps, reason = "the last step of each stage")]
     fn enter(&self, stage: Stage) -> Step {
-        let id = self.it.id;
+        let id = self.mv.id;
         Ok(Change::Enter { id, stage })
     }
 
     fn barrier(&self) -> Result<(), WaitReason> {
-        let missing = missing_acks(self.placement, self.it, self.evidence, self.rules);
+        let missing = missing_acks(self.placement, self.mv, self.evidence, self.rules);
         if missing.is_empty() {
             return Ok(());
         }
@@ -199,7 +199,7 @@ impl View<'_> {
             .filter_map(|id| self.placement.node_by_id(*id));
         Err(WaitReason::Barrier {
             nodes: named.map(|node| node.name.clone()).collect(),
-            epoch: self.it.since,
+            epoch: self.mv.since,
         })
     }
 
@@ -215,13 +215,13 @@ impl View<'_> {
     /// Checks that every node that synchronises has done so with enough sources. Sources whose data will never return
     /// are not waited for: the other copies are all there is.
     fn synchronised(&self, done: impl Fn(&MoveReport) -> &Vec<NodeId>) -> Result<(), Lack> {
-        for syncer in self.placement.syncers(self.it) {
-            if self.it.add.is_none() && self.standing(syncer).is_given_up() {
+        for syncer in self.placement.syncers(self.mv) {
+            if self.mv.add.is_none() && self.standing(syncer).is_given_up() {
                 continue;
             }
             let from = self
                 .placement
-                .sync_sources(self.it, syncer, self.rules.write_min);
+                .sync_sources(self.mv, syncer, self.rules.write_min);
             let report = self.report(syncer);
             let is_done = |source: &NodeIndex| {
                 let source = self.id_of(*source);
@@ -248,7 +248,7 @@ impl View<'_> {
     /// owners, or to as many as are left. Further copies come with the replacement of the lost owners, which waits for
     /// this move.
     fn drained(&self, leaver: NodeIndex) -> Result<(), WaitReason> {
-        let new = self.placement.new_owners(self.it.partition());
+        let new = self.placement.new_owners(self.mv.partition());
         let report = self.report(leaver);
         let has_all = |owner: &NodeIndex| {
             let owner = self.id_of(*owner);
@@ -285,7 +285,7 @@ impl View<'_> {
     }
 
     fn all_new(&self, is: impl Fn(Standing) -> bool) -> bool {
-        let mut new = self.placement.new_owners(self.it.partition()).iter();
+        let mut new = self.placement.new_owners(self.mv.partition()).iter();
         new.all(|owner| is(self.standing(owner)))
     }
 
@@ -294,7 +294,7 @@ impl View<'_> {
     }
 
     fn report(&self, node: NodeIndex) -> Option<&MoveReport> {
-        self.evidence.of_move(self.id_of(node), self.it.id)
+        self.evidence.of_move(self.id_of(node), self.mv.id)
     }
 }
 

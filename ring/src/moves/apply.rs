@@ -147,9 +147,9 @@ impl Next {
                 *owner = renumbered(*owner)?;
             }
         }
-        for it in self.moves.values_mut() {
-            it.add = it.add.map(renumbered).transpose()?;
-            it.remove = it.remove.map(renumbered).transpose()?;
+        for mv in self.moves.values_mut() {
+            mv.add = mv.add.map(renumbered).transpose()?;
+            mv.remove = mv.remove.map(renumbered).transpose()?;
         }
         self.document.nodes = nodes;
         Ok(())
@@ -192,8 +192,8 @@ impl Next {
 
     fn start(&mut self, planned: &PlannedMove) -> Result<(), ApplyError> {
         let partition = planned.partition;
-        if let Some(it) = self.moves.get(&partition) {
-            let id = it.id;
+        if let Some(mv) = self.moves.get(&partition) {
+            let id = mv.id;
             return Err(ApplyError::Moving { partition, id });
         }
         let epoch = self.document.epoch;
@@ -231,14 +231,14 @@ impl Next {
 
     fn enter(&mut self, id: MoveId, to: Stage) -> Result<(), ApplyError> {
         let since = self.document.epoch;
-        let it = self.move_mut(id)?;
-        let before = *it;
-        let (joins, leaves) = (it.add.is_some(), it.remove.is_some());
-        if !it.stage.may_enter(to, joins, leaves) {
-            let from = it.stage;
+        let mv = self.move_mut(id)?;
+        let before = *mv;
+        let (joins, leaves) = (mv.add.is_some(), mv.remove.is_some());
+        if !mv.stage.may_enter(to, joins, leaves) {
+            let from = mv.stage;
             return Err(ApplyError::Step { id, from, to });
         }
-        (it.stage, it.since) = (to, since);
+        (mv.stage, mv.since) = (to, since);
         if before.stage.serves_new() != to.serves_new() {
             self.flip_row(&before);
         }
@@ -260,9 +260,9 @@ impl Next {
     }
 
     fn close(&mut self, id: MoveId) -> Result<(), ApplyError> {
-        let it = *self.move_mut(id)?;
-        if !it.stage.may_close(it.remove.is_some()) {
-            let stage = it.stage;
+        let mv = *self.move_mut(id)?;
+        if !mv.stage.may_close(mv.remove.is_some()) {
+            let stage = mv.stage;
             return Err(ApplyError::NotOver { id, stage });
         }
         self.moves.remove(&id.partition);

@@ -46,11 +46,11 @@ pub fn estimate(
         moves: moves.len(),
         ..Estimate::default()
     };
-    for it in moves {
+    for mv in moves {
         // A move without a joining owner compares copies, and sends hardly anything.
-        let Some(add) = it.add else { continue };
-        let bytes = bytes_of(it.partition);
-        for source in sources(placement, it, write_min) {
+        let Some(add) = mv.add else { continue };
+        let bytes = bytes_of(mv.partition);
+        for source in sources(placement, mv, write_min) {
             estimate.bytes += bytes;
             estimate.per_node.entry(add).or_default().incoming += bytes;
             estimate.per_node.entry(source).or_default().outgoing += bytes;

@@ -27,15 +27,15 @@ impl Room {
             into: BTreeMap::new(),
             out_of: BTreeMap::new(),
         };
-        for it in placement.moves() {
-            room.moving.insert(it.partition());
-            if it.stage.can_be_cancelled() {
+        for mv in placement.moves() {
+            room.moving.insert(mv.partition());
+            if mv.stage.can_be_cancelled() {
                 let id = |node| placement.node(node).id;
                 let planned = PlannedMove {
-                    partition: it.partition(),
-                    add: it.add.map(id),
-                    remove: it.remove.map(id),
-                    lost: it.lost,
+                    partition: mv.partition(),
+                    add: mv.add.map(id),
+                    remove: mv.remove.map(id),
+                    lost: mv.lost,
                 };
                 room.take(placement, &planned);
             }

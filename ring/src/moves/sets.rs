@@ -198,9 +198,9 @@ impl Placement {
         }
         let mut settled = self.clone();
         let n = self.replication_factor().len();
-        for it in &self.moves {
-            let partition = it.partition();
-            let owners = if done(it) {
+        for mv in &self.moves {
+            let partition = mv.partition();
+            let owners = if done(mv) {
                 self.new_owners(partition)
             } else {
                 self.old_owners(partition)

@@ -11,7 +11,7 @@ use crate::placement::{MAX_MOVES, Placement, PlacementError};
 /// Returns [`document`] with three moves. Partition 0 (nodes 0 and 2) exchanges node 0 for node 3. Partition 1 (nodes 3
 /// and 1) removes node 3. Partition 2 (nodes 2 and 3) already reads from node 3 instead of node 0.
 fn with_moves() -> PlacementDocument {
-    let it = |partition, add: Option<u16>, remove: Option<u16>, stage| Move {
+    let mv = |partition, add: Option<u16>, remove: Option<u16>, stage| Move {
         id: MoveId {
             epoch: RingEpoch(3),
             partition: PartitionId(partition),
@@ -24,9 +24,9 @@ fn with_moves() -> PlacementDocument {
     };
     PlacementDocument {
         moves: vec![
-            it(0, Some(3), Some(0), Stage::Dual),
-            it(1, None, Some(3), Stage::Verify),
-            it(2, Some(3), Some(0), Stage::ReadNew),
+            mv(0, Some(3), Some(0), Stage::Dual),
+            mv(1, None, Some(3), Stage::Verify),
+            mv(2, Some(3), Some(0), Stage::ReadNew),
         ],
         ..document()
     }
@@ -226,14 +226,14 @@ fn sources_are_the_leaver_or_enough_survivors() {
     document.moves.truncate(1);
     let sources = |lost: bool, remove: Option<u16>, write_min| {
         let mut document = document.clone();
-        let it = &mut document.moves[0];
-        (it.lost, it.remove) = (lost, remove.map(NodeIndex));
+        let mv = &mut document.moves[0];
+        (mv.lost, mv.remove) = (lost, remove.map(NodeIndex));
         if remove.is_none() {
             document.owners[2] = NodeIndex::VACANT;
         }
         let placement = Placement::try_from(document).unwrap();
-        let it = placement.move_of(PartitionId(0)).unwrap();
-        let sources = placement.sync_sources(it, NodeIndex(3), write_min);
+        let mv = placement.move_of(PartitionId(0)).unwrap();
+        let sources = placement.sync_sources(mv, NodeIndex(3), write_min);
         let from: Vec<u16> = sources.iter().map(|node| node.0).collect();
         (from, sources.at_least)
     };
@@ -254,10 +254,10 @@ fn sources_are_the_leaver_or_enough_survivors() {
     for (lost, from, write_min, at_least) in [(false, 0, 2, 1), (true, 2, 2, 1), (true, 2, 3, 0)] {
         document.moves[0].lost = lost;
         let placement = Placement::try_from(document.clone()).unwrap();
-        let it = placement.move_of(PartitionId(0)).unwrap();
-        let syncers: Vec<u16> = placement.syncers(it).map(|node| node.0).collect();
+        let mv = placement.move_of(PartitionId(0)).unwrap();
+        let syncers: Vec<u16> = placement.syncers(mv).map(|node| node.0).collect();
         assert_eq!(syncers, [1, 2], "without a joiner, each new owner");
-        let sources = placement.sync_sources(it, NodeIndex(1), write_min);
+        let sources = placement.sync_sources(mv, NodeIndex(1), write_min);
         assert_eq!(
             sources.iter().map(|node| node.0).collect::<Vec<_>>(),
             [from]

@@ -32,6 +32,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::membership::GossipOptions;
 use annulus_proto::model::Consistency;
 use http::Uri;
@@ -300,6 +301,21 @@ impl ConfigError {
 }
 
 impl Config {
+    /// Returns the settings of the node's components.
+    pub(crate) fn components(&self) -> ComponentSettings {
+        let limits = &self.limits;
+        ComponentSettings {
+            gossip: self.gossip.clone(),
+            rebuild: self.storage.rebuild_options(limits.max_request_timeout),
+            slow_disk: self.storage.slow_disk,
+            anti_entropy: self.anti_entropy.settings(),
+            scrub: self.anti_entropy.scrub(),
+            moves: self.moves.options(&self.anti_entropy, limits),
+            move_rate: self.moves.bytes_per_second,
+            reaping: self.reaping.pace(limits),
+        }
+    }
+
     /// Reads a configuration file without validating it: flags may still fill in what it leaves out.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {

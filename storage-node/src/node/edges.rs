@@ -5,17 +5,13 @@ use std::sync::Arc;
 
 use annulus_cluster::access::{Access, Refusals};
 use annulus_cluster::agreement::Agreement;
-use annulus_cluster::antientropy::AntiEntropy;
-use annulus_cluster::coordinator::Coordinator;
-use annulus_cluster::membership::Membership;
-use annulus_cluster::moves::Moves;
+use annulus_cluster::components::Components;
 use annulus_cluster::net::Network;
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, TonicTransport};
 use annulus_cluster::placement::PlacementStore;
-use annulus_cluster::reaping::ReapingStatus;
-use annulus_cluster::responder::Responder;
 use annulus_cluster::slow_disk::DiskStanding;
+use annulus_cluster::tasks::Tasks;
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::watched::Watched;
@@ -28,7 +24,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, HealthService};
 
 use super::data::Data;
-use super::{Addresses, Background, StartError};
+use super::{Addresses, StartError};
 use crate::config::{Config, Listen};
 use crate::server::admin::{self, Sources, StatusSource};
 use crate::server::answer_bytes::AnswerBytes;
@@ -125,12 +121,8 @@ pub(super) async fn bind(
 pub(super) struct Core {
     pub(super) data: Data,
     pub(super) parts: NodeParts,
-    pub(super) coordinator: Coordinator,
-    pub(super) membership: Membership,
-    pub(super) anti_entropy: AntiEntropy,
+    pub(super) components: Components,
     pub(super) transport: TonicTransport,
-    pub(super) reaping: ReapingStatus,
-    pub(super) moves: Moves,
     pub(super) disks: DiskStanding,
     /// Whether the node vouches for its disk. It serves nothing before.
     pub(super) vouches: Arc<Watched<bool>>,
@@ -138,7 +130,6 @@ pub(super) struct Core {
     pub(super) contexts: Contexts,
     pub(super) metrics: Metrics,
     pub(super) clock: ComparedClock,
-    pub(super) background: Background,
 }
 
 /// The ports that are being served.
@@ -166,12 +157,12 @@ impl Edges {
         let (requests, admin_stop) = (TaskTracker::new(), Stop::default());
         let status = status_source(&core, config, phase, listeners.shown.clone());
         let overview = Overview::new(status.clone(), core.data.brought, &config.cluster_name);
-        core.background.until_stopped(overview.clone().follow());
+        core.parts.tasks.until_stopped(overview.clone().follow());
         let lately = core.metrics.requests.lately().clone();
         let clock: Arc<dyn Clock> = Arc::new(core.clock.clone());
-        core.background.until_stopped(lately.follow(clock.clone()));
+        core.parts.tasks.until_stopped(lately.follow(clock.clone()));
         let (health, follower) = health(&core, phase);
-        core.background.links.spawn(follower);
+        core.parts.tasks.until_stopped(follower.follow());
         serve_peers(listeners.peer, &core, config);
 
         let metrics = core.metrics.requests.clone();
@@ -181,7 +172,7 @@ impl Edges {
         let (agreement, all_metrics) = (core.agreement.clone(), core.metrics.clone());
         let admin = admin::router(status, agreement, all_metrics, limits);
         let admin = tokio::spawn(serve(listeners.admin, admin.into(), &admin_stop));
-        let (coordinator, brought) = (core.coordinator.clone(), core.data.brought);
+        let (coordinator, brought) = (core.components.coordinator.clone(), core.data.brought);
         let (own, addresses) = (core.data.node_id, listeners.addresses);
         let edge = client_edge(core, config, phase, requests.clone());
         let for_clients = |router| {
@@ -271,12 +262,12 @@ fn status_source(
         replica: core.data.replica.clone(),
         transport: core.transport.clone(),
         hints: core.data.hints.clone(),
-        membership: core.membership.clone(),
-        anti_entropy: core.anti_entropy.clone(),
-        reaping: core.reaping.clone(),
-        moves: core.moves.clone(),
+        membership: core.components.membership.clone(),
+        anti_entropy: core.components.anti_entropy.clone(),
+        reaping: core.components.reaping.clone(),
+        moves: core.components.moves.clone(),
         disks: core.disks.clone(),
-        coordinator: core.coordinator.clone(),
+        coordinator: core.components.coordinator.clone(),
         consistency: config.consistency,
         phase: phase.subscribe(),
     })
@@ -291,10 +282,10 @@ fn client_edge(
     let limits = &config.limits;
     let (traces, export) = Traces::new(&config.traces, &config.name);
     if let Some(export) = export {
-        core.background.until_stopped(export);
+        core.parts.tasks.until_stopped(export);
     }
     ClientEdge::new(Parts {
-        coordinator: core.coordinator,
+        coordinator: core.components.coordinator,
         agreement: core.agreement,
         access: Access {
             certificates: core.transport.certificates().cloned(),
@@ -317,30 +308,23 @@ fn client_edge(
 }
 
 fn serve_peers(listener: Listener, core: &Core, config: &Config) {
-    let Background { links, stop, .. } = &core.background;
-    let asked = (
-        core.membership.clone(),
-        core.disks.clone(),
-        core.moves.pace().clone(),
-    );
-    let agreement = Some(core.agreement.clone());
-    let responder = Responder::new(&core.parts, core.coordinator.clone(), agreement, asked);
+    let Tasks {
+        background, stop, ..
+    } = &core.parts.tasks;
+    let responder = core.components.responder.clone();
     let name = ClusterName::new(&config.cluster_name);
-    let service = PeerService::new(responder, name, links.clone(), stop.clone());
+    let service = PeerService::new(responder, name, background.clone(), stop.clone());
     let metrics = core.metrics.requests.clone();
     let stop = Stop {
         drain: stop.clone(),
         ..Stop::default()
     };
     let limits = config.limits.clone();
-    links.spawn(listener.serve(service.router(), limits, metrics, stop));
+    background.spawn(listener.serve(service.router(), limits, metrics, stop));
 }
 
-/// Returns the gRPC health service, and the task that keeps it in line with the placement and the node's phase.
-fn health(
-    core: &Core,
-    phase: &Arc<PhaseSetter>,
-) -> (HealthService, impl Future<Output = ()> + use<>) {
+/// Returns the gRPC health service, and what keeps it in line with the placement and the node's phase.
+fn health(core: &Core, phase: &Arc<PhaseSetter>) -> (HealthService, Follower) {
     let reporter = HealthReporter::new();
     let service = HealthService::from_health_reporter(reporter.clone());
     let follower = Follower {
@@ -352,11 +336,7 @@ fn health(
         reporter,
         ring: core.metrics.ring.clone(),
     };
-    let stop = core.background.stop.clone();
-    (service, async move {
-        // Whether it was cancelled or ended by itself does not matter.
-        let _ = stop.run_until_cancelled(follower.follow()).await;
-    })
+    (service, follower)
 }
 
 struct Follower {

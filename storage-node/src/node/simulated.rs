@@ -10,6 +10,7 @@ use annulus_cluster::hints::Hints;
 use annulus_cluster::net::{Network, SimulatedNetwork};
 use annulus_cluster::overload::Overload;
 use annulus_cluster::placement::{PlacementStorage, PlacementStore};
+use annulus_cluster::tasks::Tasks;
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
@@ -22,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use super::data::{Data, data_error, hint_parts, replica_options};
 use super::edges::Listeners;
 use super::sites::SitesPort;
-use super::{Background, Environment, Node, StartError};
+use super::{Environment, Node, StartError};
 use crate::config::Config;
 use crate::simulation::{Chance, SimClock, SimDisk, SimFile};
 use crate::telemetry::Metrics;
@@ -58,8 +59,8 @@ impl Node {
         let randomness: Arc<dyn Randomness> = around.randomness.clone();
         let mut registry = Metrics::registry();
         let keyspaces = Arc::new(Keyspaces::unknown());
-        let background = Background::default();
-        let with = (&keyspaces, &background.coordinator);
+        let tasks = Tasks::default();
+        let with = (&keyspaces, &tasks.requests);
         let world = (&around, &config);
         let data = open(world, &clock, &randomness, &mut registry, with).await?;
         let around = Environment {
@@ -68,7 +69,7 @@ impl Node {
             network,
             context_key: ContextKey::new(around.context_key),
             keyspaces,
-            background,
+            tasks,
             data,
             sites,
             registry,

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::net::Network;
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::reaping::ForSites;
 use annulus_cluster::sites::{self, OtherSites, OwnTime, SiteMetrics, SitesParts};
 use annulus_tls::SiteCertificates;
 use prometheus_client::registry::Registry;
 
-use super::background_tasks::BackgroundTasks;
 use super::edges::bind;
-use super::{Background, CERTIFICATES_READ_EVERY, StartError};
+use super::{CERTIFICATES_READ_EVERY, StartError};
 use crate::config::{Config, ConfigError};
 use crate::server::listener::{Door, Listener, Protocol, Stop};
 use crate::server::sites::SitesDoor;
@@ -52,70 +52,63 @@ impl SitesPort {
         })))
     }
 
-    /// Starts the tasks that send to other sites, which end at the background's `stop`.
+    /// Starts the tasks that send to other sites.
     ///
     /// Returns what is needed to serve their requests (`None` if there are no other sites), and the reaper's connections.
-    pub(super) fn serve(
+    pub(super) fn send(
         self,
-        around: &BackgroundTasks<'_>,
-        coordinator: &Coordinator,
-        background: &Background,
+        config: &Config,
+        node: &NodeParts,
         registry: &mut Registry,
     ) -> (Option<SitesServing>, OtherSites) {
         let Some(open) = self.0 else {
             return (None, OtherSites::default());
         };
         let metrics = SiteMetrics::default();
-        metrics.register(registry, &around.parts.site_notes, &around.parts.clock);
+        metrics.register(registry, &node.site_notes, &node.clock);
         let parts = SitesParts {
-            settings: around.config.sites.settings(),
-            node: around.parts.clone(),
+            settings: config.sites.settings(),
+            node: node.clone(),
             network: open.network,
             certificates: open.certificates.clone(),
             metrics,
         };
         for work in sites::work(&parts) {
-            background.until_stopped(work);
+            node.tasks.until_stopped(work);
         }
         if let Some(certificates) = open.certificates {
-            background.until_stopped(certificates.follow(CERTIFICATES_READ_EVERY));
+            let following = certificates.follow(CERTIFICATES_READ_EVERY);
+            node.tasks.until_stopped(following);
         }
         tracing::info!(address = %open.address, "listening for other sites");
-        let door = SitesDoor {
-            coordinator: coordinator.clone(),
-            reaping: ForSites::new(
-                around.config.sites.name.clone(),
-                parts.node.clone(),
-                around.config.reaping.pace(&around.config.limits),
-            ),
-            time: OwnTime::new(around.parts.randomness.u64(), around.parts.clock.now()),
-            recent: around.config.hints.ttl,
-            sites: parts.clone(),
-        };
-        let listener = open.listener;
-        (
-            Some(SitesServing { listener, door }),
-            OtherSites::new(&parts),
-        )
+        let (listener, other_sites) = (open.listener, OtherSites::new(&parts));
+        (Some(SitesServing { listener, parts }), other_sites)
     }
 }
 
-/// The port for other sites, ready to be served once the request metrics exist.
+/// The port for other sites, ready to be served once the coordinator and the request metrics exist.
 pub(super) struct SitesServing {
     listener: Listener,
-    door: SitesDoor,
+    parts: SitesParts,
 }
 
 impl SitesServing {
-    pub(super) fn begin(self, config: &Config, metrics: &Metrics, background: &Background) {
+    pub(super) fn serve(self, config: &Config, coordinator: Coordinator, metrics: &Metrics) {
+        let node = self.parts.node.clone();
+        let pace = config.reaping.pace(&config.limits);
+        let door = SitesDoor {
+            coordinator,
+            reaping: ForSites::new(config.sites.name.clone(), node.clone(), pace),
+            time: OwnTime::new(node.randomness.u64(), node.clock.now()),
+            recent: config.hints.ttl,
+            sites: self.parts,
+        };
         let stop = Stop {
-            drain: background.stop.clone(),
+            drain: node.tasks.stop.clone(),
             ..Stop::default()
         };
         let (limits, metrics) = (config.limits.clone(), metrics.requests.clone());
-        let served = self.door.router();
-        background
-            .links
-            .spawn(self.listener.serve(served, limits, metrics, stop));
+        let serving = self.listener.serve(door.router(), limits, metrics, stop);
+        node.tasks.background.spawn(serving);
     }
 }

@@ -18,35 +18,29 @@ mod types;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::antientropy::{AntiEntropyMetrics, ScrubMetrics, Settings};
-use annulus_cluster::coordinator::{
-    Coordinator, CoordinatorMetrics, Found, Get, WriteRequest, Written,
-};
-use annulus_cluster::hints::{Hints, Replayer, ReplayerParts};
-use annulus_cluster::membership::{Membership, MembershipView};
-use annulus_cluster::moves::{MoveMetrics, Moves};
+use annulus_cluster::antientropy::Settings;
+use annulus_cluster::components::{ComponentMetrics, Components, Inputs, Job};
+use annulus_cluster::coordinator::{Coordinator, Found, Get, WriteRequest, Written};
+use annulus_cluster::membership::MembershipView;
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::Peers;
 use annulus_cluster::placement::{PlacementStorage, PlacementStore};
-use annulus_cluster::reaping::{Reaper, ReapingMetrics};
-use annulus_cluster::rebuild::{RebuildMetrics, Rebuilder};
-use annulus_cluster::responder::Responder;
 use annulus_cluster::site_notes::SiteNotes;
-use annulus_cluster::slow_disk::{Comparer, DiskStanding};
+use annulus_cluster::sites::OtherSites;
+use annulus_cluster::slow_disk::DiskStanding;
+use annulus_cluster::tasks::Tasks;
 use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome, RequestError};
 use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::{Replica, VnodeStatus};
+use annulus_replica::replica::VnodeStatus;
 use annulus_replica::storage::StoreError;
 use annulus_ring::{NodeId, PartitionId, Placement, RingEpoch};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use self::mending::{MOVE_RATE, MOVES, REBUILD, SLOW_DISKS};
 pub use self::snapshot::Snapshot;
 pub use self::terms::Terms;
 use self::twin::Twin;
@@ -54,7 +48,6 @@ pub use self::types::TypedChange;
 use super::chance::Chance;
 use super::disk::SimDisk;
 use super::network::{Network, SimTransport};
-use super::reclaiming;
 use super::sim_clock::SimClock;
 use super::trace::Trace;
 use crate::config::HintLimits;
@@ -74,10 +67,8 @@ pub struct SimNode {
     keyspaces: Arc<Keyspaces>,
     hint_limits: HintLimits,
     anti_entropy: Option<Settings>,
-    /// Anti-entropy metrics of all runs.
-    anti_entropy_metrics: AntiEntropyMetrics,
-    /// Scrub metrics of all runs.
-    scrub_metrics: ScrubMetrics,
+    /// Metrics of all runs.
+    metrics: ComponentMetrics,
     running: Mutex<Option<Running>>,
     /// Placement in the node's file on disk.
     placement: Mutex<Option<Placement>>,
@@ -89,20 +80,11 @@ pub struct SimNode {
 
 #[derive(Clone)]
 struct Running {
-    coordinator: Coordinator,
-    placement: PlacementStore,
-    replica: Replica,
-    background: TaskTracker,
-    hints: Hints,
-    membership: Membership,
+    parts: NodeParts,
+    components: Components,
     disks: DiskStanding,
     died: CancellationToken,
-    /// Stops tasks that would otherwise run for ever.
-    stop: CancellationToken,
-    door: Responder,
     network_run: u64,
-    parts: NodeParts,
-    moves: Moves,
     /// Whether clients are admitted.
     is_open: bool,
 }
@@ -136,8 +118,7 @@ impl SimNode {
             keyspaces: around.keyspaces.clone(),
             hint_limits: around.hint_limits.clone(),
             anti_entropy: around.anti_entropy,
-            anti_entropy_metrics: AntiEntropyMetrics::default(),
-            scrub_metrics: ScrubMetrics::default(),
+            metrics: ComponentMetrics::default(),
             running: Mutex::default(),
             placement: Mutex::default(),
             runs: Mutex::default(),
@@ -191,7 +172,7 @@ impl SimNode {
         let running = self.running.lock();
         running
             .as_ref()
-            .is_some_and(|running| running.replica.vouches())
+            .is_some_and(|running| running.parts.replica.vouches())
     }
 
     /// Returns whether the node is running, and its disk can no longer turn out to be an older copy.
@@ -199,7 +180,7 @@ impl SimNode {
         let running = self.running.lock();
         running
             .as_ref()
-            .is_some_and(|running| running.membership.is_judged())
+            .is_some_and(|running| running.components.membership.is_judged())
     }
 
     /// Starts the node with its disk and its last placement.
@@ -235,68 +216,45 @@ impl SimNode {
             node: self.id,
             run: network_run,
         });
-        let background = TaskTracker::new();
-        let (view, disks) = (MembershipView::default(), DiskStanding::default());
-        let peers = Peers::new(transport, placement.clone(), clock.clone());
-        let hints = self.load_hints(&replica, &background)?;
-        let stop = CancellationToken::new();
-        let replayer = Replayer::new(ReplayerParts {
-            hints: hints.clone(),
-            peers: peers.clone(),
-            membership: view.clone(),
-            placement: placement.clone(),
-            clock: clock.clone(),
-            randomness: randomness.clone(),
-            tasks: background.clone(),
-            stop: stop.clone(),
-        });
-        replayer.start();
+        let tasks = Tasks::default();
         let parts = NodeParts {
-            placement: placement.clone(),
+            peers: Peers::new(transport, placement.clone(), clock.clone()),
+            hints: self.load_hints(&replica, &tasks.requests)?,
+            placement,
             keyspaces: self.keyspaces.clone(),
-            replica: replica.clone(),
-            peers,
-            membership: view,
-            hints: hints.clone(),
+            replica,
+            membership: MembershipView::default(),
             site_notes: SiteNotes::default(),
             overload: self.no_overload(),
+            tasks,
             clock,
             randomness,
         };
-        let metrics = CoordinatorMetrics::default();
-        let coordinator = Coordinator::new(&parts, disks.clone(), background.clone(), metrics);
-        let died = CancellationToken::new();
-        let held = self.placement.lock().clone();
-        let (verdicts, _, acting) = vouching::begin(&replica, held.as_ref());
-        let membership = self.membership(&parts, verdicts);
-        tokio::spawn(membership.clone().run(died.clone()));
-        let rebuilder = Rebuilder::new(&parts, REBUILD, RebuildMetrics::default());
-        let comparer = Comparer::new(&parts, SLOW_DISKS, disks.clone());
-        let moves = Moves::new(&parts, MOVES, MOVE_RATE, MoveMetrics::default());
-        let asked = (membership.clone(), disks.clone(), moves.pace().clone());
-        let door = Responder::new(&parts, coordinator.clone(), None, asked);
+        let (held, disks) = (self.placement.lock().clone(), DiskStanding::default());
+        let (verdicts, _, acting) = vouching::begin(&parts.replica, held.as_ref());
+        parts.tasks.until_stopped(acting);
+        let inputs = Inputs {
+            own: self.own_state(&parts, verdicts),
+            clock: self.compared_clock(),
+            disks: disks.clone(),
+            agreement: None,
+            other_sites: OtherSites::default(),
+        };
+        let metrics = self.metrics.clone();
+        let components = Components::assemble(&parts, self.settings(), inputs, metrics);
+        components.start(|job| match job {
+            Job::AntiEntropy | Job::Scrub => self.anti_entropy.is_some(),
+            Job::Reaping => false,
+            _ => true,
+        });
         let running = Running {
             parts,
-            moves: moves.clone(),
-            coordinator,
-            placement,
-            replica,
-            background: background.clone(),
-            hints,
-            membership,
+            components,
             disks,
-            died,
-            stop: stop.clone(),
-            door,
+            died: CancellationToken::new(),
             network_run,
             is_open: false,
         };
-        self.compare_copies(&running, &stream);
-        let moving = moves.clone().run(stop.clone());
-        let settling = running.coordinator.clone().settle_forever();
-        let mending =
-            async { futures::join!(rebuilder.run(), comparer.run(), moving, acting, settling) };
-        background.spawn(async move { stop.run_until_cancelled(Box::pin(mending)).await });
         *self.running.lock() = Some(running.clone());
         if let Some(held) = held {
             self.install(held).await;
@@ -316,13 +274,7 @@ impl SimNode {
         if let Some(running) = &mut *self.running.lock() {
             running.is_open = true;
             self.open_door(running);
-            let reaper = Reaper::new(
-                &running.parts,
-                running.coordinator.clone(),
-                reclaiming::pace(),
-                ReapingMetrics::default(),
-            );
-            running.background.spawn(reaper.run(running.stop.clone()));
+            running.components.start(|job| job == Job::Reaping);
         }
     }
 
@@ -333,7 +285,7 @@ impl SimNode {
             tokio::select! {
                 biased;
                 () = running.died.cancelled() => {}
-                reason = running.replica.fatal() => {
+                reason = running.parts.replica.fatal() => {
                     node.trace.note(format_args!("{} exits: {reason}", node.name));
                     node.crash();
                 }
@@ -349,7 +301,7 @@ impl SimNode {
         self.trace.note(format_args!("{} crashes", self.name));
         self.remember_placement(&running);
         running.died.cancel();
-        running.stop.cancel();
+        running.parts.tasks.stop.cancel();
         self.close_door();
         self.disk.crash();
     }
@@ -361,13 +313,16 @@ impl SimNode {
         };
         self.trace.note(format_args!("{} stops", self.name));
         // Other nodes may or may not receive this.
-        let _ = timeout(Duration::from_millis(500), running.membership.leave()).await;
+        let _ = timeout(
+            Duration::from_millis(500),
+            running.components.membership.leave(),
+        )
+        .await;
         self.close_door();
-        running.stop.cancel();
-        running.background.close();
-        running.background.wait().await;
+        running.parts.tasks.stop_background().await;
+        running.parts.tasks.finish_requests().await;
         self.remember_placement(&running);
-        let stopped = running.replica.stop().await;
+        let stopped = running.parts.replica.stop().await;
         self.trace
             .note(format_args!("{} has stopped: {stopped:?}", self.name));
         if self.running.lock().take().is_some() {
@@ -377,7 +332,7 @@ impl SimNode {
     }
 
     fn remember_placement(&self, running: &Running) {
-        if let Some(placement) = running.placement.current() {
+        if let Some(placement) = running.parts.placement.current() {
             *self.placement.lock() = Some(Placement::clone(&placement));
         }
     }
@@ -399,7 +354,7 @@ impl SimNode {
         if epoch > self.kept_epoch() && self.network.is_left_behind(self.id) {
             return;
         }
-        let installed = running.placement.install(placement).await;
+        let installed = running.parts.placement.install(placement).await;
         let installed = installed.map(|installed| installed.epoch);
         self.trace.note(format_args!(
             "{} is handed epoch {epoch}, holds {:?}",
@@ -412,7 +367,9 @@ impl SimNode {
     /// Returns the number of hints that the node keeps for others; 0 while it is down.
     pub fn hints_pending(&self) -> u64 {
         let running = self.running.lock();
-        let backlog = running.as_ref().map(|running| running.hints.backlog());
+        let backlog = running
+            .as_ref()
+            .map(|running| running.parts.hints.backlog());
         backlog.iter().flatten().map(|(_, kept)| kept.hints).sum()
     }
 
@@ -421,20 +378,20 @@ impl SimNode {
         let running = self.running.lock();
         let needed = running
             .as_ref()
-            .map(|running| running.hints.repairs_needed());
+            .map(|running| running.parts.hints.repairs_needed());
         needed.unwrap_or_default()
     }
 
     /// Returns the node's vnodes; empty while it is down.
     pub fn vnodes(&self) -> Vec<VnodeStatus> {
         let running = self.running.lock().clone();
-        running.map_or_else(Vec::new, |running| running.replica.vnodes())
+        running.map_or_else(Vec::new, |running| running.parts.replica.vnodes())
     }
 
     /// Returns the placement that the node holds; `None` while it is down.
     pub fn held_placement(&self) -> Option<Arc<Placement>> {
         let running = self.running.lock().clone();
-        running?.placement.current()
+        running?.parts.placement.current()
     }
 
     /// Reads a key through this node.
@@ -529,7 +486,7 @@ impl SimNode {
     {
         self.network.not_stalled(self.id).await;
         let running = self.running.lock().clone();
-        let serves = |running: &Running| running.is_open && running.replica.vouches();
+        let serves = |running: &Running| running.is_open && running.parts.replica.vouches();
         let Some(running) = running.filter(serves) else {
             return Err(RequestError::rejected(
                 ErrorCode::Unavailable,
@@ -539,7 +496,7 @@ impl SimNode {
         let answer = tokio::select! {
             biased;
             () = running.died.cancelled() => None,
-            answer = work(running.coordinator) => Some(answer),
+            answer = work(running.components.coordinator) => Some(answer),
         };
         self.network.not_stalled(self.id).await;
         match answer {

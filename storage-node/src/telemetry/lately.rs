@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use annulus_replica::clock::Clock;
+use annulus_replica::latencies::Latencies;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -19,13 +20,6 @@ pub(crate) const ROW_TIME: Duration = Duration::from_secs(5);
 
 /// Number of rows that are kept: ten minutes.
 const ROWS: usize = 120;
-
-/// Number of buckets for durations, from 4 microseconds to two minutes. Each power of two has four buckets.
-const TIMES: usize = 100;
-/// Shortest duration that is told apart, in microseconds.
-const SHORTEST_MICROS: u32 = 4;
-/// Longest duration that is told apart, in microseconds: about two minutes.
-const LONGEST_MICROS: u32 = (1 << 27) - 1;
 
 /// Outcomes that do not count as failures, or are the client's fault. The alert on failed requests ignores the same
 /// ones.
@@ -67,8 +61,7 @@ pub(crate) struct Lately(Arc<Inner>);
 struct Inner {
     requests: AtomicU64,
     failed: AtomicU64,
-    /// Number of requests by duration bucket.
-    times: [AtomicU64; TIMES],
+    times: Mutex<Latencies>,
     /// Finished rows, the latest last.
     rows: Mutex<VecDeque<Row>>,
 }
@@ -78,7 +71,7 @@ impl Default for Lately {
         Self(Arc::new(Inner {
             requests: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            times: [const { AtomicU64::new(0) }; TIMES],
+            times: Mutex::new(Latencies::new()),
             rows: Mutex::default(),
         }))
     }
@@ -92,7 +85,7 @@ impl Lately {
             self.0.failed.fetch_add(1, Ordering::Relaxed);
         }
         if operation != Operation::List {
-            self.0.times[place(took)].fetch_add(1, Ordering::Relaxed);
+            self.0.times.lock().add(took);
         }
     }
 
@@ -117,12 +110,12 @@ impl Lately {
 
     fn end_row(&self, at_ms: u64) {
         let taken = |count: &AtomicU64| count.swap(0, Ordering::Relaxed);
-        let times: Vec<u64> = self.0.times.iter().map(taken).collect();
+        let times = std::mem::replace(&mut *self.0.times.lock(), Latencies::new());
         let row = Row {
             at_ms,
             requests: taken(&self.0.requests),
             failed: taken(&self.0.failed),
-            p99_ms: p99_ms(&times),
+            p99_ms: (times.count() > 0).then(|| times.p99().as_micros() as f64 / 1000.0),
         };
         let mut rows = self.0.rows.lock();
         if rows.len() == ROWS {
@@ -132,49 +125,9 @@ impl Lately {
     }
 }
 
-/// Returns the bucket of a duration.
-fn place(took: Duration) -> usize {
-    let micros = u32::try_from(took.as_micros()).unwrap_or(LONGEST_MICROS);
-    let micros = micros.clamp(SHORTEST_MICROS, LONGEST_MICROS);
-    let power = micros.ilog2() - 2;
-    let quarter = (micros >> power) & 3;
-    (4 * power + quarter) as usize
-}
-
-/// Returns the upper end of a bucket in microseconds, which the bucket does not include.
-fn end_of(place: usize) -> usize {
-    (5 + place % 4) << (place / 4)
-}
-
-fn p99_ms(times: &[u64]) -> Option<f64> {
-    let all: u64 = times.iter().sum();
-    let wanted = all - all / 100;
-    let mut counted = 0;
-    let place = times.iter().position(|count| {
-        counted += count;
-        counted >= wanted
-    });
-    place
-        .filter(|_| all > 0)
-        .map(|place| end_of(place) as f64 / 1000.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_time_is_told_to_a_quarter() {
-        for micros in [4, 5, 7, 8, 1_000, 4_200, 999_999, 30_000_000] {
-            let end = end_of(place(Duration::from_micros(micros))) as u64;
-            assert!(
-                end > micros && end <= micros + micros / 4 + 1,
-                "{micros}: {end}"
-            );
-        }
-        assert_eq!(place(Duration::ZERO), 0);
-        assert_eq!(place(Duration::MAX), TIMES - 1);
-    }
 
     #[test]
     fn each_row_has_what_came_since_the_last_and_the_oldest_go() {

@@ -97,18 +97,18 @@ fn gather(placement: &Placement, reports: &BTreeMap<NodeId, GetMovesResponse>) -
     let ahead = ahead(placement);
     let mut stages: BTreeMap<String, usize> = BTreeMap::new();
     let mut arrivals: BTreeMap<String, Arrival> = BTreeMap::new();
-    for it in placement.moves() {
-        *stages.entry(it.stage.to_string()).or_default() += 1;
-        let Some(joins) = it.add.map(|node| placement.node(node)) else {
+    for mv in placement.moves() {
+        *stages.entry(mv.stage.to_string()).or_default() += 1;
+        let Some(joins) = mv.add.map(|node| placement.node(node)) else {
             continue;
         };
         let arrival = arrivals.entry(joins.name.clone()).or_default();
         (arrival.in_the_end, arrival.to_begin) = ahead.get(&joins.id).copied().unwrap_or_default();
         arrival.vnodes += 1;
-        let is_copied = it.stage > Stage::Stream;
+        let is_copied = mv.stage > Stage::Stream;
         arrival.copied += usize::from(is_copied);
         let reported = reports.get(&joins.id).map(|report| &report.moves);
-        let id = it.id.to_string();
+        let id = mv.id.to_string();
         let report = reported.and_then(|all| all.iter().find(|report| report.id == id));
         let (bytes, expected) = report.map_or((0, 0), |report| {
             let bytes = report.streamed_bytes;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::decide::{Decision, Moment, decide};
 use super::followed::Followed;
 use super::poll::{Poll, Told};
+use crate::backoff::Backoff;
 use crate::coordinator::owners::{OwnerFailure, too_few};
 use crate::coordinator::quorum::{Tally, Verdict};
 use crate::coordinator::replicate::passed_over;
@@ -30,12 +31,11 @@ use crate::coordinator::{Coordinator, RoundError};
 use crate::hints::KeepFor;
 use crate::peer::intent::{Agreed, Intent, Wanted};
 
-/// Longest pause after the first ballot that was overtaken. Pauses are random, and the longest one doubles with each
-/// further ballot.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
-
-/// Upper limit of the pause between two ballots.
-const LONGEST_PAUSE: Duration = Duration::from_millis(256);
+/// Longest pauses after ballots that were overtaken. Each pause is a random part of these.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(4),
+    longest: Duration::from_millis(256),
+};
 
 /// Time that the other owners have to answer once one has reported a later ballot: some of them may hang.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -154,7 +154,7 @@ impl Coordinator {
             let message = "other requests about the key took all the time";
             return Err(RequestError::rejected(ErrorCode::Timeout, message).into());
         };
-        let mut longest_pause = FIRST_PAUSE;
+        let mut overtaken = 0;
         let too_late = || {
             let message = "the key's owners did not agree in time";
             RequestError::rejected(ErrorCode::Timeout, message)
@@ -169,8 +169,10 @@ impl Coordinator {
             match timeout_at(deadline, tried).await {
                 Ok(Ok(agreed)) => return Ok(agreed),
                 Ok(Err(Setback::Overtaken)) => {
-                    let pause = longest_pause.mul_f64(self.0.randomness.fraction());
-                    longest_pause = LONGEST_PAUSE.min(2 * longest_pause);
+                    let pause = BACKOFF
+                        .pause(overtaken)
+                        .mul_f64(self.0.randomness.fraction());
+                    overtaken += 1;
                     sleep(pause).await;
                 }
                 Ok(Err(Setback::Ended(RoundError::Stale(epoch)))) if proposing.may_have_changed => {

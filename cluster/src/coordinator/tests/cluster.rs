@@ -9,29 +9,18 @@ use annulus_replica::clock::{Clock, SystemClock};
 use annulus_replica::replica::TombstoneRule;
 use annulus_ring::{Placement, PlacementDocument};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 pub use super::ask::{Ask, shown};
 use super::hostile::any_message::AnyMessage;
 pub use super::network::Fault;
 use super::network::{MemoryTransport, Network};
 pub use super::node::TestNode;
+use crate::components::Job;
 use crate::peer::Transport;
 use crate::placement::examples::document_of;
 use crate::reaping::{Pace, Reaper, ReapingMetrics};
 use crate::rebuild::OtherCopies;
 use crate::site_notes::SiteNotes;
-
-/// Speed of reaping in tests: the next scan begins soon.
-const PACE: Pace = Pace {
-    interval: Duration::from_millis(10),
-    settle: Duration::from_millis(1),
-    settle_sites: Duration::ZERO,
-    request_timeout: Duration::from_secs(5),
-    scan_bytes_per_second: 1 << 30,
-    keys_per_second: 1 << 20,
-    slice: Duration::from_secs(10),
-};
 
 /// Nodes that share a network and begin with the placement of epoch 1.
 pub struct Cluster {
@@ -90,7 +79,7 @@ impl Cluster {
             network
                 .responders
                 .lock()
-                .insert(node.id, node.responder.clone());
+                .insert(node.id, node.components.responder.clone());
             nodes.push(node);
         }
         Self { nodes, network }
@@ -111,8 +100,8 @@ impl Cluster {
 
     /// Reaps on all nodes from now on, with hardly a pause.
     pub fn reap(&self) {
-        for node in 0..self.nodes.len() {
-            tokio::spawn(self.reaper(node, PACE).run(CancellationToken::new()));
+        for node in &self.nodes {
+            node.run(Job::Reaping);
         }
     }
 

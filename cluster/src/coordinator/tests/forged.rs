@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use crate::components::Job;
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_ring::{NodeIndex, Placement};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use super::cluster::{Ask, Cluster};
 
@@ -36,7 +36,7 @@ async fn install(cluster: &Cluster, placement: &Placement) {
 async fn copies_that_a_forged_placement_takes_away_are_kept_and_serve_again() {
     let cluster = Cluster::start(6).await;
     for node in &cluster.nodes {
-        tokio::spawn(node.moves.clone().run(CancellationToken::new()));
+        node.run(Job::Moves);
     }
     let asks: Vec<_> = (0..40).map(|n| Ask::key(&format!("key-{n}"))).collect();
     for ask in &asks {
@@ -51,7 +51,7 @@ async fn copies_that_a_forged_placement_takes_away_are_kept_and_serve_again() {
         node.until_whole().await;
     }
     for (node, owned) in cluster.nodes.iter().zip(&owned) {
-        let tried = || node.moves.kept_aside() == owned.len();
+        let tried = || node.components.moves.kept_aside() == owned.len();
         eventually("it was tried to delete all copies", tried).await;
         assert_eq!(node.replica.released().len(), owned.len());
         // Also those that were filled last, from two others that served by then.

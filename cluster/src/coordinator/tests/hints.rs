@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use crate::components::Job;
 use crate::hints::KeepFor;
 use crate::peer::{DeliveredHint, HintReceipt};
 
@@ -40,7 +41,7 @@ async fn an_owner_that_comes_back_is_handed_what_it_missed_by_those_who_kept_it(
         cluster.nodes[0].hints_pending() == 20
     })
     .await;
-    cluster.nodes[0].deliver_hints();
+    cluster.nodes[0].run(Job::HintDelivery);
     cluster.heal();
     until("all are delivered", async || {
         cluster.nodes[0].hints_pending() == 0
@@ -75,7 +76,7 @@ async fn a_hot_key_needs_one_hint() {
         cluster.nodes[0].hints_pending() == 1
     })
     .await;
-    cluster.nodes[0].deliver_hints();
+    cluster.nodes[0].run(Job::HintDelivery);
     cluster.heal();
     cluster.converged(&ask).await;
     assert_eq!(cluster.nodes[2].values(&ask.r("one")).await, ["29"]);
@@ -93,7 +94,7 @@ async fn a_write_that_failed_for_its_client_is_handed_over_too() {
         cluster.nodes[0].hints_pending() == 2
     })
     .await;
-    cluster.nodes[0].deliver_hints();
+    cluster.nodes[0].run(Job::HintDelivery);
     cluster.heal();
     cluster.converged(&ask).await;
 }
@@ -102,7 +103,7 @@ async fn a_write_that_failed_for_its_client_is_handed_over_too() {
 async fn hints_of_a_node_that_stays_away_stay() {
     let cluster = Cluster::start(3).await;
     cluster.fail(2, Fault::Down);
-    cluster.nodes[0].deliver_hints();
+    cluster.nodes[0].run(Job::HintDelivery);
     cluster.nodes[0].put(&Ask::key("k"), "value").await.unwrap();
     until("it is kept", async || cluster.nodes[0].hints_pending() == 1).await;
     cluster.fail(2, Fault::Hangs);
@@ -154,7 +155,7 @@ async fn a_damaged_hint_stays_where_it_may_have_been_promised_to_a_client() {
     node.put(&Ask::key("l"), "value").await.unwrap();
     until("others are", async || hints().await.len() == 2).await;
     cluster.heal();
-    node.deliver_hints();
+    node.run(Job::HintDelivery);
     until("the other is delivered", async || hints().await.len() == 1).await;
     let left = hints().await.remove(0);
     assert_eq!((left.key, left.value), (key, damaged.into()));
@@ -295,7 +296,7 @@ async fn what_its_target_no_longer_owns_goes_to_all_who_do() {
             .await
             .unwrap();
     }
-    minter.deliver_hints();
+    minter.run(Job::HintDelivery);
     until("it is handed over", async || minter.hints_pending() == 0).await;
     cluster.nodes[heir].until_whole().await;
     assert!(cluster.nodes[heir].copy(&ask).await.is_some());

@@ -5,9 +5,9 @@ use std::time::Duration;
 use annulus_proto::peer::v1::{Reply, Request, reply};
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::cluster::{Ask, Cluster};
+use crate::components::Job;
 use crate::peer::Grant;
 
 #[path = "../../../../storage-node/tests/hostile/any_message.rs"]
@@ -56,14 +56,17 @@ async fn start() -> Cluster {
     let ask = Ask::key("k").w("all");
     cluster.nodes[0].put(&ask, "value").await.unwrap();
     for node in &cluster.nodes {
-        tokio::spawn(node.moves.clone().run(CancellationToken::new()));
+        node.run(Job::Moves);
     }
     cluster
 }
 
 async fn ask(cluster: &Cluster, request: Request) -> Reply {
     let name = format!("{request:?}");
-    let answer = timeout(PATIENCE, cluster.nodes[0].responder.respond(request));
+    let answer = timeout(
+        PATIENCE,
+        cluster.nodes[0].components.responder.respond(request),
+    );
     let answer = answer.await;
     panics::assert_none();
     answer.unwrap_or_else(|_| panic!("no answer to {name:.2000}"))

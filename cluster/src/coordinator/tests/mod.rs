@@ -17,7 +17,6 @@ mod costs;
 mod damage;
 #[cfg(test)]
 mod deletes;
-mod filling;
 #[cfg(test)]
 mod forged;
 #[cfg(test)]
@@ -45,6 +44,7 @@ mod placements;
 mod reads;
 #[cfg(test)]
 mod reaping;
+mod settings;
 #[cfg(test)]
 mod sloppy;
 #[cfg(test)]

@@ -12,9 +12,9 @@ use annulus_ring::{
     PlacementDocument, PlannedMove, RingEpoch, Rules, Stage, Standing, advance,
 };
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use crate::components::Job;
 use crate::moves::MoveReport;
 
 /// Four nodes, and the move of one partition from its first owner to the node that does not own it.
@@ -31,7 +31,7 @@ impl Operator {
     pub(super) async fn start() -> Self {
         let cluster = Cluster::start(4).await;
         for node in &cluster.nodes {
-            tokio::spawn(node.moves.clone().run(CancellationToken::new()));
+            node.run(Job::Moves);
         }
         let ask = Ask::key("k");
         let (owners, others) = cluster.owners(&ask);
@@ -111,7 +111,7 @@ impl Operator {
     }
 
     fn report(&self, at: usize) -> MoveReport {
-        let reports = self.node(at).moves.report();
+        let reports = self.node(at).components.moves.report();
         let found = reports
             .into_iter()
             .find(|it| it.id.partition == self.partition);
@@ -405,6 +405,7 @@ async fn whatever_belongs_to_a_move_that_is_over_is_refused() {
         };
         match operator
             .node(operator.leaver)
+            .components
             .responder
             .respond(asked)
             .await
@@ -444,7 +445,7 @@ fn evidence(cluster: &Cluster) -> Evidence {
     };
     let nodes = cluster.nodes.iter().map(|node| {
         let acked = node.placement.acknowledged();
-        let moves = node.moves.report().into_iter().map(report);
+        let moves = node.components.moves.report().into_iter().map(report);
         let shown = NodeReport {
             standing: Standing::Alive,
             acked,
@@ -498,7 +499,7 @@ async fn holds_just_its_own(cluster: &Cluster, placement: &Placement) {
 async fn the_ring_s_own_rules_carry_many_moves_through_on_what_the_nodes_show() {
     let cluster = Cluster::start(4).await;
     for node in &cluster.nodes {
-        tokio::spawn(node.moves.clone().run(CancellationToken::new()));
+        node.run(Job::Moves);
     }
     let keys: Vec<_> = (0..60).map(|n| Ask::key(&format!("key-{n}"))).collect();
     for (turn, ask) in keys.iter().enumerate() {

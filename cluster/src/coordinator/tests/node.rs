@@ -16,26 +16,22 @@ use annulus_ring::NodeId;
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::ask::{Ask, cache, careful, delete_of, put_of, shown, strong_keyspace};
-use super::filling;
+use super::settings::settings;
+use crate::components::{ComponentMetrics, Components, Inputs, Job};
 use crate::coordinator::{Coordinator, CoordinatorMetrics, Found, Get, Written};
-use crate::hints::{HintLimits, HintMetrics, HintParts, Hints, Replayer, ReplayerParts};
-use crate::membership::{
-    DiskState, GossipOptions, Membership, MembershipMetrics, MembershipParts, MembershipView,
-    OwnState,
-};
-use crate::moves::Moves;
+use crate::hints::{HintLimits, HintMetrics, HintParts, Hints};
+use crate::membership::{DiskState, MembershipView, OwnState};
 use crate::overload::{Bounds, Overload};
 use crate::parts::NodeParts;
 use crate::peer::{Peers, Transport};
 use crate::placement::examples::memory_replica_with;
 use crate::placement::{PlacementStorage, PlacementStore};
-use crate::responder::Responder;
 use crate::site_notes::SiteNotes;
+use crate::sites::OtherSites;
 use crate::slow_disk::DiskStanding;
+use crate::tasks::Tasks;
 
 /// Limits of requests that a node works on at once, as by default.
 const BOUNDS: Bounds = Bounds {
@@ -71,19 +67,16 @@ pub struct TestNode {
     pub coordinator: Coordinator,
     clock: Arc<SetClock>,
     pub placement: PlacementStore,
-    pub responder: Responder,
-    /// The node's part in moves, which runs only when a test starts it.
-    pub moves: Moves,
+    /// The components. Only rebuilding runs by itself; tests start the other jobs that they need.
+    pub components: Components,
     pub replica: Replica,
     pub keyspaces: Arc<Keyspaces>,
     metrics: CoordinatorMetrics,
     pub hints: Hints,
-    replayer: Replayer,
     /// Which disks the node knows to be slow.
     pub disks: DiskStanding,
     /// Which nodes this node believes to be alive.
     pub view: MembershipView,
-    membership: Membership,
 }
 
 fn own_state(hints: Hints, keyspaces: Arc<Keyspaces>) -> OwnState {
@@ -125,8 +118,7 @@ impl TestNode {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let keyspaces = Arc::new(keyspaces());
         let transport = transport(placement.clone());
-        let metrics = CoordinatorMetrics::default();
-        let tasks = TaskTracker::new();
+        let (metrics, tasks) = (ComponentMetrics::default(), Tasks::default());
         let view = MembershipView::default();
         let disks = DiskStanding::default();
         let seed = u64::try_from(id.0.as_u128()).unwrap();
@@ -139,94 +131,65 @@ impl TestNode {
             replica: replica.clone(),
             keyspaces: keyspaces.clone(),
             clock: clock.clone(),
-            tasks: tasks.clone(),
+            tasks: tasks.requests.clone(),
             metrics: HintMetrics::default(),
         })
         .unwrap();
-        let replayer = Replayer::new(ReplayerParts {
-            hints: hints.clone(),
-            peers: peers.clone(),
-            membership: view.clone(),
-            placement: placement.clone(),
-            clock: clock.clone(),
-            randomness: Arc::new(SeededRandomness::new(seed)),
-            tasks: tasks.clone(),
-            stop: CancellationToken::new(),
-        });
+        let set_clock = Arc::new(SetClock::default());
         let parts = NodeParts {
             placement: placement.clone(),
             keyspaces: keyspaces.clone(),
             replica: replica.clone(),
-            peers: peers.clone(),
+            peers,
             membership: view.clone(),
             hints: hints.clone(),
             site_notes,
             overload,
-            clock: clock.clone(),
-            randomness: Arc::new(SeededRandomness::new(seed)),
-        };
-        let moves = filling::start(&parts);
-        let set_clock = Arc::new(SetClock::default());
-        let coordinating = NodeParts {
+            tasks,
             clock: set_clock.clone(),
             randomness: Arc::new(SeededRandomness::new(seed)),
-            ..parts.clone()
         };
-        let coordinator = Coordinator::new(&coordinating, disks.clone(), tasks, metrics.clone());
-        // This node answers gossip, but sends none by itself: most tests set what the nodes believe.
-        let membership = Membership::new(MembershipParts {
-            options: GossipOptions::default(),
-            placement: placement.clone(),
-            peers,
-            view: view.clone(),
+        let inputs = Inputs {
             own: own_state(hints.clone(), keyspaces.clone()),
-            clock: ComparedClock::new(clock.clone()),
-            randomness: Arc::new(SeededRandomness::new(seed)),
-            tasks: TaskTracker::new(),
-            metrics: MembershipMetrics::default(),
-        });
-        let asked = (membership.clone(), disks.clone(), moves.pace().clone());
-        let responder = Responder::new(&parts, coordinator.clone(), None, asked);
+            clock: ComparedClock::new(clock),
+            disks: disks.clone(),
+            agreement: None,
+            other_sites: OtherSites::default(),
+        };
+        let components = Components::assemble(&parts, settings(), inputs, metrics.clone());
+        components.start(|job| job == Job::Rebuilding);
         Self {
             id,
             parts,
-            coordinator,
+            coordinator: components.coordinator.clone(),
             clock: set_clock,
             placement,
-            responder,
-            moves,
+            components,
             replica,
             keyspaces,
-            metrics,
+            metrics: metrics.coordinator,
             hints,
-            replayer,
             disks,
             view,
-            membership,
         }
     }
 
-    /// Sets the coordinator's wall clock ahead, which the node notices.
+    /// Runs a background job from now on.
+    pub fn run(&self, wanted: Job) {
+        self.components.start(|job| job == wanted);
+    }
+
+    /// Sets the components' wall clock ahead, which the node notices.
     pub fn set_clock_ahead(&self, by: Duration) {
         let ahead_ms = milliseconds(by);
         self.clock.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// Gossips from now on.
-    pub fn gossip(&self) {
-        tokio::spawn(self.membership.clone().run(CancellationToken::new()));
-    }
-
     /// Returns how many bytes of hints another node says that it keeps; `None` if nothing was heard of it.
     pub fn backlog_heard_of(&self, node: NodeId) -> Option<u64> {
-        let sightings = self.membership.sightings();
+        let sightings = self.components.membership.sightings();
         let sighting = sightings.iter().find(|sighting| sighting.node == node);
         Some(sighting?.facts?.hint_backlog_bytes)
-    }
-
-    /// Delivers what it keeps for others, from now on.
-    pub fn deliver_hints(&self) {
-        self.replayer.start();
     }
 
     /// Hints that it keeps for others.

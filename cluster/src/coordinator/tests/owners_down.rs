@@ -5,6 +5,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::cluster::{Ask, Cluster, Fault};
 use super::hints::until;
+use crate::components::Job;
 use crate::membership::Liveness;
 
 /// Starts a cluster in which these nodes hang, and all others believe them to be in the state `liveness`.
@@ -93,7 +94,7 @@ async fn an_owner_that_is_down_is_owed_a_hint_at_once_and_others_hear_of_the_bac
     let bytes = node.hints.backlog_bytes();
     assert!(bytes > 0);
     for gossiping in &cluster.nodes {
-        gossiping.gossip();
+        gossiping.run(Job::Gossip);
     }
     until("the other one hears of it", async || {
         let backlog = other.backlog_heard_of(node.id);

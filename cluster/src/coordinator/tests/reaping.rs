@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use annulus_ring::PartitionId;
-use tokio_util::sync::CancellationToken;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
@@ -165,7 +164,7 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
         slice: Duration::ZERO,
     };
     let reaper = cluster.reaper(0, pace);
-    tokio::spawn(reaper.run(CancellationToken::new()));
+    tokio::spawn(reaper.run());
     until("the other partition's key goes", async || {
         !keeps_any(&cluster, &one).await
     })

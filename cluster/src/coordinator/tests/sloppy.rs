@@ -1,5 +1,6 @@
 //! Writes for which other nodes stand in.
 
+use crate::components::Job;
 use annulus_proto::model::{ErrorCode, Outcome};
 
 use super::cluster::{Ask, Cluster, Fault};
@@ -47,7 +48,7 @@ async fn other_nodes_stand_in_only_where_request_and_keyspace_say_so() {
 
     cluster.heal();
     for other in &others {
-        cluster.nodes[*other].deliver_hints();
+        cluster.nodes[*other].run(Job::HintDelivery);
     }
     until("all is delivered", async || {
         sloppy_kept(&cluster, &others) == 0

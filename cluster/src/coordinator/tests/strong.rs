@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::ask::{put_of, strong_keyspace};
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
+use crate::components::Job;
 use crate::peer::intent::{Intent, Wanted};
 
 /// Has an owner promise another proposer's ballot, whose round lies half a minute in the future.
@@ -116,7 +117,7 @@ async fn one_owner_of_three_may_be_away_and_learns_what_it_missed() {
         others.iter().any(|node| node.hints_pending() > 0)
     })
     .await;
-    others.iter().for_each(TestNode::deliver_hints);
+    others.iter().for_each(|node| node.run(Job::HintDelivery));
     cluster.heal();
     cluster.converged(&ask).await;
 }

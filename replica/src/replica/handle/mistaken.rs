@@ -8,7 +8,7 @@ use crate::replica::{KeyAddress, Replica, Write};
 
 impl Replica {
     /// Applies a state that another node sent as a new write. These are the injected bugs
-    /// [`ReplayMints`](crate::mistake::Mistake::ReplayMints) and
+    /// [`ReplayMints`](crate::mistake::Mistake::ReplayMints), [`RepairMints`](crate::mistake::Mistake::RepairMints) and
     /// [`ExchangeMints`](crate::mistake::Mistake::ExchangeMints).
     pub async fn mint_as_its_own(
         &self,

@@ -83,7 +83,7 @@ async fn a_retry_gets_its_first_answer_and_makes_no_sibling() {
 }
 
 #[tokio::test]
-async fn a_delete_leaves_a_tombstone_and_says_whether_there_was_something() {
+async fn a_delete_leaves_a_tombstone_also_when_it_is_repeated() {
     let fixture = Fixture::new().await;
     let key = fixture.kv("k");
     let seen = fixture.put(&key, "v").await;
@@ -93,7 +93,6 @@ async fn a_delete_leaves_a_tombstone_and_says_whether_there_was_something() {
         ..write(&key, "")
     };
     let deleted = fixture.replica.mint(delete.clone()).await.unwrap();
-    assert!(deleted.existed);
     let again = fixture
         .replica
         .mint(Write {
@@ -102,7 +101,6 @@ async fn a_delete_leaves_a_tombstone_and_says_whether_there_was_something() {
         })
         .await
         .unwrap();
-    assert!(!again.existed);
     again.durable.await.unwrap();
     assert!(fixture.values(&key).await.is_empty());
     assert!(

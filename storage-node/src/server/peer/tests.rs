@@ -84,7 +84,7 @@ impl Server {
         let placement = Placement::try_from(document.clone()).unwrap();
         node.placement.install(placement).await.unwrap();
         let service = PeerService::new(
-            node.responder.clone(),
+            node.components.responder.clone(),
             ClusterName::new(NAME),
             tasks.clone(),
             shutdown.clone(),

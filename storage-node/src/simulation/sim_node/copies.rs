@@ -24,7 +24,7 @@ impl SimNode {
         let Some(address) = self.address(&running, keyspace, key) else {
             return Ok(None);
         };
-        running.replica.read(&address).await
+        running.parts.replica.read(&address).await
     }
 
     /// Merges a state directly into the node's copy, as when lost records are rebuilt.
@@ -42,7 +42,7 @@ impl SimNode {
         let Some(address) = self.address(&running, keyspace, key) else {
             return Ok(());
         };
-        let Some(placement) = running.placement.current() else {
+        let Some(placement) = running.parts.placement.current() else {
             return Ok(());
         };
         let merge = Merge {
@@ -51,11 +51,11 @@ impl SimNode {
             deadline: Instant::now() + Duration::from_secs(60),
             fence: placement.epoch(),
         };
-        running.replica.merge(merge).await.map(|_| ())
+        running.parts.replica.merge(merge).await.map(|_| ())
     }
 
     fn address(&self, running: &Running, keyspace: &KeyspaceName, key: &Key) -> Option<KeyAddress> {
-        let placement = running.placement.current()?;
+        let placement = running.parts.placement.current()?;
         let keyspace = self.keyspaces.get(keyspace).ok()?;
         Some(KeyAddress::of(&placement, keyspace, key.clone()))
     }

@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use annulus_cluster::antientropy::ScrubSettings;
+use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::moves::MoveOptions;
 use annulus_cluster::rebuild::RebuildOptions;
 use annulus_cluster::slow_disk::SlowDiskRules;
 use annulus_ring::NodeId;
 
 use super::SimNode;
+use crate::config::Config;
+use crate::simulation::reclaiming;
 
 /// Settings for rebuilding copies: fast, and with pages so small that a copy takes several.
-pub(super) const REBUILD: RebuildOptions = RebuildOptions {
+const REBUILD: RebuildOptions = RebuildOptions {
     bytes_per_second: 1 << 20,
     page_bytes: 200,
     retry: Duration::from_millis(400),
@@ -20,7 +24,7 @@ pub(super) const REBUILD: RebuildOptions = RebuildOptions {
 };
 
 /// Settings for moving partitions: with pages so small that a copy takes several.
-pub(super) const MOVES: MoveOptions = MoveOptions {
+const MOVES: MoveOptions = MoveOptions {
     streams: 2,
     page_bytes: 200,
     retry: Duration::from_millis(400),
@@ -29,17 +33,40 @@ pub(super) const MOVES: MoveOptions = MoveOptions {
 };
 
 /// Rate limit of moves, in bytes per second.
-pub(super) const MOVE_RATE: u64 = 1 << 20;
+const MOVE_RATE: u64 = 1 << 20;
 
 /// Rules by which nodes find out that their disk is slow: the default ones, applied more often.
-pub(super) const SLOW_DISKS: SlowDiskRules = SlowDiskRules {
+const SLOW_DISKS: SlowDiskRules = SlowDiskRules {
     factor: 10,
     at_least: Duration::from_millis(10),
     lasting: Duration::from_secs(20),
     every: Duration::from_secs(2),
 };
 
+/// Settings of scrubs: so frequent that each vnode is scrubbed several times in a run, and so slow that faults occur
+/// meanwhile.
+const SCRUBS: ScrubSettings = ScrubSettings {
+    interval: Duration::from_secs(60),
+    bytes_per_second: 1_000_000,
+};
+
 impl SimNode {
+    /// Returns the settings of the node's components. Those that are not named here are a real node's defaults.
+    pub(super) fn settings(&self) -> ComponentSettings {
+        let defaults = Config::parse("").expect("all settings have defaults");
+        let defaults = defaults.components();
+        ComponentSettings {
+            rebuild: REBUILD,
+            slow_disk: SLOW_DISKS,
+            anti_entropy: self.anti_entropy.unwrap_or(defaults.anti_entropy),
+            scrub: SCRUBS,
+            moves: MOVES,
+            move_rate: MOVE_RATE,
+            reaping: reclaiming::pace(),
+            ..defaults
+        }
+    }
+
     /// Returns whether the node considers its own disk slow.
     pub fn finds_its_disk_slow(&self) -> bool {
         let running = self.running.lock();

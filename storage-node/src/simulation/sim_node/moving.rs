@@ -10,18 +10,24 @@ impl SimNode {
     pub fn moves_report(&self) -> Option<NodeReport> {
         let running = self.running.lock().clone()?;
         // Read first, because the acknowledged epoch can only grow.
-        let acked = running.placement.acknowledged();
+        let acked = running.parts.placement.acknowledged();
         Some(NodeReport {
             standing: Standing::Alive,
             acked,
-            moves: running.moves.report().into_iter().map(told).collect(),
+            moves: running
+                .components
+                .moves
+                .report()
+                .into_iter()
+                .map(told)
+                .collect(),
         })
     }
 
     /// Describes what prevents the node from doing its part in moves.
     pub fn obstacles(&self) -> Vec<String> {
         let running = self.running.lock().clone();
-        let reports = running.map(|running| running.moves.report());
+        let reports = running.map(|running| running.components.moves.report());
         let reports = reports.into_iter().flatten();
         reports
             .filter_map(|report| {
@@ -38,14 +44,17 @@ impl SimNode {
     /// down.
     pub fn epochs_in_use(&self) -> Option<(RingEpoch, RingEpoch)> {
         let running = self.running.lock().clone()?;
-        Some((running.placement.acknowledged(), running.placement.epoch()))
+        Some((
+            running.parts.placement.acknowledged(),
+            running.parts.placement.epoch(),
+        ))
     }
 
     /// Returns the number of partitions of which the node has a copy that its placement does not assign to it; 0 while
     /// it is down.
     pub fn released(&self) -> usize {
         let running = self.running.lock().clone();
-        running.map_or(0, |running| running.replica.released().len())
+        running.map_or(0, |running| running.parts.replica.released().len())
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use annulus_cluster::antientropy::{AntiEntropyMetrics, ScrubMetrics};
+use annulus_cluster::components::ComponentMetrics;
 use annulus_replica::clock::ComparedClock;
 use annulus_replica::storage::StoreError;
 use parking_lot::Mutex;
@@ -43,8 +43,7 @@ impl SimNode {
             keyspaces: self.keyspaces.clone(),
             hint_limits: self.hint_limits.clone(),
             anti_entropy: self.anti_entropy,
-            anti_entropy_metrics: AntiEntropyMetrics::default(),
-            scrub_metrics: ScrubMetrics::default(),
+            metrics: ComponentMetrics::default(),
             running: Mutex::default(),
             placement: Mutex::default(),
             // Gives each run its own random stream.
@@ -86,7 +85,7 @@ impl SimNode {
         if self.is_twin {
             self.network.hear_twin(self.id, Some(running.network_run));
         } else {
-            let door = running.door.clone();
+            let door = running.components.responder.clone();
             self.network.open_door(self.id, running.network_run, door);
         }
     }

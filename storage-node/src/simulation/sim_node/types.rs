@@ -130,14 +130,18 @@ impl SimNode {
         partition: PartitionId,
     ) -> Result<(), ReplicaError> {
         let (from, to) = (self.present_run()?, target.present_run()?);
-        let Some(placement) = to.placement.current() else {
+        let Some(placement) = to.parts.placement.current() else {
             return Ok(());
         };
         let keyspace = self.keyspaces.get(&KeyspaceName::types());
         let keyspace = keyspace.expect("it always exists");
         let mut after = None;
         loop {
-            let page = from.replica.states(partition, after, PAGE_BYTES).await?;
+            let page = from
+                .parts
+                .replica
+                .states(partition, after, PAGE_BYTES)
+                .await?;
             let states = page.states.into_iter();
             for stored in states.filter(|stored| stored.keyspace == keyspace.name) {
                 let address = KeyAddress::of(&placement, keyspace.clone(), stored.key);
@@ -148,7 +152,7 @@ impl SimNode {
                     deadline: Instant::now() + Duration::from_secs(60),
                     fence: placement.epoch(),
                 };
-                to.replica.merge(merge).await?;
+                to.parts.replica.merge(merge).await?;
             }
             after = page.last;
             if after.is_none() {

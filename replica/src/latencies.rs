@@ -1,4 +1,4 @@
-//! The latencies of requests in one window of time: pure, and of a fixed size.
+//! A histogram of durations: pure, and of a fixed size.
 //!
 //! Latencies are counted in buckets, four for each power of two of microseconds, so a percentile is accurate to within
 //! a quarter.
@@ -10,7 +10,7 @@ const BUCKETS: usize = 104;
 
 /// Histogram of latencies.
 #[derive(Debug, Clone)]
-pub(super) struct Latencies {
+pub struct Latencies {
     counts: [u32; BUCKETS],
     count: u32,
 }
@@ -32,27 +32,42 @@ fn end(bucket: usize) -> Duration {
 
 impl Latencies {
     /// Creates an empty histogram.
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             counts: [0; BUCKETS],
             count: 0,
         }
     }
 
-    /// Adds the latency of one request.
-    pub(super) fn add(&mut self, took: Duration) {
+    /// Adds the latency of one request or disk operation.
+    pub fn add(&mut self, took: Duration) {
         let count = &mut self.counts[bucket(took)];
         *count = count.saturating_add(1);
         self.count = self.count.saturating_add(1);
     }
 
-    /// Returns the number of requests.
-    pub(super) fn count(&self) -> u32 {
+    /// Adds all latencies of another histogram.
+    pub fn add_all(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count = count.saturating_add(more);
+        }
+        self.count = self.count.saturating_add(other.count);
+    }
+
+    /// Returns the number of latencies that are about this long, or longer.
+    pub fn count_from(&self, took: Duration) -> u32 {
+        self.counts[bucket(took)..]
+            .iter()
+            .fold(0, |sum, count| count.saturating_add(sum))
+    }
+
+    /// Returns the number of latencies.
+    pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Returns the 10th percentile; 0 if there were no requests.
-    pub(super) fn p10(&self) -> Duration {
+    /// Returns the 10th percentile; 0 if there were none.
+    pub fn p10(&self) -> Duration {
         let mut within = self.count.div_ceil(10).max(1);
         for (bucket, count) in self.counts.iter().enumerate() {
             if *count >= within {
@@ -63,8 +78,8 @@ impl Latencies {
         Duration::ZERO
     }
 
-    /// Returns the 99th percentile; 0 if there were no requests.
-    pub(super) fn p99(&self) -> Duration {
+    /// Returns the 99th percentile; 0 if there were none.
+    pub fn p99(&self) -> Duration {
         let mut beyond = self.count / 100;
         for (bucket, count) in self.counts.iter().enumerate().rev() {
             if *count > beyond {

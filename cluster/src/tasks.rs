@@ -1,0 +1,45 @@
+//! The tasks of a node, in two groups that end at different steps when the node stops.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Longest time that a stopping node waits for its background tasks to end.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The tasks of a node. Clones track the same tasks.
+#[derive(Debug, Clone, Default)]
+pub struct Tasks {
+    /// Work that goes on after a client was answered, such as read repairs. It ends by its requests' deadlines.
+    pub requests: TaskTracker,
+    /// Streams to and from other nodes, and background jobs. They end at `stop`.
+    pub background: TaskTracker,
+    /// Cancelled when the node stops.
+    pub stop: CancellationToken,
+}
+
+impl Tasks {
+    /// Runs work in the background until it ends, or the node stops.
+    pub fn until_stopped(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        self.background.spawn(stop.run_until_cancelled_owned(work));
+    }
+
+    /// Waits until the work on clients' requests has ended.
+    pub async fn finish_requests(&self) {
+        self.requests.close();
+        self.requests.wait().await;
+    }
+
+    /// Stops the background tasks, and waits for them for 2 s at most.
+    pub async fn stop_background(&self) {
+        self.stop.cancel();
+        self.background.close();
+        let ended = timeout(BACKGROUND_TIMEOUT, self.background.wait());
+        if ended.await.is_err() {
+            tracing::warn!("peers' streams are cut off");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Background work on a real data directory, which simulations don't have.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_cluster::parts::NodeParts;
+use annulus_replica::replica::Replica;
+use annulus_replica::storage::{DataDir, lost_database};
+use tokio::time::sleep;
+
+use super::caches::Bounds;
+use crate::config::Config;
+
+/// Interval at which databases that were set aside as damaged are checked for removal.
+const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(3600);
+
+/// Interval at which the node checks that its data directory still exists. What is written after the directory was
+/// removed is lost when the process ends.
+const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts the tasks that watch the directory, keep caches within their bounds, and remove damaged databases.
+pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts) {
+    let NodeParts { tasks, replica, .. } = parts;
+    let keep = config.storage.rebuild.keep_damaged;
+    tasks.until_stopped(remove_damaged_databases(dir.clone(), parts.clone(), keep));
+    tasks.until_stopped(end_without(dir.clone(), replica.clone()));
+    let bounds = Bounds {
+        keyspaces: parts.keyspaces.clone(),
+        replica: replica.clone(),
+        data_dir: dir.path().to_owned(),
+        background_percent: config.storage.free_space.background_percent,
+    };
+    tasks.until_stopped(bounds.keep());
+}
+
+/// Ends the node when its data directory no longer exists.
+async fn end_without(dir: Arc<DataDir>, replica: Replica) {
+    while dir.is_in_place() {
+        sleep(DIRECTORY_LOOKED_AT_EVERY).await;
+    }
+    let path = dir.path().display();
+    replica.end(&format!(
+        "the data directory {path} was deleted or moved away"
+    ));
+}
+
+/// Removes databases that were set aside as damaged, once they are older than `keep` and all copies are complete, so
+/// that nothing in them can still be needed.
+async fn remove_damaged_databases(dir: Arc<DataDir>, parts: NodeParts, keep: Duration) {
+    loop {
+        if !parts.replica.has_unsound() {
+            let (dir, now_ms) = (dir.clone(), parts.clock.wall_ms());
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "files are removed; simulations replace whole disks"
+            )]
+            let removing = tokio::task::spawn_blocking(move || {
+                lost_database::remove_unneeded(dir.path(), now_ms, keep)
+            });
+            if let Ok(Err(error)) = removing.await {
+                tracing::warn!(%error, "a database that was set aside could not be removed");
+            }
+        }
+        sleep(DAMAGED_LOOKED_AT_EVERY).await; // paced: files get old slowly
+    }
+}
