@@ -7,7 +7,8 @@ use anyhow::{Context, anyhow};
 use clap::Parser;
 
 fn main() -> anyhow::Result<()> {
-    // This has to come first: the dependencies contain two providers, and without a choice rustls would panic at the
+    end_at_panics();
+    // This has to come before any connection: the dependencies contain two providers, and without a choice rustls would panic at the
     // first connection.
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
@@ -34,4 +35,13 @@ fn main() -> anyhow::Result<()> {
             runtime.block_on(run(args))
         }
     }
+}
+
+/// Ends the process at the first panic of any thread, so that it never goes on without one of its tasks.
+fn end_at_panics() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
 }

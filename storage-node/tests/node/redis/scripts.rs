@@ -421,3 +421,16 @@ async fn locks_are_released_and_extended_by_who_holds_them() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expression_as_deep_as_a_script_is_long_leaves_the_node_alive() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let levels = (0..450).rev();
+    let sums = levels.map(|level: usize| "+a".repeat(250.min(900 - 2 * level)) + ")");
+    let (opened, sums) = ("(".repeat(450), sums.collect::<String>());
+    let script = format!("local a = #KEYS return {opened}a{sums}");
+    let answer = eval(&mut redis, &script, &[], &[]).await;
+    assert!(answer == "0" || answer.contains("ERR"), "{answer}");
+    assert_eq!(redis.ask("ping").await, "PONG");
+}

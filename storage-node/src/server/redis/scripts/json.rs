@@ -13,14 +13,19 @@ const DEEPEST: usize = 128;
 /// Tables up to this length may be as sparse as they like.
 const SHORT: usize = 10;
 
-/// Returns a value as JSON. Bytes that are no UTF-8 stay as they are.
-pub(super) fn encode(value: &Value) -> Result<Vec<u8>, String> {
+/// Returns a value as JSON. Bytes that are no UTF-8 stay as they are. `is_over` says when to give up.
+pub(super) fn encode(value: &Value, is_over: &dyn Fn() -> bool) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
-    write(value, DEEPEST, &mut text)?;
+    write(value, DEEPEST, is_over, &mut text)?;
     Ok(text)
 }
 
-fn write(value: &Value, deepest: usize, text: &mut Vec<u8>) -> Result<(), String> {
+fn write(
+    value: &Value,
+    deepest: usize,
+    is_over: &dyn Fn() -> bool,
+    text: &mut Vec<u8>,
+) -> Result<(), String> {
     if text.len() > LONGEST {
         return Err("the JSON text would be too long".to_owned());
     }
@@ -33,11 +38,13 @@ fn write(value: &Value, deepest: usize, text: &mut Vec<u8>) -> Result<(), String
             return Err("the JSON text would be too long".to_owned());
         }
         Value::String(written) => write_string(&written.as_bytes(), text),
+        // Walking a table takes as long as it has room, even if it is empty.
+        Value::Table(_) if is_over() => return Err("the script took too long".to_owned()),
         Value::Table(table) => {
             let deepest = deepest
                 .checked_sub(1)
                 .ok_or("Cannot serialise, excessive depth")?;
-            write_table(table, deepest, text)?;
+            write_table(table, deepest, is_over, text)?;
         }
         other => {
             let kind = other.type_name();
@@ -77,7 +84,12 @@ fn write_string(written: &[u8], text: &mut Vec<u8>) {
 }
 
 /// Writes a table as an array if all of its keys are positions, else as an object.
-fn write_table(table: &mlua::Table, deepest: usize, text: &mut Vec<u8>) -> Result<(), String> {
+fn write_table(
+    table: &mlua::Table,
+    deepest: usize,
+    is_over: &dyn Fn() -> bool,
+    text: &mut Vec<u8>,
+) -> Result<(), String> {
     let position = |key: &Value| match key {
         Value::Integer(at) => usize::try_from(*at).ok().filter(|at| *at > 0),
         Value::Number(at) if at.fract() == 0.0 => format!("{at}").parse().ok().filter(|at| *at > 0),
@@ -97,7 +109,12 @@ fn write_table(table: &mlua::Table, deepest: usize, text: &mut Vec<u8>) -> Resul
             for at in 1..=last {
                 text.push(if at == 1 { b'[' } else { b',' });
                 let item = table.raw_get::<Value>(at);
-                write(&item.map_err(|error| error.to_string())?, deepest, text)?;
+                write(
+                    &item.map_err(|error| error.to_string())?,
+                    deepest,
+                    is_over,
+                    text,
+                )?;
             }
             text.push(b']');
         }
@@ -120,7 +137,7 @@ fn write_table(table: &mlua::Table, deepest: usize, text: &mut Vec<u8>) -> Resul
                     }
                 }
                 text.push(b':');
-                write(&item, deepest, text)?;
+                write(&item, deepest, is_over, text)?;
             }
             text.push(b'}');
         }
@@ -154,12 +171,13 @@ mod tests {
             ("'\\n\\1'", Ok(r#""\n\u0001""#)),
         ] {
             let found: Value = lua.load(format!("return {value}")).eval().unwrap();
-            let text = encode(&found).map(|text| String::from_utf8(text).unwrap());
+            let text = encode(&found, &|| false).map(|text| String::from_utf8(text).unwrap());
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
             assert_eq!(text, expected, "{value}");
         }
         let mixed: Value = lua.load("return {[1] = 'a', b = 'c'}").eval().unwrap();
-        let mixed: serde_json::Value = serde_json::from_slice(&encode(&mixed).unwrap()).unwrap();
+        let mixed: serde_json::Value =
+            serde_json::from_slice(&encode(&mixed, &|| false).unwrap()).unwrap();
         assert_eq!(mixed, serde_json::json!({"1": "a", "b": "c"}));
     }
 }

@@ -16,8 +16,14 @@ use mlua::{
 
 use super::json;
 use super::name_of;
+use crate::server::redis::decode::MAX_COMMAND_BYTES;
 use crate::server::redis::numbers::write_float;
 use crate::server::redis::reply::Reply;
+
+// Luau's errors are C++ exceptions, which end the process at a frame that can't unwind. Tests always unwind, so none of them
+// would notice.
+#[cfg(panic = "abort")]
+compile_error!("with `panic = \"abort\"`, an error in a client's script would end the node");
 
 /// Most memory that a script can have, in bytes.
 const MOST_MEMORY: usize = 32 << 20;
@@ -74,7 +80,7 @@ fn try_run(
     let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::default())?;
     lua.set_memory_limit(MOST_MEMORY)?;
-    let ends = is_over.clone();
+    let (ends, ends_encoding) = (is_over.clone(), is_over.clone());
     let ends = lua.create_function(move |_, ()| Ok(ends()))?;
     lua.set_interrupt(move |_| {
         if is_over() {
@@ -84,6 +90,12 @@ fn try_run(
         }
     });
     let ask = lua.create_function(move |lua, words: Variadic<Value>| {
+        // The same text may be given many times, so it is counted before it is copied.
+        let texts = words.iter().filter_map(Value::as_string);
+        if texts.map(|text| text.as_bytes().len()).sum::<usize>() > MAX_COMMAND_BYTES {
+            let why = format!("a command has {MAX_COMMAND_BYTES} bytes at most");
+            return to_lua(lua, error(&why));
+        }
         let words: Option<Vec<Bytes>> = words.iter().map(word).collect();
         let reply = match words {
             Some(words) if !words.is_empty() => ask(words),
@@ -93,8 +105,8 @@ fn try_run(
         to_lua(lua, reply)
     })?;
     let sha1hex = lua.create_function(|_, text: LuaString| Ok(name_of(&text.as_bytes())))?;
-    let encode = lua.create_function(|lua, value: Value| {
-        let text = json::encode(&value).map_err(Error::runtime)?;
+    let encode = lua.create_function(move |lua, value: Value| {
+        let text = json::encode(&value, &*ends_encoding).map_err(Error::runtime)?;
         lua.create_string(text)
     })?;
     let decode = lua.create_function(|lua, text: LuaString| {
@@ -201,9 +213,11 @@ fn to_reply(value: &Value, deepest: usize, left: &mut usize) -> Option<Reply> {
                 Some(text.to_string_lossy())
             };
             if let Some(error) = field("err") {
+                *left = left.checked_sub(error.len())?;
                 return Some(Reply::Error(error));
             }
             if let Some(status) = field("ok") {
+                *left = left.checked_sub(status.len())?;
                 return Some(Reply::Word(status));
             }
             let Some(deepest) = deepest.checked_sub(1) else {
@@ -336,6 +350,35 @@ mod tests {
                 "local t = {'x'} for i = 1, 30 do t = {t, t} end return t",
                 "too large",
             ),
+            (
+                "return table.create(300, {ok = ('x'):rep(1e6)})",
+                "too large",
+            ),
+            (
+                "return table.create(300, {err = ('x'):rep(1e6)})",
+                "too large",
+            ),
+            (
+                "return redis.call('ping', unpack(table.create(500, ('x'):rep(1e6))))",
+                "bytes at most",
+            ),
+            (
+                "return redis.call(unpack(table.create(600000, 'x')))",
+                "arguments at most",
+            ),
+            (
+                "return cjson.encode(table.create(5e5, table.create(1e6)))",
+                "took too long",
+            ),
+            (
+                "return (('a'):rep(1e7)):find(('a'):rep(5e6) .. 'b', 1, true)",
+                "too long to search",
+            ),
+            (
+                "return (('a'):rep(1e7)):split(('a'):rep(5e6) .. 'b')",
+                "too long to search",
+            ),
+            ("return cjson.decode('x')", "expected value"),
             ("return redis.call({})", "must be strings or integers"),
             ("return redis.call()", "at least one argument"),
         ] {

@@ -42,6 +42,10 @@ const LONGEST: usize = 256 << 10;
 /// Most scripts that a node runs at a time. Each has a thread, and memory of its own.
 const MOST_RUNNING: usize = 16;
 
+/// Stack of a script's thread, in bytes; only what is used takes memory. The compiler recurses as deep as an expression is
+/// nested, and a script of [`LONGEST`] bytes can nest 130,000 deep.
+const STACK_BYTES: usize = 512 << 20;
+
 /// Longest time that a script may compute, with all of its repetitions.
 const LONGEST_RUN: Duration = Duration::from_secs(5);
 
@@ -253,11 +257,7 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
         Arc::new(AtomicBool::new(false)),
     );
     let (left, only_reads) = (is_left.clone(), script.only_reads);
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a script computes; simulations have no Redis clients"
-    )]
-    let running = tokio::task::spawn_blocking(move || {
+    let running = on_own_thread(move || {
         let is_over = move || left.load(Ordering::Relaxed) || clock.now() >= ends_at;
         let ask = move |words| {
             let (reply, answered) = oneshot::channel();
@@ -266,7 +266,7 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
             answered.unwrap_or_else(|| Reply::Error("ERR the script was ended".to_owned()))
         };
         lua::run(&script, ask, Rc::new(is_over))
-    });
+    })?;
     let _ends = EndsWith(is_left);
     let mut first = None;
     while let Some((words, reply)) = line.recv().await {
@@ -284,6 +284,23 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
     }
     drop(line); // a script that still asks is told that it has ended
     running.await.map_err(|error| Failure::new(&error))
+}
+
+/// Runs a script on a new thread with a large stack. Returns where its answer arrives.
+fn on_own_thread(
+    run: impl FnOnce() -> Reply + Send + 'static,
+) -> Result<oneshot::Receiver<Reply>, Failure> {
+    let (answer, answered) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("script".to_owned());
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a script computes; simulations have no Redis clients"
+    )]
+    let started = thread.stack_size(STACK_BYTES).spawn(move || {
+        let _ = answer.send(run()); // its caller may have left
+    });
+    let no_thread = Failure::known("TRYAGAIN this node can't start a thread for the script");
+    started.map(|_| answered).map_err(|_| no_thread)
 }
 
 /// Ends a script that its caller has left.

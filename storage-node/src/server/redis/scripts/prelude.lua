@@ -1,6 +1,23 @@
 -- Runs a script with what Redis gives to scripts, and returns its result; after an error {err = text}.
-local ask, sha1hex, encode, decode, null, isOver, keys, arguments, script = ...
-local error, pcall, tostring, type, xpcall = error, pcall, tostring, type, xpcall
+local send, sha1hex, encode, decode, null, isOver, keys, arguments, script = ...
+local error, pcall, select, tostring, type, xpcall = error, pcall, select, tostring, type, xpcall
+
+-- The node can refer to a limited number of a script's values at a time.
+local function ask(...)
+  if select('#', ...) > 100000 then return {err = 'ERR a command of a script has 100000 arguments at most'} end
+  return send(...)
+end
+
+-- These searches can't be interrupted, and may compare the whole pattern at each place of the text.
+for _, name in ipairs({'find', 'split'}) do
+  local search = string[name]
+  string[name] = function(text, pattern, ...)
+    if type(text) == 'string' and type(pattern) == 'string' and #text * #pattern > 2 ^ 32 then
+      error('the text and the pattern are too long to search', 2)
+    end
+    return search(text, pattern, ...)
+  end
+end
 
 redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
