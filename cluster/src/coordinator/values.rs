@@ -29,6 +29,9 @@ use super::{Coordinator, RoundError, quorum_of};
 /// Most members that are looked up at the same time.
 const LOOKED_UP_AT_ONCE: usize = 64;
 
+/// Most bytes of members that are read by their names. The same name may be given many times.
+const MOST_NAMED_BYTES: usize = 64 << 20;
+
 /// Most bytes of all members of a page together; only a single member may be larger.
 const MOST_BYTES: usize = 1 << 20;
 
@@ -184,12 +187,18 @@ impl Coordinator {
             let members = vec![None; asked.names.len()];
             return Ok(Some(MembersFound { head, members }));
         }
-        let mut members = Vec::with_capacity(asked.names.len());
+        let (mut members, mut bytes) = (Vec::with_capacity(asked.names.len()), 0);
         for some in asked.names.chunks(LOOKED_UP_AT_ONCE) {
             let found = some
                 .iter()
                 .map(|name| self.look_up(&placement, &root, name));
-            members.extend(try_join_all(found).await?);
+            let found = try_join_all(found).await?;
+            bytes += found.iter().flatten().map(Member::bytes).sum::<usize>();
+            if bytes > MOST_NAMED_BYTES {
+                let message = "the members have more than 64 MiB together; read fewer at a time";
+                return Err(RequestError::rejected(ErrorCode::TooLarge, message).into());
+            }
+            members.extend(found);
         }
         Ok(Some(MembersFound { head, members }))
     }

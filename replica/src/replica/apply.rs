@@ -87,9 +87,14 @@ pub(super) fn apply(
         latest: known.latest,
         unsure: Vec::new(),
     };
-    let mut answers = Vec::with_capacity(steps.len());
+    let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
     for (at, step) in steps.iter().enumerate() {
-        match turn.step(step) {
+        let answer = turn.step(step).and_then(|answer| {
+            bytes += answer.bytes();
+            let fits = (bytes <= Answer::MAX_BYTES).then_some(answer);
+            fits.ok_or(Stop::Refused(Refusal::TooLarge))
+        });
+        match answer {
             Ok(answer) => answers.push(answer),
             Err(Stop::Unsure) => {} // the next ones may be, too
             Err(Stop::Refused(why)) if turn.unsure.is_empty() => {

@@ -183,7 +183,7 @@ pub enum Refusal {
     NotMet,
     /// The key would have too many members.
     TooMany,
-    /// Earlier steps remove as much from the list as one update may.
+    /// Earlier steps remove as much from the list as one update may, or the answers would hold too many bytes.
     TooLarge,
 }
 
@@ -209,6 +209,18 @@ pub struct MemberAnswer {
     pub done: bool,
     /// The value before the change; for [`MemberWrite::Add`], the number after it.
     pub value: Option<Scalar>,
+}
+
+impl Answer {
+    /// Most bytes of values in all answers of one update. They must fit into one message to another node.
+    pub const MAX_BYTES: usize = 48 << 20;
+
+    /// Returns the size of the values in the answer, in bytes.
+    pub fn bytes(&self) -> usize {
+        let of_members = self.members.iter().map(|member| &member.value);
+        let values = of_members.chain([&self.value]).flatten();
+        values.map(Scalar::len).sum()
+    }
 }
 
 impl Step {

@@ -102,9 +102,16 @@ pub(super) fn carry_out(
         is_changed: false,
     };
     let version = held.map(|held| held.version);
+    let mut bytes = 0;
     for (at, step) in steps.iter().enumerate() {
-        let answer = made.carry_out(step, version, terms);
-        made.answers.push(answer.map_err(|why| (at, why))?);
+        let answer = made
+            .carry_out(step, version, terms)
+            .map_err(|why| (at, why))?;
+        bytes += answer.bytes();
+        if bytes > Answer::MAX_BYTES {
+            return Err((at, Refusal::TooLarge));
+        }
+        made.answers.push(answer);
     }
     Ok(made)
 }
@@ -283,5 +290,20 @@ mod tests {
         assert!(gone.is_changed && gone.text.is_none() && gone.answers[0].existed);
         let nothing = made(None, expire()).unwrap();
         assert!(!nothing.is_changed && !nothing.answers[0].existed);
+    }
+
+    #[test]
+    fn a_value_that_is_looked_at_many_times_counts_each_time() {
+        let mut large = held("", Ends::Never);
+        large.text.bytes = vec![b'v'; 1 << 20].into();
+        let look = Change::Look {
+            only: Only::Always,
+            members: None,
+        };
+        let looks = vec![(look, Expiry::Keep); 200];
+        assert_eq!(
+            made(Some(&large), looks).err(),
+            Some((48, Refusal::TooLarge))
+        );
     }
 }

@@ -117,7 +117,9 @@ async fn one_owner_of_three_may_be_away_and_learns_what_it_missed() {
         others.iter().any(|node| node.hints_pending() > 0)
     })
     .await;
-    others.iter().for_each(|node| node.run(Job::HintDelivery));
+    for node in others {
+        node.run(Job::HintDelivery);
+    }
     cluster.heal();
     cluster.converged(&ask).await;
 }

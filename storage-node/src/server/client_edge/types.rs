@@ -50,7 +50,7 @@ pub(crate) fn update_refused(step: usize, why: Refusal) -> RequestError {
         Refusal::NotMet => "the condition is not met".to_owned(),
         Refusal::TooMany => format!("the key has {MOST_MEMBERS} members; no key may have more"),
         Refusal::TooLarge => {
-            "one request removes at most 8 MiB from a list; remove the others with another one"
+            "one request removes at most 8 MiB from a list, and replaces 48 MiB of values; do the rest with another one"
                 .to_owned()
         }
     };

@@ -3,7 +3,8 @@
 //! A message is put into each listener's [`Inbox`], and from there sent to the client whenever it can take something.
 //! As with Redis, a client that is too slow for what it listens to is disconnected.
 //!
-//! Limits: [`MOST_CHANNELS`] and [`MOST_WAITING`] for each connection, [`MOST_OF_ALL`] for all together.
+//! Limits: [`MOST_CHANNELS`] and [`MOST_WAITING`] for each connection, [`MOST_OF_ALL`] and [`MOST_OF_PATTERNS`] for all
+//! together.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -36,6 +37,9 @@ const MOST_WAITING: usize = 8 << 20;
 
 /// Approximate limit on the bytes of all subscriptions and waiting messages at a node.
 const MOST_OF_ALL: usize = 256 << 20;
+
+/// Most bytes of the different patterns at a node. Each message is compared with them while other clients wait.
+const MOST_OF_PATTERNS: usize = 256 << 10;
 
 /// Bytes that a subscription takes in addition to the channel's name, which is stored twice.
 const CHANNEL_BYTES: usize = 512;
@@ -72,6 +76,8 @@ pub(crate) struct Listeners {
     /// Inboxes by channel or pattern, and then by the listener's number.
     all: Mutex<BTreeMap<Heard, BTreeMap<u64, Arc<Inbox>>>>,
     last: AtomicU64,
+    /// Bytes of the patterns in `all`, limited by [`MOST_OF_PATTERNS`]. It changes only under that lock.
+    of_patterns: AtomicUsize,
     /// Bytes of all subscriptions and waiting messages, limited by [`MOST_OF_ALL`].
     held: Arc<AtomicUsize>,
 }
@@ -243,8 +249,16 @@ impl Ears {
             let message = "TRYAGAIN the clients of this node listen to all that it has room for";
             return Err(Failure::known(message));
         }
-        held.fetch_add(heard.bytes(), Ordering::Relaxed);
         let mut all = self.listeners.all.lock();
+        if heard.is_pattern && !all.contains_key(&heard) {
+            let of_patterns = &self.listeners.of_patterns;
+            if of_patterns.load(Ordering::Relaxed) + heard.name.len() > MOST_OF_PATTERNS {
+                let message = "TRYAGAIN the clients of this node listen to as many patterns as it can compare";
+                return Err(Failure::known(message));
+            }
+            of_patterns.fetch_add(heard.name.len(), Ordering::Relaxed);
+        }
+        held.fetch_add(heard.bytes(), Ordering::Relaxed);
         let of_channel = all.entry(heard.clone()).or_default();
         of_channel.insert(self.id, self.inbox.clone());
         self.heard.insert(heard);
@@ -268,6 +282,10 @@ impl Ears {
             }
             if of_channel.is_empty() {
                 all.remove(heard);
+                if heard.is_pattern {
+                    let of_patterns = &self.listeners.of_patterns;
+                    of_patterns.fetch_sub(heard.name.len(), Ordering::Relaxed);
+                }
             }
         }
     }
@@ -383,9 +401,13 @@ pub(super) fn pubsub(session: &mut Session, words: &Arguments) -> Answered {
     let names = words.rest(2);
     if words.is(1, "CHANNELS") && names.len() <= 1 {
         glob::check_length(names.iter().map(Bytes::len).sum())?;
-        let fits = |name: &Bytes| names.first().is_none_or(|it| glob::fits(it, name));
-        let found = own.filter(|heard| !heard.is_pattern && fits(&heard.name));
-        return Ok(Reply::list(found.map(|heard| heard.name.clone())));
+        let found = own.filter(|heard| !heard.is_pattern);
+        let mut found: Vec<Bytes> = found.map(|heard| heard.name.clone()).collect();
+        drop(all);
+        if let Some(pattern) = names.first() {
+            glob::keep_fitting(pattern, &mut found, |name| name)?;
+        }
+        return Ok(Reply::list(found));
     }
     if words.is(1, "NUMSUB") {
         let counts = names.iter().flat_map(|name| {

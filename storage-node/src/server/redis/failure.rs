@@ -25,6 +25,9 @@ impl Failure {
         Self::known("ERR value is not an integer or out of range");
     pub(super) const NOT_A_FLOAT: Self = Self::known("ERR value is not a valid float");
     pub(super) const OVERFLOW: Self = Self::known("ERR increment or decrement would overflow");
+    pub(super) const TOO_LARGE: Self = Self::known(
+        "ERR a transaction takes at most 8 MiB from a list, and replaces 48 MiB of values; do the rest afterwards",
+    );
     pub(super) const WRONG_PASSWORD: Self =
         Self::known("WRONGPASS invalid username-password pair or user is disabled.");
     pub(super) const CROSS_SLOT: Self =

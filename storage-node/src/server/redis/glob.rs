@@ -14,12 +14,37 @@ pub(super) fn check_length(bytes: usize) -> Result<(), Failure> {
     Err(Failure::new(&message))
 }
 
+/// Most steps for comparing one page of names with a pattern: a tenth of a second, or so.
+const MOST_STEPS: usize = 1 << 26;
+
+/// Removes the items whose names don't match a pattern. Fails if that takes more than [`MOST_STEPS`].
+pub(super) fn keep_fitting<T>(
+    pattern: &[u8],
+    items: &mut Vec<T>,
+    name_of: impl Fn(&T) -> &[u8],
+) -> Result<(), Failure> {
+    let mut steps = MOST_STEPS;
+    items.retain(|item| fits_within(pattern, name_of(item), &mut steps));
+    let too_long =
+        "ERR comparing this pattern takes too long; use a simpler one, or a smaller COUNT";
+    (steps > 0).then_some(()).ok_or(Failure::known(too_long))
+}
+
 /// Whether a text matches a pattern. The number of steps is at most the product of both lengths.
 pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
+    fits_within(pattern, text, &mut { usize::MAX })
+}
+
+/// Matches like [`fits`], and counts down `steps`. Nothing matches once they are spent.
+fn fits_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     // The pattern after the last star, and the text that the star has not matched yet.
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
+        *steps = steps.saturating_sub(1);
+        if *steps == 0 {
+            return false;
+        }
         if let [b'*', rest @ ..] = pattern {
             (pattern, star) = (rest, Some((rest, text)));
             continue;
@@ -28,6 +53,7 @@ pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
             ([], []) => return true,
             ([byte, later @ ..], [_, ..]) => {
                 let (is_fit, rest) = one(pattern, *byte);
+                *steps = steps.saturating_sub(pattern.len() - rest.len() - 1);
                 if is_fit {
                     (pattern, text) = (rest, later);
                     continue;
@@ -125,6 +151,15 @@ mod tests {
     fn many_stars_take_no_longer_than_few() {
         let pattern = "a*".repeat(100) + "b";
         assert!(!fits(pattern.as_bytes(), "a".repeat(10_000).as_bytes()));
+    }
+
+    #[test]
+    fn a_page_is_compared_for_a_limited_time() {
+        let mut names = vec!["a".repeat(1 << 20), "b".to_owned()];
+        let costly = format!("*[{}]b", "a".repeat(1000));
+        assert!(keep_fitting(costly.as_bytes(), &mut names.clone(), String::as_bytes).is_err());
+        assert!(keep_fitting(b"*b", &mut names, String::as_bytes).is_ok());
+        assert_eq!(names, ["b"]);
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! Access of the data commands to the node: typed values, and the keys of a keyspace. All commands go through this
 //! file. `asking` has the requests to the node, `held` what differs within a transaction, and `draft` and `key_draft`
-//! what differs within a script.
+//! what differs within a script. `parts` and `replacing` have changes that may take several requests.
 
 mod asking;
 mod draft;
 mod held;
 mod key_draft;
+mod parts;
+mod replacing;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -222,30 +223,6 @@ impl Store {
         Ok(answers.and_then(|answers| answers.into_iter().next()))
     }
 
-    /// Changes keys of any slots, with those of one slot together. Returns one answer per step, in their order.
-    pub(super) async fn change_all(&self, steps: Vec<Step>) -> Result<Vec<Answer>, Failure> {
-        let mut groups: BTreeMap<Bytes, Vec<(usize, Step)>> = BTreeMap::new();
-        for (at, step) in steps.into_iter().enumerate() {
-            let group = groups.entry(self.group(&step.key)).or_default();
-            group.push((at, step));
-        }
-        let updates = groups.into_values().map(|mut group| async move {
-            let mut all = Vec::with_capacity(group.len());
-            while !group.is_empty() {
-                let rest = group.split_off(group.len().min(self.most_at_once()));
-                let (places, steps): (Vec<_>, Vec<_>) = group.into_iter().unzip();
-                let answers = self.update(steps).await?.unwrap_or_default();
-                all.extend(places.into_iter().zip(answers));
-                group = rest;
-            }
-            Ok::<_, Failure>(all)
-        });
-        let answers = at_once(updates.collect()).await?;
-        let mut answers: Vec<_> = answers.into_iter().flatten().collect();
-        answers.sort_by_key(|(at, _)| *at);
-        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
-    }
-
     /// Whether keys can be changed in one request.
     pub(super) fn are_together<'key>(&self, keys: impl IntoIterator<Item = &'key Key>) -> bool {
         let mut groups = keys.into_iter().map(|key| self.group(key));
@@ -261,24 +238,6 @@ impl Store {
         } else {
             key.to_bytes()
         }
-    }
-
-    /// Changes members of a collection. Returns one answer per change, in their order.
-    pub(super) async fn change_members(
-        &self,
-        key: &Key,
-        kind: Kind,
-        changes: Vec<MemberChange>,
-    ) -> Result<Vec<MemberAnswer>, Failure> {
-        let mut answers = Vec::with_capacity(changes.len());
-        let mut changes = changes.into_iter().peekable();
-        while changes.peek().is_some() {
-            let changes = changes.by_ref().take(self.most_at_once()).collect();
-            let change = Change::Members { kind, changes };
-            let answer = self.change(key, change, Expiry::Keep).await?;
-            answers.extend(answer.into_iter().flat_map(|answer| answer.members));
-        }
-        Ok(answers)
     }
 
     /// Replaces a string by one made from its old value, and retries if others change it meanwhile. `make` returns the
@@ -553,9 +512,7 @@ pub(super) fn refused(why: Refusal) -> Result<Option<Vec<Answer>>, Failure> {
         Refusal::NotANumber => Err(Failure::NOT_AN_INTEGER),
         Refusal::Overflow => Err(Failure::OVERFLOW),
         Refusal::TooMany => Err(Failure::known("ERR the key has too many members")),
-        Refusal::TooLarge => Err(Failure::known(
-            "ERR a transaction takes at most 8 MiB from a list; take the others afterwards",
-        )),
+        Refusal::TooLarge => Err(Failure::TOO_LARGE),
     }
 }
 

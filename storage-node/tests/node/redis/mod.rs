@@ -4,6 +4,8 @@ mod agreed;
 mod channels;
 mod client;
 mod connections;
+mod large_answers;
+mod races;
 mod scripts;
 mod slots;
 mod transactions;

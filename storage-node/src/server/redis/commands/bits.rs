@@ -8,7 +8,7 @@ use super::strings::{check_length, part};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{Change, Only, Scalar, at_once};
+use crate::server::redis::store::{Change, Only, Scalar, Step, at_once};
 
 /// Offsets of bits that Redis allows.
 const OFFSETS: Range<i64> = 0..1 << 32;
@@ -172,31 +172,57 @@ pub(crate) async fn bitop(call: &Call) -> Answered {
         ));
     }
     let (key, keys) = (call.words.key(2)?, call.words.keys(3)?);
-    let reads = keys.iter().map(|key| call.store.text(key));
-    let texts = at_once(reads.collect()).await?.into_iter();
-    let texts: Vec<Bytes> = texts
-        .map(|text| text.map_or_else(Bytes::new, |it| it.bytes))
-        .collect();
-    let length = texts.iter().map(Bytes::len).max().unwrap_or(0);
-    let byte = |text: &Bytes, at: usize| text.get(at).copied().unwrap_or(0);
-    let result = (0..length).map(|at| {
-        let bytes = texts.iter().map(|text| byte(text, at));
-        let combined = bytes.reduce(combine).unwrap_or(0);
-        if is_not { !combined } else { combined }
-    });
-    let result: Vec<u8> = result.collect();
-    let change = if result.is_empty() {
-        Change::Delete
-    } else {
-        Change::Set {
-            value: Scalar::Text(result.into()),
-            only: Only::Always,
+    let (store, until) = (&call.store, call.store.patience());
+    loop {
+        let mut steps = Vec::from_iter(store.unchanged_if_among(&key, &keys).await?);
+        let texts = at_once(keys.iter().map(|key| store.text(key)).collect()).await?;
+        let texts = texts
+            .into_iter()
+            .map(|text| text.map_or_else(Bytes::new, |it| it.bytes));
+        let mut result = fold(&texts.collect::<Vec<_>>(), combine);
+        if is_not {
+            for byte in &mut result {
+                *byte = !*byte;
+            }
         }
-    };
-    call.store
-        .change(&key, change, call.store.usual_expiry())
-        .await?;
-    Ok(Reply::count(length))
+        let length = result.len();
+        let change = if result.is_empty() {
+            Change::Delete
+        } else {
+            Change::Set {
+                value: Scalar::Text(result.into()),
+                only: Only::Always,
+            }
+        };
+        let (key, expiry) = (key.clone(), store.usual_expiry());
+        steps.push(Step {
+            key,
+            change,
+            expiry,
+        });
+        if store.update(steps).await?.is_some() {
+            return Ok(Reply::count(length));
+        }
+        store.check_patience(until)?;
+    }
+}
+
+/// Combines texts byte by byte, as if shorter ones ended in zeros. It takes as many steps as they have bytes together.
+fn fold(texts: &[Bytes], combine: fn(u8, u8) -> u8) -> Vec<u8> {
+    let mut result: Vec<u8> = Vec::new();
+    for text in texts {
+        let (common, more) = text.split_at(text.len().min(result.len()));
+        for (byte, other) in result.iter_mut().zip(common) {
+            *byte = combine(*byte, *other);
+        }
+        result.extend_from_slice(more);
+    }
+    // Zeros change only the result of AND, and one does as much as many.
+    let shortest = texts.iter().map(Bytes::len).min().unwrap_or(0);
+    for byte in &mut result[shortest..] {
+        *byte = combine(*byte, 0);
+    }
+    result
 }
 
 #[cfg(test)]
@@ -206,6 +232,20 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn texts_are_combined_as_if_they_ended_in_zeros(
+            texts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..5), 1..5),
+        ) {
+            let texts: Vec<Bytes> = texts.into_iter().map(Bytes::from).collect();
+            let longest = texts.iter().map(Bytes::len).max().unwrap();
+            let ways: [fn(u8, u8) -> u8; 3] = [|a, b| a & b, |a, b| a | b, |a, b| a ^ b];
+            for combine in ways {
+                let at = |at: usize| texts.iter().map(|text| *text.get(at).unwrap_or(&0)).reduce(combine);
+                let expected: Vec<u8> = (0..longest).filter_map(at).collect();
+                prop_assert_eq!(fold(&texts, combine), expected);
+            }
+        }
+
         #[test]
         fn bits_are_counted_and_found_one_by_one(
             bytes in proptest::collection::vec(any::<u8>(), 1..8),

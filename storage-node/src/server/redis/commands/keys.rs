@@ -127,8 +127,14 @@ pub(crate) async fn memory(call: &Call) -> Answered {
     Ok(Reply::count(bytes.saturating_add(own)))
 }
 
+/// Number of times that a collection is read again because others have changed it while it was renamed. Then the members
+/// that were read are moved, and newer ones stay: a queue that is filled all the time can be renamed, too.
+const RENAME_TRIES: usize = 3;
+
 /// Value of a key, to be written to another key part by part.
 struct Value {
+    /// Steps that refuse the first part if other clients have changed what it rests on.
+    conditions: Vec<Step>,
     parts: Vec<Part>,
     expires_at_ms: Option<u64>,
 }
@@ -140,12 +146,19 @@ struct Part {
     removed: Vec<Change>,
 }
 
-/// Reads the whole value of a key. `only` is the condition for writing a string to its new key.
-async fn read(store: &Store, key: &Key, only: Only) -> Result<Option<Value>, Failure> {
+/// Reads the whole value of a key. `only` is the condition for writing it to the key `to`. `holds`: a collection is to be
+/// written only if it is still as it was read.
+async fn read(
+    store: &Store,
+    key: &Key,
+    (to, only): (&Key, Only),
+    holds: bool,
+) -> Result<Option<Value>, Failure> {
     let Some(found) = store.count(key).await? else {
         return Ok(None);
     };
     let (kind, expires_at_ms) = (found.head.kind, found.head.expires_at_ms);
+    let mut conditions = Vec::new();
     let parts = if let Kind::Text | Kind::Number = kind {
         let Some(text) = store.text(key).await? else {
             return Ok(None);
@@ -159,11 +172,19 @@ async fn read(store: &Store, key: &Key, only: Only) -> Result<Option<Value>, Fai
         let made = set(only);
         vec![Part { made, removed }]
     } else {
+        if holds {
+            conditions.extend(store.unchanged(key).await?);
+        }
+        conditions.extend(store.absent(to).filter(|_| only == Only::Absent));
         let members = store.all(key, kind).await?;
+        if members.is_empty() {
+            return Ok(None); // another client has removed it meanwhile
+        }
         let parts = members.chunks(store.most_at_once() / 2);
         parts.map(|members| part(kind, members)).collect()
     };
     Ok(Some(Value {
+        conditions,
         parts,
         expires_at_ms,
     }))
@@ -201,8 +222,9 @@ fn part(kind: Kind, members: &[Member]) -> Part {
 async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Result<bool, Failure> {
     let is_text = |part: &Part| matches!(part.made, Change::Set { .. });
     let has_members = !value.parts.iter().any(is_text);
+    let mut conditions = value.conditions;
     for (at, part) in value.parts.into_iter().enumerate() {
-        let mut steps = Vec::new();
+        let mut steps = std::mem::take(&mut conditions);
         if at == 0 && has_members {
             steps.push(step(to, Change::Delete, Expiry::Keep));
         }
@@ -243,12 +265,15 @@ fn step(key: &Key, change: Change, expiry: Expiry) -> Step {
 async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
     let (from, to) = (call.words.key(1)?, call.words.key(2)?);
     let may_replace = only == Only::Always;
-    if !may_replace && !call.store.are_together([&from, &to]) {
+    let are_together = call.store.are_together([&from, &to]);
+    if !may_replace && !are_together {
         return Err(Failure::CROSS_SLOT);
     }
-    let until = call.store.patience();
+    let (until, mut tries) = (call.store.patience(), 0);
     loop {
-        let value = read(&call.store, &from, only).await?;
+        tries += 1;
+        let holds = are_together && tries <= RENAME_TRIES;
+        let value = read(&call.store, &from, (&to, only), holds).await?;
         let value = value.ok_or(Failure::known("ERR no such key"))?;
         if from == to {
             return Ok(may_replace);
@@ -296,7 +321,7 @@ pub(crate) async fn copy(call: &Call) -> Answered {
     } else {
         Only::Absent
     };
-    let Some(value) = read(&call.store, &from, only).await? else {
+    let Some(value) = read(&call.store, &from, (&to, only), false).await? else {
         return Ok(Reply::flag(false));
     };
     if !may_replace && target.count(&to).await?.is_some() {

@@ -65,9 +65,15 @@ impl Wanted {
         Ok(wanted)
     }
 
-    fn fits(&self, name: &[u8]) -> bool {
+    fn keep_fitting<T>(
+        &self,
+        items: &mut Vec<T>,
+        name_of: impl Fn(&T) -> &[u8],
+    ) -> Result<(), Failure> {
         let pattern = self.pattern.as_deref();
-        pattern.is_none_or(|pattern| glob::fits(pattern, name))
+        pattern.map_or(Ok(()), |pattern| {
+            glob::keep_fitting(pattern, items, name_of)
+        })
     }
 
     fn prefix(&self) -> Bytes {
@@ -96,7 +102,8 @@ pub(crate) async fn scan(call: &Call) -> Answered {
     let places = keys.map(|key| (store.token(&key).map_or(0, |token| token.0), key));
     let mut found: Vec<_> = places.collect();
     let next = end_page(&mut found, listed.next.map(|token| token.0));
-    found.retain(|(_, key)| wanted.fits(key.as_bytes()) && store.door.cluster.shows(key));
+    wanted.keep_fitting(&mut found, |(_, key)| key.as_bytes())?;
+    found.retain(|(_, key)| store.door.cluster.shows(key));
     let mut keys: Vec<Key> = found.into_iter().map(|(_, key)| key).collect();
     if let Some(name) = &wanted.type_name {
         keys = of_type(store, keys, name).await?;
@@ -144,9 +151,9 @@ pub(crate) async fn keys(call: &Call) -> Answered {
     let pattern = call.words.bytes(1);
     glob::check_length(pattern.len())?;
     let mut found = Vec::new();
-    let all = for_all(&call.store, prefix(&pattern), |keys| {
-        let fitting = keys.into_iter().map(|key| key.to_bytes());
-        found.extend(fitting.filter(|key| glob::fits(&pattern, key)));
+    let all = for_all(&call.store, prefix(&pattern), |mut keys| {
+        glob::keep_fitting(&pattern, &mut keys, Key::as_bytes)?;
+        found.extend(keys.iter().map(Key::to_bytes));
         if found.len() > MOST {
             return Err(Failure::known(
                 "ERR too many keys to read at once: use SCAN",
@@ -234,8 +241,8 @@ async fn scan_members(call: &Call, kind: Kind) -> Answered {
     let members = read.members.into_iter();
     let mut members: Vec<(u64, Member)> = members.map(|it| (place(&it.id), it)).collect();
     let next = end_page(&mut members, read.next.map(|id| place(&id)));
-    let members = members.into_iter().map(|(_, member)| member);
-    let fitting = members.filter(|member| wanted.fits(&member.name));
+    wanted.keep_fitting(&mut members, |(_, member)| &member.name)?;
+    let fitting = members.into_iter().map(|(_, member)| member);
     let has_values = kind != Kind::Set;
     let shown = fitting.flat_map(|member| {
         let value = has_values.then(|| Reply::Bytes(member.value.to_bytes()));

@@ -12,7 +12,9 @@ use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{Change, Expiry, Kind, MemberChange, Only, Step, Store, at_once};
+use crate::server::redis::store::{
+    Answer, Change, Expiry, Kind, MemberChange, Only, Step, Store, at_once,
+};
 
 fn put(name: Bytes) -> MemberChange {
     MemberChange::put(name, Bytes::new(), Only::Always)
@@ -149,24 +151,13 @@ pub(crate) async fn sintercard(call: &Call) -> Answered {
     Ok(Reply::count(common.len().min(limit.unwrap_or(usize::MAX))))
 }
 
-/// Replaces the value of a key by a new set: atomically, unless it has more than 10,000 members.
 async fn store(call: &Call, combined: Combined) -> Answered {
     let (key, keys) = (call.words.key(1)?, call.words.keys(2)?);
-    let names = combine_keys(call, combined, &keys).await?;
-    let count = names.len();
-    let mut puts = names.into_iter().map(put);
-    let step = |change| Step::new(key.clone(), change);
-    let mut steps = vec![step(Change::Delete)];
-    if count > 0 {
-        steps.push(step(Change::Members {
-            kind: Kind::Set,
-            changes: puts.by_ref().take(call.store.most_at_once()).collect(),
-        }));
-    }
-    call.store.update(steps).await?;
-    call.store
-        .change_members(&key, Kind::Set, puts.collect())
-        .await?;
+    let make = || async {
+        let names = combine_keys(call, combined, &keys).await?;
+        Ok(names.into_iter().map(put).collect())
+    };
+    let count = call.store.replace((&key, Kind::Set), &keys, make).await?;
     Ok(Reply::count(count))
 }
 
@@ -188,8 +179,7 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     let store = &call.store;
     let found = store.members(&from, Kind::Set, vec![name.clone()]).await?;
     let is_there = found.iter().any(Option::is_some);
-    let found = store.members(&to, Kind::Set, vec![name.clone()]).await?;
-    let is_taken = found.iter().any(Option::is_some);
+    store.members(&to, Kind::Set, vec![name.clone()]).await?; // fails if it has another type
     if !is_there || from == to {
         return Ok(Reply::flag(is_there));
     }
@@ -203,16 +193,20 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     };
     let added = step(&to, put(name.clone()));
     let removed = step(&from, MemberChange::remove(name.clone(), Only::Always));
-    let answers = if store.are_together([&from, &to]) {
-        store.update(vec![added, removed]).await?
-    } else {
-        store.update(vec![added]).await?;
-        store.update(vec![removed]).await?
+    let existed = |answer: Option<Answer>| {
+        answer.is_some_and(|answer| answer.members.iter().any(|member| member.existed))
     };
-    let removed = answers.unwrap_or_default().pop();
-    let was_there = removed.is_some_and(|it| it.members.iter().any(|member| member.existed));
-    if !was_there && !is_taken {
-        // Another client has removed the member first.
+    if !store.are_together([&from, &to]) {
+        // If another client has moved it first, it stays: that client may have moved it to the same set.
+        store.update(vec![added]).await?;
+        let removed = store.update(vec![removed]).await?;
+        return Ok(Reply::flag(existed(removed.unwrap_or_default().pop())));
+    }
+    let answers = store.update(vec![added, removed]).await?;
+    let mut answers = answers.unwrap_or_default();
+    let (was_there, was_taken) = (existed(answers.pop()), existed(answers.pop()));
+    if !was_there && !was_taken {
+        // Another client has removed the member first, and this update alone has put it into the other set.
         let undone = vec![MemberChange::remove(name, Only::Always)];
         store.change_members(&to, Kind::Set, undone).await?;
     }

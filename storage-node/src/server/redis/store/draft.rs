@@ -184,10 +184,12 @@ impl Draft {
             return Ok(None);
         };
         if let Some(scalar) = draft.scalar() {
+            store.reserve(scalar.len())?;
             return Ok(Some((found.head, Content::One(scalar.clone()))));
         }
         let of = (&*draft, found.head.kind);
         let (members, next) = page(store, key, of, from, limit).await?;
+        reserve_edited(store, draft, members.iter())?;
         Ok(Some((found.head, Content::Members { members, next })))
     }
 
@@ -208,7 +210,9 @@ impl Draft {
         let named = named(store, key, (draft, kind), names).await?;
         let members = named.into_iter();
         let members = members.map(|(id, stored)| draft.member(&id, stored));
-        Ok(members.collect())
+        let members: Vec<_> = members.collect();
+        reserve_edited(store, draft, members.iter().flatten())?;
+        Ok(members)
     }
 
     /// Returns a key's data and the number of its members.
@@ -347,6 +351,16 @@ impl Draft {
         }
         Ok(Written::Done)
     }
+}
+
+/// Reserves memory in the answer for members that come from the draft. Stored ones got theirs when they were read.
+fn reserve_edited<'a>(
+    store: &Store,
+    draft: &KeyDraft,
+    members: impl Iterator<Item = &'a Member>,
+) -> Result<(), Failure> {
+    let edited = members.filter(|member| draft.has_edited(&member.id));
+    store.reserve(edited.map(Member::bytes).sum())
 }
 
 /// Returns the ids of members, each with what is stored under it if the script has not changed it.

@@ -6,7 +6,7 @@ use annulus_proto::model::Key;
 use bytes::Bytes;
 
 use super::ranges::Scored;
-use super::{reply, score, store};
+use super::{put_scored, reply, score};
 use crate::server::redis::arguments::{Arguments, read_keys, shorten};
 use crate::server::redis::call::Call;
 use crate::server::redis::commands::sets::{Combined, counted_keys};
@@ -159,9 +159,13 @@ async fn keep(call: &Call, combined: Combined) -> Answered {
     if asked.with_scores {
         return Err(Failure::SYNTAX);
     }
-    let found = combine_keys(call, combined, &asked).await?;
-    let members = found.into_iter().collect();
-    store(&call.store, &call.words.key(1)?, members).await
+    let make = || async {
+        let found = combine_keys(call, combined, &asked).await?;
+        Ok(found.into_iter().map(put_scored).collect())
+    };
+    let place = (&call.words.key(1)?, Kind::SortedSet);
+    let count = call.store.replace(place, &asked.keys, make).await?;
+    Ok(Reply::count(count))
 }
 
 pub(crate) async fn zunion(call: &Call) -> Answered {

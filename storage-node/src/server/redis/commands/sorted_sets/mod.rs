@@ -21,7 +21,7 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{Change, Kind, Member, MemberChange, Only, Step, Store};
+use crate::server::redis::store::{Kind, Member, MemberChange, Only, Store};
 
 /// Returns a score in the form in which it is stored.
 fn text(score: f64) -> Bytes {
@@ -420,28 +420,18 @@ pub(crate) async fn zrangestore(call: &Call) -> Answered {
     if range.with_scores {
         return Err(Failure::SYNTAX);
     }
-    let found = range.take(read(&call.store, &from).await?);
-    let found = found.into_iter().map(|member| (member.name, member.score));
-    store(&call.store, &to, found.collect()).await
+    let make = || async {
+        let found = range.take(read(&call.store, &from).await?).into_iter();
+        Ok(found
+            .map(|member| put_scored((member.name, member.score)))
+            .collect())
+    };
+    let (place, sources) = ((&to, Kind::SortedSet), std::slice::from_ref(&from));
+    Ok(Reply::count(
+        call.store.replace(place, sources, make).await?,
+    ))
 }
 
-/// Replaces the value of a key by a new set: atomically, unless it has more than 10,000 members.
-async fn store(store: &Store, key: &Key, members: Vec<(Bytes, f64)>) -> Answered {
-    let count = members.len();
-    let mut puts = members
-        .into_iter()
-        .map(|(name, score)| MemberChange::put(name, text(score), Only::Always));
-    let step = |change| Step::new(key.clone(), change);
-    let mut steps = vec![step(Change::Delete)];
-    if count > 0 {
-        steps.push(step(Change::Members {
-            kind: Kind::SortedSet,
-            changes: puts.by_ref().take(store.most_at_once()).collect(),
-        }));
-    }
-    store.update(steps).await?;
-    store
-        .change_members(key, Kind::SortedSet, puts.collect())
-        .await?;
-    Ok(Reply::count(count))
+fn put_scored((name, score): (Bytes, f64)) -> MemberChange {
+    MemberChange::put(name, text(score), Only::Always)
 }

@@ -1,0 +1,69 @@
+//! Changes of many keys or members, which are made in parts if one request can't hold them or their answers.
+
+use std::collections::BTreeMap;
+
+use annulus_proto::model::Key;
+use bytes::Bytes;
+
+use super::{Answer, Change, Kind, MemberAnswer, MemberChange, Step, Store, at_once};
+use crate::server::redis::failure::Failure;
+
+impl Store {
+    /// Changes keys of any slots, with those of one slot together. Returns one answer per step, in their order.
+    pub(in crate::server::redis) async fn change_all(
+        &self,
+        steps: Vec<Step>,
+    ) -> Result<Vec<Answer>, Failure> {
+        let mut groups: BTreeMap<Bytes, Vec<(usize, Step)>> = BTreeMap::new();
+        for (at, step) in steps.into_iter().enumerate() {
+            let group = groups.entry(self.group(&step.key)).or_default();
+            group.push((at, step));
+        }
+        let updates = groups.into_values().map(|group| async move {
+            let (places, steps): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+            let answers = self.in_parts(&steps, <[Step]>::to_vec).await?;
+            Ok(places.into_iter().zip(answers))
+        });
+        let answers = at_once(updates.collect()).await?;
+        let mut answers: Vec<_> = answers.into_iter().flatten().collect();
+        answers.sort_by_key(|(at, _)| *at);
+        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+    }
+
+    /// Changes members of a collection. Returns one answer per change, in their order.
+    pub(in crate::server::redis) async fn change_members(
+        &self,
+        key: &Key,
+        kind: Kind,
+        changes: Vec<MemberChange>,
+    ) -> Result<Vec<MemberAnswer>, Failure> {
+        let step = |changes: &[MemberChange]| {
+            let changes = changes.to_vec();
+            vec![Step::new(key.clone(), Change::Members { kind, changes })]
+        };
+        let answers = self.in_parts(&changes, step).await?.into_iter();
+        Ok(answers.flat_map(|answer| answer.members).collect())
+    }
+
+    /// Makes one update of as many changes as fit, and so on. An update's answer carries the values that it replaces, so
+    /// one that is refused for their size is halved.
+    async fn in_parts<T>(
+        &self,
+        mut changes: &[T],
+        steps_of: impl Fn(&[T]) -> Vec<Step>,
+    ) -> Result<Vec<Answer>, Failure> {
+        let (mut answers, mut most) = (Vec::new(), self.most_at_once());
+        while !changes.is_empty() {
+            let (part, rest) = changes.split_at(changes.len().min(most));
+            let may_halve = part.len() > 1 && !self.is_in_transaction();
+            match self.update(steps_of(part)).await {
+                Err(failure) if failure == Failure::TOO_LARGE && may_halve => most = part.len() / 2,
+                answered => {
+                    answers.extend(answered?.unwrap_or_default());
+                    changes = rest;
+                }
+            }
+        }
+        Ok(answers)
+    }
+}
