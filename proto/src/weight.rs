@@ -60,6 +60,8 @@ pub fn fits<M: Weighed>(bytes: &[u8], allowed: usize) -> bool {
 fn weigh(mut bytes: &[u8], shape: usize, left: &mut usize, depth: usize) -> Option<()> {
     const FIXED_64: u64 = 1;
     const BYTES: u64 = 2;
+    const GROUP_START: u64 = 3;
+    const GROUP_END: u64 = 4;
     const FIXED_32: u64 = 5;
     let depth = depth.checked_sub(1)?;
     while let Some(key) = varint(&mut bytes) {
@@ -74,7 +76,9 @@ fn weigh(mut bytes: &[u8], shape: usize, left: &mut usize, depth: usize) -> Opti
                 let length = varint(&mut bytes).and_then(|length| usize::try_from(length).ok());
                 length.unwrap_or(usize::MAX)
             }
-            _ => return Some(()), // no message of ours
+            // No message of ours has groups, but decoding would skip one and go on with what follows it.
+            GROUP_START | GROUP_END => return None,
+            _ => return Some(()), // no message at all
         };
         let Some((part, rest)) = bytes.split_at_checked(skipped) else {
             return Some(());
@@ -223,6 +227,16 @@ mod tests {
     }
 
     #[test]
+    fn a_group_hides_nothing_behind_it() {
+        let hidden = [&[0x7b, 0x7c][..], &frame(vec![Request::default(); 1000])].concat();
+        assert_eq!(
+            RequestFrame::decode(&hidden[..]).unwrap().requests.len(),
+            1000
+        );
+        assert!(!fits::<RequestFrame>(&hidden, 1000));
+    }
+
+    #[test]
     fn parts_of_parts_count() {
         let hints = vec![Hint::default(); 1000];
         let delivered = frame(vec![asks(request::Body::DeliverHints(DeliverHints {
@@ -270,7 +284,7 @@ mod tests {
         for bytes in [
             &[0xff; 20][..],
             &[0x12, 0xff, 0xff, 0x03, 1],
-            &[0x0b],
+            &[0x0e],
             &[0x12],
         ] {
             assert!(fits::<RequestFrame>(bytes, 1000));

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
-use annulus_proto::model::Consistency;
+use annulus_proto::model::{Consistency, parse_duration};
 use serde::Serializer;
 use serde::de::{self, Deserializer, Visitor};
 
 /// Parses a duration such as `500ms`, `2s` or `1m 30s`.
 pub fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = <String as serde::Deserialize>::deserialize(deserializer)?;
-    humantime::parse_duration(&text).map_err(|error| {
+    parse_duration(&text).map_err(|error| {
         de::Error::custom(format!("{text:?} is no duration such as 500ms: {error}"))
     })
 }

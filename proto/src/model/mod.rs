@@ -2,6 +2,7 @@
 
 mod condition;
 mod consistency;
+mod duration;
 mod error_code;
 mod key;
 mod keyspace_name;
@@ -11,6 +12,7 @@ mod time_to_live;
 
 pub use condition::Condition;
 pub use consistency::Consistency;
+pub use duration::{MAX_DURATION, parse_duration};
 pub use error_code::{ErrorCode, Outcome};
 pub use key::{Key, MAX_KEY_CHARACTERS};
 pub use keyspace_name::{KeyspaceName, MAX_KEYSPACE_NAME_BYTES};

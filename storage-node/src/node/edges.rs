@@ -297,7 +297,7 @@ fn client_edge(
         contexts: core.contexts,
         phase: phase.subscribe(),
         overload: core.data.overload,
-        request_bytes: RequestBytes::new(limits, core.metrics.requests.clone()),
+        request_bytes: RequestBytes::new(limits, &core.metrics.requests),
         answer_bytes: AnswerBytes::new(limits, core.metrics.requests.clone()),
         limits: limits.clone(),
         clock: Arc::new(core.clock),

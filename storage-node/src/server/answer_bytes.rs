@@ -7,10 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_proto::model::RequestError;
+use annulus_proto::model::{ErrorCode, RequestError};
+use annulus_proto::write_status;
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
+use http::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::headers::is_grpc;
 use crate::config::Limits;
 use crate::telemetry::RequestMetrics;
 
@@ -81,6 +86,37 @@ impl AnswerBytes {
         Some(AnswerRoom {
             _permit: Arc::new(permit),
         })
+    }
+}
+
+/// Limit on the number of answers of some kind that are on their way, for calls that anybody may make.
+#[derive(Debug, Clone)]
+pub(crate) struct AnswerPlaces(Arc<Semaphore>);
+
+impl AnswerPlaces {
+    pub(crate) fn new(places: usize) -> Self {
+        Self(Arc::new(Semaphore::new(places)))
+    }
+
+    /// Answers a request unless all places are taken. Its place is free again once the client has the answer.
+    pub(crate) async fn answer<Answering: Future<Output = Response>>(
+        &self,
+        request: Request,
+        answer: impl FnOnce(Request) -> Answering,
+    ) -> Response {
+        let Ok(place) = self.0.clone().try_acquire_owned() else {
+            let message = "others have yet to take too many such answers; try again later";
+            if !is_grpc(request.headers()) {
+                return (StatusCode::TOO_MANY_REQUESTS, message).into_response();
+            }
+            return write_status(&RequestError::rejected(ErrorCode::Overloaded, message))
+                .into_http();
+        };
+        let mut response = answer(request).await;
+        response.extensions_mut().insert(AnswerRoom {
+            _permit: Arc::new(place),
+        });
+        response
     }
 }
 

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
+use super::answer_bytes::AnswerPlaces;
 use super::client_edge::ClientEdge;
 use super::grpc::KeyValueCalls;
 use super::headers::Marks;
@@ -21,7 +22,13 @@ use super::request_bytes::RequestBytes;
 const KEY_VALUE: &str = "/annulus.kv.v1.KeyValue/";
 
 /// Starts of the paths of the gRPC services that are open to everyone.
-const OPEN: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
+const OPEN: [&str; 2] = ["/grpc.health.", REFLECTION];
+
+/// Start of the paths of gRPC reflection in all its versions.
+pub(super) const REFLECTION: &str = "/grpc.reflection.";
+
+/// Most streams of reflection at a port. Each may hold some hundred KiB of answers.
+const MAX_REFLECTIONS: usize = 64;
 
 /// Most bytes of calls to each of these services in memory. Theirs are small.
 const OPEN_BYTES: usize = 1 << 20;
@@ -34,6 +41,7 @@ pub(crate) struct Served {
     key_value: Option<KeyValueCalls>,
     clients: Option<Arc<OfClients>>,
     callers: Option<Arc<Callers>>,
+    reflections: AnswerPlaces,
 }
 
 struct OfClients {
@@ -77,6 +85,7 @@ impl From<Router> for Served {
             key_value: None,
             clients: None,
             callers: None,
+            reflections: AnswerPlaces::new(MAX_REFLECTIONS),
         }
     }
 }
@@ -129,7 +138,13 @@ impl Served {
             let Ok(response) = key_value.oneshot(request.map(Body::new)).await;
             return response.into_response();
         }
-        let Ok(response) = self.router.oneshot(request).await;
-        response
+        let routed = async |request| {
+            let Ok(response) = self.router.oneshot(request).await;
+            response
+        };
+        if request.uri().path().starts_with(REFLECTION) {
+            return Box::pin(self.reflections.answer(request, routed)).await;
+        }
+        routed(request).await
     }
 }

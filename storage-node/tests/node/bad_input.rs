@@ -467,3 +467,32 @@ async fn a_deadline_of_a_millisecond_is_kept_or_told_apart() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_path_would_ignore_or_choke_on_is_refused() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let http = reqwest::Client::new();
+    let at = |path: &str| format!("http://{}{path}", ring.addresses(0).http);
+    let status = async |request: reqwest::RequestBuilder| request.send().await.unwrap().status();
+    let add = || {
+        http.post(at("/v1/types/id"))
+            .json(&json!({"counter": {"add": 5}}))
+    };
+    assert_eq!(status(add()).await, 200);
+    let made = http.put(at("/v1/keyspaces/kept")).json(&json!({}));
+    assert!(status(made).await.is_success());
+
+    let condition = json!({"if": {"version": 1}});
+    let many: Vec<String> = (0..100).map(|number| format!("p{number}")).collect();
+    for refused in [
+        http.delete(at("/v1/types/id")).json(&condition),
+        http.delete(at("/v1/keyspaces/kept")).json(&condition),
+        add().header("x-annulus-ttl", "1"),
+        http.get(at("/kv/a?timeout=18446744073709551615s1000ms")),
+        http.get(at(&format!("/kv/a?{}", many.join("&")))),
+    ] {
+        assert_eq!(status(refused).await, 400);
+    }
+    assert_eq!(ring.get(0, "/v1/types/id").await.status, 200);
+    assert_eq!(ring.get(0, "/v1/keyspaces/kept").await.status, 200);
+}

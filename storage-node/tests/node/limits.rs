@@ -317,3 +317,45 @@ async fn leave_answers_untaken(window: u32) {
     drop(untaken);
     crate::cluster::until(async || ring.get(0, "/kv/x").await.status == 200).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_leave_only_so_many_answers_untaken_and_keep_no_probe_out() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build_http::<Body>();
+    let ask = async |path: &str| {
+        let call = http::Request::get(format!("http://{}{path}", ring.addresses(0).admin));
+        client
+            .request(call.body(Body::empty()).unwrap())
+            .await
+            .unwrap()
+    };
+    let mut untaken = vec![ask("/metrics").await];
+    while untaken.last().unwrap().status() == 200 {
+        assert!(untaken.len() <= 128, "no end");
+        untaken.push(ask("/metrics").await);
+    }
+    assert_eq!(ask("/livez").await.status(), 200);
+    drop(untaken);
+    crate::cluster::until(async || ask("/metrics").await.status() == 200).await;
+
+    let (address, mut streams) = (ring.addresses(0).grpc, Vec::new());
+    loop {
+        let url =
+            format!("http://{address}/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
+        let call = http::Request::post(url).header("content-type", "application/grpc");
+        let endless = futures::stream::pending::<std::io::Result<Vec<u8>>>();
+        let answer = client
+            .request(call.body(Body::from_stream(endless)).unwrap())
+            .await
+            .unwrap();
+        if answer.headers().contains_key("grpc-status") {
+            break;
+        }
+        streams.push(answer);
+        assert!(streams.len() <= 64, "no end");
+    }
+    assert_eq!(streams.len(), 64);
+}

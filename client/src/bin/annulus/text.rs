@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_causality::{Actor, Context as Clock};
 use annulus_client::{Context, FieldRefused, Key, TimeToLive};
+use annulus_proto::model::{MAX_DURATION, parse_duration};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
@@ -23,10 +24,11 @@ pub(crate) fn key(text: &str) -> Result<Key, FieldRefused> {
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let duration = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string()),
-        Err(_) => humantime::parse_duration(text).map_err(|error| error.to_string()),
+        Err(_) => parse_duration(text),
     };
     match duration {
         Ok(Duration::ZERO) => Err("must be longer than nothing".into()),
+        Ok(duration) if duration > MAX_DURATION => Err("must be a hundred years at most".into()),
         Ok(duration) => Ok(duration),
         Err(error) => Err(format!("{error}; write it as 500ms, 2s or 1m")),
     }

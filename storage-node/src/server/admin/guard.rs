@@ -18,7 +18,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::status::StatusSource;
+use crate::server::answer_bytes::AnswerPlaces;
 use crate::server::request_bytes::RequestBytes;
+use crate::server::served::REFLECTION;
 
 /// Paths open to everyone: they change nothing, and show no key.
 const OPEN: [&str; 8] = [
@@ -32,8 +34,8 @@ const OPEN: [&str; 8] = [
     "/annulus.admin.v1.Admin/GetMoves",
 ];
 
-/// Start of the paths of gRPC reflection in all its versions, which are also open to everyone.
-const REFLECTION: &str = "/grpc.reflection.";
+/// Paths of the kubelet's probes. Their answers are small, and nobody must keep it out.
+const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// Paths only for the operator in any case. Clients reach keyspaces through another port, where their rights are
 /// checked.
@@ -59,6 +61,8 @@ pub(super) struct Guard {
     pub(super) copies: RequestBytes,
     /// The same for all other requests.
     pub(super) others: RequestBytes,
+    /// Limit on the answers at paths that are open to everyone.
+    pub(super) open: AnswerPlaces,
 }
 
 /// Who makes a request that is allowed.
@@ -100,7 +104,14 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
     } else {
         &guard.others
     };
+    let needs_place = OPEN.contains(&path) && !PROBES.contains(&path);
     let (request, _held) = bytes.count(request);
+    if needs_place {
+        return guard
+            .open
+            .answer(request, |request| next.run(request))
+            .await;
+    }
     next.run(request).await
 }
 

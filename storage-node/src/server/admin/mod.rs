@@ -24,6 +24,7 @@ use self::copies::{CopiesService, MAX_STATES_BYTES};
 use self::guard::Guard;
 use self::service::AdminService;
 pub(crate) use self::status::{Sources, StatusSource};
+use super::answer_bytes::AnswerPlaces;
 use super::grpc::KeyspacesService;
 use super::request_bytes::RequestBytes;
 use super::{reflection, unserved};
@@ -42,6 +43,9 @@ const MAX_COPIES_BYTES: usize = 2 * MAX_STATES_BYTES;
 /// Most bytes of all other requests in memory. In clusters without certificates, nobody knows which of them are the
 /// operator's, so they have room of their own beside those of restores.
 const MAX_OTHER_BYTES: usize = 4 * MAX_REQUEST_BYTES;
+
+/// Most answers with metrics, a status or the placement that are on their way to others than the operator.
+const MAX_OPEN_ANSWERS: usize = 128;
 
 /// Shortest timeout for the arrival of a request with copies. A restore sends a dozen large ones at a time, also over
 /// slow lines, and waits as long for each answer.
@@ -78,8 +82,9 @@ pub(crate) fn router(
     };
     let guard = Guard {
         certificates: status.certificates().cloned(),
-        copies: RequestBytes::new(&of_copies, metrics.requests.clone()),
-        others: RequestBytes::new(limits, metrics.requests.clone()).apart(MAX_OTHER_BYTES),
+        copies: RequestBytes::new(&of_copies, &metrics.requests),
+        others: RequestBytes::new(limits, &metrics.requests).apart(MAX_OTHER_BYTES),
+        open: AnswerPlaces::new(MAX_OPEN_ANSWERS),
         status: status.clone(),
     };
     let router = grpc

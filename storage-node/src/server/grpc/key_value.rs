@@ -8,6 +8,7 @@ use annulus_proto::kv::v1::key_value_server::KeyValue;
 use annulus_proto::model::{FieldRefused, Key, RequestError};
 use annulus_proto::write_status;
 use futures::stream::BoxStream;
+use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -78,10 +79,15 @@ impl KeyValue for KeyValueService {
         call: Request<pb::ListKeysRequest>,
     ) -> Result<Response<pb::ListKeysResponse>, Status> {
         let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = list(&self.edge(&call), call.into_inner(), timeout).await;
-        answer
-            .map(Response::new)
-            .map_err(|error| write_status(&error))
+        let edge = self.edge(&call);
+        let answer = list(&edge, call.into_inner(), timeout).await;
+        let answer = answer.map_err(|error| write_status(&error))?;
+        let room = edge.room(answer.encoded_len());
+        let mut response = Response::new(answer);
+        response
+            .extensions_mut()
+            .insert(room.map_err(|error| write_status(&error))?);
+        Ok(response)
     }
 
     type BatchStream = BoxStream<'static, Result<pb::BatchResponse, Status>>;

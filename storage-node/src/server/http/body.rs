@@ -22,6 +22,16 @@ pub(super) fn limit_bytes(max_value_bytes: usize) -> usize {
     max_value_bytes.div_ceil(3) * 4 + BESIDE_VALUE_BYTES
 }
 
+/// Refuses a delete that has a body: a condition in it would not be kept.
+pub(super) async fn refuse_any(body: Body, deadline: Instant) -> Result<(), RequestError> {
+    let body = read(body, 64 << 10, deadline).await?;
+    if matches!(body.trim_ascii(), b"" | b"{}") {
+        return Ok(());
+    }
+    let reason = "this delete takes none, and no condition; nothing was deleted";
+    Err(FieldRefused::invalid("body", reason).into())
+}
+
 /// Reads a body of at most `limit` bytes that arrives by `deadline`. If this fails, nothing was changed.
 pub(super) async fn read(
     body: Body,

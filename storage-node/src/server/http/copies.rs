@@ -8,7 +8,7 @@ use annulus_cluster::coordinator::KeyCopy;
 use annulus_proto::model::{FieldRefused, RequestError};
 use axum::Extension;
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
@@ -16,7 +16,6 @@ use serde::Serialize;
 
 use super::cluster::Known;
 use super::error::HttpError;
-use super::json::JsonLine;
 use super::ring;
 use crate::server::client_edge::ClientEdge;
 
@@ -143,5 +142,5 @@ pub(super) async fn get(
         owners: owners.map(|copy| Owner::of(copy, merged)).collect(),
         ancestors,
     };
-    Ok(JsonLine(body).into_response())
+    Ok(super::counted(&edge, &body)?)
 }

@@ -60,6 +60,11 @@ pub(super) fn refuse(form: Option<Form>, method: &Method, headers: &HeaderMap) -
             "{condition}: conditions are not taken from headers; {instead}"
         )));
     }
+    let of_values = ["x-annulus-ttl", "x-annulus-context"].into_iter();
+    let mut unread = of_values.filter(|_| matches!(form, None | Some(Form::Types)));
+    if let Some(name) = unread.find(|name| headers.contains_key(*name)) {
+        return Some(refused(&format!("{name}: has no meaning at this path")));
+    }
     if headers.contains_key(CONTENT_RANGE) {
         return Some(refused(
             "content-range: a value can only be written as a whole",

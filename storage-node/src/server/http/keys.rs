@@ -6,13 +6,12 @@ use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::{Cursor, List};
 use annulus_proto::model::{Consistency, FieldRefused, Key, KeyspaceName, RequestError};
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
 use serde::Serialize;
 
-use super::json::JsonLine;
 use super::query;
 use crate::server::client_edge::ClientEdge;
 use crate::server::listing::Page;
@@ -59,7 +58,7 @@ pub(super) async fn list(
     };
     let listed = edge.list(admitted, &keyspace, list).await?;
     let next = listed.next.map(Cursor::text);
-    Ok(JsonLine(body(&listed.keys, next)).into_response())
+    super::counted(&edge, &body(&listed.keys, next))
 }
 
 fn parse(uri: &Uri) -> Result<Parameters, FieldRefused> {

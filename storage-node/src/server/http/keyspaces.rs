@@ -67,7 +67,7 @@ pub(super) async fn answer(
         (Ok(None), _) => return unknown_method(&method, "GET, HEAD"),
         (Ok(Some(name)), &Method::GET | &Method::HEAD) => show(&edge, &name, request.uri()),
         (Ok(Some(name)), &Method::PUT | &Method::PATCH) => write(&edge, name, request).await,
-        (Ok(Some(name)), &Method::DELETE) => delete(&edge, name, request.uri()).await,
+        (Ok(Some(name)), &Method::DELETE) => delete(&edge, name, request).await,
         _ => return unknown_method(&method, "GET, HEAD, PUT, PATCH, DELETE"),
     };
     answer.unwrap_or_else(|error| HttpError(error).into_response())
@@ -130,11 +130,13 @@ async fn write(
 async fn delete(
     edge: &ClientEdge,
     name: KeyspaceName,
-    uri: &Uri,
+    request: Request,
 ) -> Result<Response, RequestError> {
-    let _admitted = edge.admit()?;
+    let admitted = edge.admit()?;
     edge.may(&name, Right::Write)?;
-    let deadline = edge.agreement().deadline(query::timeout(uri)?);
+    let timeout = query::timeout(request.uri())?;
+    body::refuse_any(request.into_body(), edge.body_deadline(&admitted, timeout)).await?;
+    let deadline = edge.agreement().deadline(timeout);
     let manager = String::new();
     edge.change(&Change::Delete { name, manager }, deadline)
         .await?;

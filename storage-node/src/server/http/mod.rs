@@ -142,6 +142,16 @@ async fn list(
     listed.unwrap_or_else(|error| HttpError(error).into_response())
 }
 
+/// Returns a JSON answer whose bytes count as in memory until the client has it.
+fn counted(edge: &ClientEdge, body: &impl serde::Serialize) -> Result<Response, RequestError> {
+    let text = json::line(body);
+    let room = edge.room(text.len())?;
+    Ok(held(
+        ([(http::header::CONTENT_TYPE, raw::JSON)], text).into_response(),
+        room,
+    ))
+}
+
 /// Attaches the reserved memory to an answer, until the client has it.
 fn held(mut response: Response, room: AnswerRoom) -> Response {
     response.extensions_mut().insert(room);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use annulus_proto::model::parse_duration;
 use annulus_proto::model::{Consistency, FieldRefused};
 use axum::extract::Query;
 use http::{Method, Uri};
@@ -82,10 +83,17 @@ pub(super) fn timeout_and_others(uri: &Uri) -> Result<(Option<Duration>, Pairs),
     Ok((timeout, others))
 }
 
+/// Most parameters of a query; no path has as many.
+const MAX_PARAMETERS: usize = 16;
+
 /// Returns the names and values of the query. A name that occurs twice is refused.
 pub(super) fn pairs(uri: &Uri) -> Result<Pairs, FieldRefused> {
     let Query(pairs) = Query::<Pairs>::try_from_uri(uri)
         .map_err(|error| FieldRefused::invalid("query", error.body_text()))?;
+    if pairs.len() > MAX_PARAMETERS {
+        let reason = format!("has more than {MAX_PARAMETERS} parameters");
+        return Err(FieldRefused::invalid("query", reason));
+    }
     let is_twice = |at: usize| pairs[..at].iter().any(|(name, _)| *name == pairs[at].0);
     if let Some(at) = (0..pairs.len()).find(|at| is_twice(*at)) {
         let reason = format!("{:?} is there twice", shorten(&pairs[at].0));
@@ -107,7 +115,7 @@ pub(super) fn unknown(name: &str, names: &str) -> FieldRefused {
 
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, FieldRefused> {
     let seconds = text.parse().map(Duration::from_secs);
-    match seconds.or_else(|_| humantime::parse_duration(text)) {
+    match seconds.or_else(|_| parse_duration(text)) {
         Ok(timeout) if !timeout.is_zero() => Ok(timeout),
         _ => Err(FieldRefused::invalid(
             "timeout",

@@ -144,8 +144,12 @@ async fn delete(
     target: Target,
     request: Request,
 ) -> Result<Response, RequestError> {
-    let (head, _) = request.into_parts();
+    let (head, content) = request.into_parts();
     let call = Call::read(edge, target, &head).await?;
+    let deadline = call
+        .edge
+        .body_deadline(&call.admitted, call.parameters.timeout);
+    body::refuse_any(content, deadline).await?;
     let step = Step::delete(call.key.clone());
     match call.update(vec![step]).await? {
         Updated::Done(_) => Ok(StatusCode::NO_CONTENT.into_response()),
