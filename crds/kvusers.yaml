@@ -77,6 +77,7 @@ spec:
                 description: |-
                   Another number makes another password and certificate. Those of the number before count as well, so that applications can change
                   over; after a leak, count up by two.
+                maximum: 4294967295.0
                 minimum: 0.0
                 type: integer
               serviceAccounts:

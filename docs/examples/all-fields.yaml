@@ -47,6 +47,13 @@ spec:
       addresses: ["orders.ams.example:9606"]
       authority: |                  # ca.crt of the ConfigMap orders-authority there
         -----BEGIN CERTIFICATE-----
+        MIIBODCB66ADAgECAhRL8p6TTGVMT8R2SDAwBDbkWNGFyDAFBgMrZXAwEjEQMA4G
+        A1UEAwwHZXhhbXBsZTAeFw0yNjEyMjcyMDQzNDJaFw0zNjEyMjQyMDQzNDJaMBIx
+        EDAOBgNVBAMMB2V4YW1wbGUwKjAFBgMrZXADIQCy6WilwWb6k2fy5Q8TiN9in7Ut
+        pwdVAFxvmWk0vGMXXaNTMFEwHQYDVR0OBBYEFATtVA8nh/VxX0O1yzvH6UqJikeg
+        MB8GA1UdIwQYMBaAFATtVA8nh/VxX0O1yzvH6UqJikegMA8GA1UdEwEB/wQFMAMB
+        Af8wBQYDK2VwA0EAgT/TO3GStq11ecvGD+xnBeZh3UzseAMytgUt8EuRKUosJDEy
+        NuN1yWPR+K3ioN0d7JN9EnINv5vrdqTrsKIqBw==
         -----END CERTIFICATE-----
     service:
       type: LoadBalancer

@@ -329,6 +329,11 @@ pub(crate) fn authorities(pem: &[u8]) -> Result<RootCertStore, CertificateError>
     Ok(authorities)
 }
 
+/// Returns whether a text has the certificates of one or more authorities, as PEM.
+pub fn are_authorities(pem: &str) -> bool {
+    authorities(pem.as_bytes()).is_ok()
+}
+
 fn certificates(
     file: &'static str,
     pem: &[u8],

@@ -32,7 +32,9 @@ pub use authority::{Authority, IssueError, Issued, Lifetime, Subject};
 pub use certificates::{
     BetweenSites, Certificates, ClientCertificate, Held, Shown, SiteCertificates,
 };
-pub use credentials::{Accepted, Acceptor, Caller, CertificateError, Credentials, Pem};
+pub use credentials::{
+    Accepted, Acceptor, Caller, CertificateError, Credentials, Pem, are_authorities,
+};
 pub use dialer::{Dialer, Target};
 pub use followed::{Files, Followed, InFiles};
 pub use gathering::Gathering;

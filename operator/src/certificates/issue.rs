@@ -35,7 +35,8 @@ impl Issue {
                 "require" => Stage::Require,
                 _ => return None,
             },
-            rung: rung.parse().ok()?,
+            // Nodes report what their Secrets say, which others can change; counting on from it must not overflow.
+            rung: rung.parse::<u16>().ok()?.into(),
             lineage: lineage.to_owned(),
             at: Timestamp::from_second(at.parse().ok()?).ok()?,
             clients: match parts.next()? {
@@ -86,6 +87,7 @@ mod tests {
             "talk.4.0707.1.accept",
             "speak.x.0707.1.accept",
             "speak.4.0707.x.accept",
+            "speak.4294967295.0707.1.accept",
         ] {
             assert_eq!(Issue::parse(text), None, "{text}");
         }

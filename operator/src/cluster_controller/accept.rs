@@ -36,8 +36,12 @@ enum Part {
     PodTemplate,
     /// The field `inheritedMetadata`.
     Marks,
-    /// The field `sites`, and `tls` beside sites that were accepted: other sites know nodes by certificates.
+    /// The field `sites`.
     Sites,
+    /// The field `sites`, and `tls` beside sites that were accepted: other sites know nodes by certificates.
+    SitesAndTls,
+    /// The field `traces`.
+    Traces,
     /// The field `tls`.
     Tls,
     /// The annotation that names destroyed disks.
@@ -94,7 +98,9 @@ fn part_of(invalid: &InvalidSpec) -> Part {
             "replaceAfter" => Part::ReplaceAfter,
             DESTROYED_ANNOTATION => Part::Destroyed,
             "inheritedMetadata" => Part::Marks,
-            "tls.nodes" => Part::Sites,
+            "tls.nodes" => Part::SitesAndTls,
+            "traces.endpoint" => Part::Traces,
+            field if field.starts_with("sites.") => Part::Sites,
             "tls.clients" => Part::Tls,
             field if field.starts_with("podTemplate") => Part::PodTemplate,
             _ => Part::Rebalance,
@@ -126,7 +132,9 @@ fn go_back(part: Part, cluster: &mut KVCluster, last: Option<&KVClusterSpec>) ->
         Part::Consistency => spec.consistency = before.consistency,
         Part::Marks => spec.inherited_metadata = before.inherited_metadata,
         Part::Tls => spec.tls = before.tls,
-        Part::Sites => {
+        Part::Traces => spec.traces = before.traces,
+        Part::Sites => spec.sites = before.sites,
+        Part::SitesAndTls => {
             if before.sites.is_some() {
                 spec.tls = before.tls;
             }
@@ -238,6 +246,21 @@ mod tests {
             assert_eq!(accepted.cluster.tls.spelt_out(), tls);
             assert_eq!(accepted.refused.len(), 1);
         }
+    }
+
+    #[test]
+    fn a_wrong_home_or_collector_holds_up_no_other_part() {
+        let mut cluster =
+            cluster(|spec| spec.tls = serde_json::from_value(json!({"nodes": "Required"})).ok());
+        let homes = json!([{"keyspace": "locks", "site": "nowhere", "address": "a:1"}]);
+        cluster.spec.sites =
+            serde_json::from_value(json!({"name": "fra", "others": [], "homes": homes})).ok();
+        cluster.spec.traces =
+            serde_json::from_value(json!({"endpoint": "http://[1:2:3:4:5:6:7:8:9:1]:1"})).ok();
+        cluster.spec.image = Some("node:2".into());
+        let accepted = accepted(&cluster);
+        assert_eq!(accepted.cluster.image.as_deref(), Some("node:2"));
+        assert_eq!(accepted.refused.len(), 2);
     }
 
     #[test]

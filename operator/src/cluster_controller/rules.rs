@@ -41,7 +41,8 @@ fn smallest(levels: &[[&str; 2]], factors: [u8; 2]) -> Rules {
         };
         let majority = factor / 2 + 1;
         let asked = levels.iter().map(|level| level.map(quorum));
-        let overlapping = asked.filter(|[read, write]| read + write > factor);
+        let overlapping =
+            asked.filter(|[read, write]| u16::from(*read) + u16::from(*write) > factor.into());
         for [read, write] in overlapping.chain([[majority; 2]]) {
             rules.read_min = rules.read_min.min(read);
             rules.write_min = rules.write_min.min(write);
@@ -63,6 +64,11 @@ mod tests {
     fn promises_rest_on_the_smaller_quorum_of_both_numbers_of_copies() {
         let majorities = [["quorum", "quorum"]];
         assert_eq!(of(&majorities, [3, 3]), (2, 2));
+        assert_eq!(
+            of(&majorities, [255, 3]),
+            (2, 2),
+            "as many as a ring may say"
+        );
         assert_eq!(of(&majorities, [5, 3]), (2, 2), "three copies to be");
         assert_eq!(of(&[["one", "one"]], [3, 3]), (2, 2), "promises nothing");
     }

@@ -2,6 +2,7 @@
 //! which the others reach it.
 
 use annulus_proto::model::KeyspaceName;
+use annulus_tls::are_authorities;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::Api;
 use kube::runtime::reflector::ObjectRef;
@@ -34,8 +35,39 @@ pub(super) fn valid_sites(
             expected: "Optional or Required beside spec.sites: other sites know nodes by certificates",
         });
     }
+    sites.map(check_others).transpose()?;
     sites.map(check_homes).transpose()?;
     Ok(sites.cloned())
+}
+
+/// Checks what nodes would refuse to start with.
+fn check_others(sites: &Sites) -> Result<(), InvalidSpec> {
+    let refuse = |field, value: &str, expected| {
+        let value = value.to_owned();
+        Err(InvalidSpec::Text {
+            field,
+            value,
+            expected,
+        })
+    };
+    if let Some(name) = sites
+        .keyspaces
+        .iter()
+        .find(|it| KeyspaceName::new(it).is_err())
+    {
+        return refuse("sites.keyspaces", name, "the name of one keyspace");
+    }
+    for other in &sites.others {
+        if other.name == sites.name {
+            return refuse("sites.others", &other.name, "another site than this one");
+        }
+        if !are_authorities(&other.authority) {
+            let expected =
+                "a site whose authority is PEM with its line breaks, as in its ConfigMap";
+            return refuse("sites.others", &other.name, expected);
+        }
+    }
+    Ok(())
 }
 
 /// Checks that each keyspace with a home has one, at a site that is named, and is not shared.
@@ -96,6 +128,9 @@ pub(super) async fn apply_sites<N>(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use annulus_tls::{Authority, Lifetime};
     use serde_json::json;
 
     use super::*;
@@ -103,12 +138,33 @@ mod tests {
     use crate::cluster_controller::validate::validate;
     use crate::fixtures;
 
+    fn authority() -> String {
+        let (from, until) = (Duration::ZERO, Duration::from_secs(1));
+        Authority::make("ams", Lifetime { from, until })
+            .unwrap()
+            .1
+            .certificate
+    }
+
+    #[test]
+    fn what_would_keep_nodes_from_starting_is_refused() {
+        let is_accepted = |name: &str, authority: String, keyspace: &str| {
+            let others = json!([{"name": name, "addresses": ["a:1"], "authority": authority}]);
+            let sites = json!({"name": "fra", "keyspaces": [keyspace], "others": others});
+            check_others(&serde_json::from_value(sites).unwrap()).is_ok()
+        };
+        assert!(is_accepted("ams", authority(), "kv"));
+        assert!(!is_accepted("fra", authority(), "kv"));
+        assert!(!is_accepted("ams", authority().replace('\n', " "), "kv"));
+        assert!(!is_accepted("ams", authority(), "session-*"));
+    }
+
     #[test]
     fn nodes_are_told_of_other_sites_once_they_have_certificates() {
         let mut cluster = fixtures::cluster(3);
         let sites = json!({
             "name": "fra",
-            "others": [{"name": "ams", "addresses": ["ams.example:9606"], "authority": "PEM"}],
+            "others": [{"name": "ams", "addresses": ["ams.example:9606"], "authority": authority()}],
         });
         cluster.spec.sites = serde_json::from_value(sites).unwrap();
         let refused = validate(&cluster, &fixtures::defaults()).unwrap_err();

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 /// Parses a number of bytes, such as `50Mi` or `1.5G`.
 pub(super) fn bytes(text: &str) -> Option<u64> {
+    // The API server writes a size such as `1.2Ti`, which is no whole number of bytes, in thousandths.
+    if let Some(thousandths) = text.strip_suffix('m') {
+        let bytes = u64::try_from(thousandths.parse::<u128>().ok()? / 1000).ok();
+        return bytes.filter(|bytes| *bytes > 0);
+    }
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit: u64 = match &text[digits.len()..] {
         "" => 1,
@@ -65,6 +70,7 @@ mod tests {
         assert_eq!(bytes("1.5G"), Some(1_500_000_000));
         assert_eq!(bytes("0.5Ki"), Some(512));
         assert_eq!(bytes("7"), Some(7));
+        assert_eq!(bytes("1319413953331200m"), bytes("1.2Ti"));
         for wrong in ["", "Mi", "1.Mi", "-1", "5 M", "5m", "99999999999Ti", "ä"] {
             assert_eq!(bytes(wrong), None, "{wrong:?}");
         }

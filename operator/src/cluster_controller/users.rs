@@ -245,6 +245,12 @@ async fn tell<N: NodeClient>(
         .filter_map(|name| async move { name })
         .collect()
         .await;
+    // A user's Secret makes clients use TLS, which these nodes don't speak yet.
+    let plain = world
+        .nodes
+        .iter()
+        .filter(|(_, view)| view.serves() && !view.is_certified());
+    unaware.extend(plain.map(|(name, _)| name.clone()));
     if !world.nodes.values().any(NodeView::serves) {
         unaware.push("any node".to_owned());
     }

@@ -248,7 +248,7 @@ pub(crate) fn validate(
         tls,
         is_certified: false,
         backup: spec.backup.clone(),
-        traces: spec.traces.clone(),
+        traces: spec.traces.as_ref().map(valid_traces).transpose()?,
         redis: spec.redis.clone(),
         replication_factor,
         partitions,
@@ -279,6 +279,17 @@ fn rate(text: &str) -> Result<u64, InvalidSpec> {
         value: text.to_owned(),
         expected: "bytes above 0, such as 50Mi",
     })
+}
+
+fn valid_traces(traces: &Traces) -> Result<Traces, InvalidSpec> {
+    let parsed = traces.endpoint.parse::<http::Uri>();
+    parsed
+        .map(|_| traces.clone())
+        .map_err(|_| InvalidSpec::Text {
+            field: "traces.endpoint",
+            value: traces.endpoint.clone(),
+            expected: "an address such as http://collector:4317",
+        })
 }
 
 fn destroyed(cluster: &KVCluster) -> Result<BTreeSet<NodeId>, InvalidSpec> {

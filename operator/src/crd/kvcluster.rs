@@ -293,11 +293,11 @@ impl ImagePullPolicy {
 #[serde(default)]
 pub struct Consistency {
     /// Copies that must answer a read: `one`, `quorum`, `all`, `local_quorum`, or a number.
-    #[serde(deserialize_with = "name_or_number")]
+    #[serde(deserialize_with = "level_or_quorum")]
     #[schemars(schema_with = "copies")]
     pub read: String,
     /// Copies that must have stored a write before it is acknowledged; values as for `read`.
-    #[serde(deserialize_with = "name_or_number")]
+    #[serde(deserialize_with = "level_or_quorum")]
     #[schemars(schema_with = "copies")]
     pub write: String,
 }
@@ -484,14 +484,19 @@ pub(super) fn copies(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Reads `2` as `"2"`.
+/// Reads `2` as `"2"`. The API server stores a `null`, and one object that can't be read would end the watch of all.
 pub(super) fn name_or_number<'de, D: Deserializer<'de>>(
     deserializer: D,
-) -> Result<String, D::Error> {
-    IntOrString::deserialize(deserializer).map(|value| match value {
+) -> Result<Option<String>, D::Error> {
+    let value = Option::<IntOrString>::deserialize(deserializer)?;
+    Ok(value.map(|value| match value {
         IntOrString::Int(number) => number.to_string(),
         IntOrString::String(name) => name,
-    })
+    }))
+}
+
+fn level_or_quorum<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Ok(name_or_number(deserializer)?.unwrap_or_else(|| "quorum".to_owned()))
 }
 
 /// A map of quantities; the type's own schema would bring a page of text each time.

@@ -10,7 +10,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::crd::kvcluster::{copies, name_or_number};
 
@@ -92,7 +92,7 @@ pub struct KVKeyspaceSpec {
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
-        deserialize_with = "given"
+        deserialize_with = "name_or_number"
     )]
     #[schemars(schema_with = "copies")]
     pub read: Option<String>,
@@ -101,7 +101,7 @@ pub struct KVKeyspaceSpec {
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
-        deserialize_with = "given"
+        deserialize_with = "name_or_number"
     )]
     #[schemars(schema_with = "copies")]
     pub write: Option<String>,
@@ -211,8 +211,4 @@ pub struct KVKeyspaceStatus {
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-}
-
-fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    name_or_number(deserializer).map(Some)
 }

@@ -49,6 +49,7 @@ pub struct KVUserSpec {
     /// Another number makes another password and certificate. Those of the number before count as well, so that applications can change
     /// over; after a leak, count up by two.
     #[serde(default)]
+    #[schemars(range(max = u32::MAX))]
     pub rotation: u32,
 }
 

@@ -387,3 +387,53 @@ fn what_the_keys_of_a_keyspace_depend_on_is_immutable() {
     let changed = json!({"cluster": "orders", "conflict": "lww", "defaultTtlSeconds": 60});
     validate_cel_update(&keyspace(changed), &old).unwrap();
 }
+
+/// Returns the value that a test wants for a schema; `None`: any will do.
+type Choose<'a> = &'a dyn Fn(&Value) -> Option<Value>;
+
+/// Returns the smallest value that a schema accepts, with all properties. `choose` may put another in its place.
+fn filled(schema: &Value, choose: Choose<'_>) -> Value {
+    let properties = || schema["properties"].as_object().into_iter().flatten();
+    let given = choose(schema).or_else(|| schema["enum"].get(0).cloned());
+    given.unwrap_or_else(|| match schema["type"].as_str() {
+        Some("object") => properties()
+            .map(|(name, it)| (name.clone(), filled(it, choose)))
+            .collect(),
+        Some("array") => json!([filled(&schema["items"], choose)]),
+        Some("integer") => json!(1),
+        Some("boolean") => json!(true),
+        _ => json!("1"),
+    })
+}
+
+/// A list is read as a whole, so one object that can't be read would hide all others from the operator.
+#[test]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the limits are whole numbers"
+)]
+fn what_the_api_server_stores_of_a_spec_can_be_read() {
+    let nulls =
+        |it: &Value| (it["nullable"] == true && it["properties"].is_null()).then_some(Value::Null);
+    let largest = |it: &Value| {
+        let of_format = if it["format"] == "int32" {
+            i32::MAX.into()
+        } else {
+            i64::MAX
+        };
+        let largest = it["maximum"].as_f64().map_or(of_format, |most| most as i64);
+        (it["type"] == "integer").then(|| json!(largest))
+    };
+    let choices: [Choose<'_>; 2] = [&nulls, &largest];
+    for choose in choices {
+        let spec = |file| {
+            filled(
+                &schema(file)["schema"]["openAPIV3Schema"]["properties"]["spec"],
+                choose,
+            )
+        };
+        serde_json::from_value::<KVClusterSpec>(spec("kvclusters.yaml")).unwrap();
+        serde_json::from_value::<kvkeyspace::KVKeyspaceSpec>(spec("kvkeyspaces.yaml")).unwrap();
+        serde_json::from_value::<kvuser::KVUserSpec>(spec("kvusers.yaml")).unwrap();
+    }
+}

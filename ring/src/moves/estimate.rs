@@ -51,15 +51,17 @@ pub fn estimate(
         let Some(add) = mv.add else { continue };
         let bytes = bytes_of(mv.partition);
         for source in sources(placement, mv, write_min) {
-            estimate.bytes += bytes;
-            estimate.per_node.entry(add).or_default().incoming += bytes;
-            estimate.per_node.entry(source).or_default().outgoing += bytes;
+            // The sizes are what nodes report, which may be any number.
+            let count = |sum: &mut u64| *sum = sum.saturating_add(bytes);
+            count(&mut estimate.bytes);
+            count(&mut estimate.per_node.entry(add).or_default().incoming);
+            count(&mut estimate.per_node.entry(source).or_default().outgoing);
         }
     }
     let loads = estimate.per_node.values();
     let busiest = loads.map(|load| load.incoming.max(load.outgoing)).max();
     let seconds = busiest.unwrap_or(0) as f64 / bytes_per_second.get() as f64;
-    estimate.duration = Duration::from_secs_f64(seconds);
+    estimate.duration = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     estimate
 }
 

@@ -290,3 +290,18 @@ async fn a_service_account_is_the_oldest_user_that_names_it() {
     let status = lab.user("newer").status.unwrap();
     assert!(!status.ready && status.problem.unwrap().contains("KVUser older"));
 }
+
+#[tokio::test]
+async fn a_user_gets_no_secret_while_nodes_speak_no_tls() {
+    let lab = Lab::new(3);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| {
+        cluster.spec.rollout = serde_json::from_value(json!({"paused": true})).unwrap();
+        let tls = json!({"nodes": "Optional", "clients": "Optional"});
+        cluster.spec.tls = serde_json::from_value(tls).unwrap();
+    });
+    lab.write_user("checkout", 0);
+    lab.run_often().await;
+    assert_eq!(lab.environment("checkout"), None);
+    assert!(!lab.user("checkout").status.unwrap().ready);
+}
