@@ -40,6 +40,14 @@ impl Catalogue {
                     catalogue.unreadable.push((id, why));
                 }
                 Some(Ok(file)) => match Manifest::read(&path, &file.content) {
+                    // Backups are sorted by their folders, but read and removed by their own names.
+                    Ok(manifest) if manifest.id != id => {
+                        let why = format!(
+                            "{path} belongs to the backup {}: give the folder that name, or move it out of this place",
+                            manifest.id
+                        );
+                        catalogue.unreadable.push((id, why));
+                    }
                     Ok(manifest) => catalogue.backups.push(Manifest {
                         key: file.fingerprint(),
                         ..manifest
@@ -56,13 +64,16 @@ impl Catalogue {
         self.backups.iter().map(|manifest| manifest.id.as_str())
     }
 
-    /// Returns the names of earlier backups whose pages may be reused: the cluster's last backup and those that were
-    /// begun after it.
-    pub(crate) fn before(&self, cluster: Uuid) -> Vec<String> {
-        let last = self.of(cluster).next().map(|manifest| &manifest.id);
-        let newer = |id: &&String| last.is_none_or(|last| *id > last);
+    /// Returns the names of earlier backups whose pages may be reused: the cluster's last backup, with its manifest, and
+    /// those that were begun after it.
+    pub(crate) fn before(&self, cluster: Uuid) -> Vec<(&str, Option<&Manifest>)> {
+        let last = self.of(cluster).next();
+        let newer = |id: &&String| last.is_none_or(|last| **id > last.id);
         let unfinished = self.unfinished.iter().filter(newer).take(MOST_UNFINISHED);
-        unfinished.chain(last).cloned().collect()
+        let unfinished = unfinished.map(|id| (id.as_str(), None));
+        unfinished
+            .chain(last.map(|last| (last.id.as_str(), Some(last))))
+            .collect()
     }
 
     /// Returns when the newest of a cluster's backups with this key began that was read back, in milliseconds since 1970.
@@ -97,8 +108,12 @@ mod tests {
     #[test]
     fn an_interrupted_backup_is_gone_on_with() {
         let there = catalogue(&[("t5", 1), ("t2", 2)], &["t9", "t7", "t3", "t1"]);
-        assert_eq!(there.before(Uuid::from_u128(1)), ["t9", "t7", "t5"]);
-        assert_eq!(there.before(Uuid::from_u128(2)), ["t9", "t7", "t3", "t2"]);
-        assert_eq!(there.before(Uuid::from_u128(3)), ["t9", "t7", "t3"]);
+        let before = |cluster| {
+            let before = there.before(Uuid::from_u128(cluster));
+            before.into_iter().map(|(id, _)| id).collect::<Vec<_>>()
+        };
+        assert_eq!(before(1), ["t9", "t7", "t5"]);
+        assert_eq!(before(2), ["t9", "t7", "t3", "t2"]);
+        assert_eq!(before(3), ["t9", "t7", "t3"]);
     }
 }

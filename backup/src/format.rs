@@ -189,6 +189,11 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// Returns whether this is the content of a partition's list, as it was written.
+    pub(crate) fn has_list(&self, partition: usize, content: &[u8]) -> bool {
+        self.lists.get(partition) == Some(&ObjectName::of(content))
+    }
+
     /// Returns the number of keys that had a value, over all keyspaces.
     pub fn all_keys(&self) -> u64 {
         self.keys.values().sum()

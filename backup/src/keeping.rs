@@ -76,7 +76,8 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
     for manifest in &catalogue.backups {
         for partition in 0..manifest.lists.len() {
             let path = PartitionList::path(&manifest.id, partition);
-            let Some(Ok(file)) = store.get(&path).await? else {
+            let file = store.get(&path).await?.and_then(Result::ok);
+            let Some(file) = file.filter(|file| manifest.has_list(partition, &file.content)) else {
                 bail!(
                     "no objects are removed, for nobody knows which are in use: {path} is gone or damaged"
                 );
@@ -194,5 +195,40 @@ mod tests {
         assert!(is_there(&shared).await && is_there(&new).await);
         let left = Catalogue::read(&store).await.unwrap();
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn a_copy_of_a_backup_under_another_name_pushes_out_nothing() {
+        let store = Store::at(&Memory::default());
+        put_backup(&store, "t1", &[]).await;
+        put_backup(&store, "t2", &[]).await;
+        let copy = store
+            .get(&Manifest::path("t1"))
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
+        store.put(&Manifest::path("x"), copy.content).await.unwrap();
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        assert_eq!(removed.ids, ["t1"]);
+        let problem = removed.problem.unwrap().to_string();
+        assert!(problem.contains("belongs to the backup t1"), "{problem}");
+    }
+
+    #[tokio::test]
+    async fn no_object_is_removed_by_a_damaged_list() {
+        let memory = Memory::default();
+        let store = Store::at(&memory);
+        let used = put_object(&store, "used").await;
+        put_backup(&store, "t1", &[&used]).await;
+        let path = PartitionList::path("t1", 0);
+        let list = store.get(&path).await.unwrap().unwrap().unwrap().content;
+        let other = String::from(ObjectName::of(b"other"));
+        let damaged = String::from_utf8_lossy(&list).replace(&String::from(used.name), &other);
+        store.put(&path, damaged.into()).await.unwrap();
+        memory.age(2 * SETTLED);
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        assert!(removed.problem.is_some());
+        assert!(store.get(&used.name.path()).await.unwrap().is_some());
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::collections::{Collection, Spread};
-use crate::format::{self, FORMAT, Object, ObjectName, Page, PartitionList};
+use crate::format::{self, FORMAT, Manifest, Object, ObjectName, Page, PartitionList};
 use crate::merging::Merging;
 use crate::mistake::Mistake;
 use crate::nodes::{Held, Nodes};
@@ -35,8 +35,8 @@ pub(crate) struct Copying<'a> {
     pub(crate) began_ms: u64,
     /// Internal names of the `strong` keyspaces.
     pub(crate) strong: BTreeSet<String>,
-    /// Names of earlier backups, the newest first; their pages may be reused.
-    pub(crate) earlier: Vec<String>,
+    /// Earlier backups, the newest first, with their manifests if they are complete; their pages may be reused.
+    pub(crate) earlier: Vec<(&'a str, Option<&'a Manifest>)>,
     pub(crate) found: Finds,
 }
 
@@ -82,14 +82,17 @@ impl Copying<'_> {
     /// Returns the partition's pages from the newest earlier backup that contains it, even if that backup was not
     /// completed.
     async fn earlier_pages(&self, partition: PartitionId) -> anyhow::Result<Vec<Page>> {
-        for backup in &self.earlier {
+        for (backup, manifest) in &self.earlier {
             let path = PartitionList::path(backup, partition.0.into());
             let file = self.store.get(&path).await?.and_then(Result::ok);
             // A backup with a new key must not need the old one.
             let Some(file) = file.filter(|file| file.is_current) else {
                 continue;
             };
-            // An unreadable list is ignored; then more is read from the nodes.
+            // A damaged list is ignored; then more is read from the nodes.
+            if manifest.is_some_and(|it| !it.has_list(partition.0.into(), &file.content)) {
+                continue;
+            }
             let list = format::read::<PartitionList>(&path, &file.content).ok();
             if let Some(list) = list.filter(|list| list.cluster == self.cluster) {
                 return Ok(list.pages);

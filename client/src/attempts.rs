@@ -23,6 +23,9 @@ use crate::retry::{AttemptState, Failure, Node, RetryPolicy, Verdict, decide};
 use crate::ring_view::epoch_in;
 use crate::route::Address;
 
+/// Longest time that a request is given: a year. Longer times don't fit into a deadline, or into gRPC's header.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+
 /// State that all requests of a client share: connections, retry policy, credentials and retry budget.
 pub(crate) struct Attempts {
     pub(crate) pool: Pool,
@@ -68,7 +71,7 @@ impl Attempts {
         whole_time: Duration,
     ) -> Result<Answered<O::Answer>, ClientError> {
         let began = clock::now();
-        let deadline = began + whole_time;
+        let deadline = began + whole_time.min(LONGEST_TIMEOUT);
         self.budget.lock().pay_in();
         let (mut at, mut tried, mut attempts) = (0, 1, 0);
         let mut outcome = Outcome::Rejected;
@@ -83,7 +86,18 @@ impl Attempts {
                 Some(since) => operation.clone().again(milliseconds(now - since)),
                 None => operation.clone(),
             };
-            let failed = match self.attempt(address, message, deadline).await? {
+            let attempt = self.attempt(address, message, deadline).await;
+            // Whatever keeps this attempt from being made, an earlier one may have had an effect.
+            let so_far = if O::IS_WRITE {
+                outcome
+            } else {
+                Outcome::Rejected
+            };
+            let attempt = attempt.map_err(|error| ClientError {
+                outcome: so_far,
+                ..error
+            });
+            let failed = match attempt? {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use annulus_proto::model::{Key, KeyspaceName};
+use annulus_proto::model::{ErrorCode, Key, KeyspaceName};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -49,14 +49,25 @@ impl Session {
     }
 
     /// Reads a key, at least as new as this session has seen it. An explicit `min_context` replaces the remembered
-    /// one.
+    /// one. A remembered context that the cluster refuses is forgotten: its keyspace was created again, or the cluster restored.
     pub async fn get(&self, key: &Key, options: &GetOptions) -> Result<Reading, ClientError> {
         let mut options = options.clone();
         let began = self.seen.lock().clock;
-        if options.min_context.is_none() {
+        let is_recalled = options.min_context.is_none();
+        if is_recalled {
             options.min_context = self.recall(&options.keyspace, key);
         }
-        let reading = self.client.get(key, &options).await?;
+        let reading = match self.client.get(key, &options).await {
+            Err(error) if is_recalled && refuses_context(&error) => {
+                self.seen
+                    .lock()
+                    .contexts
+                    .remove(&(options.keyspace.clone(), key.clone()));
+                options.min_context = None;
+                self.client.get(key, &options).await?
+            }
+            reading => reading?,
+        };
         if let Some(context) = &reading.context {
             let key = (options.keyspace, key.clone());
             self.seen.lock().remember_read(key, context.clone(), began);
@@ -102,6 +113,11 @@ impl Session {
                 .remember((keyspace.clone(), key.clone()), context.clone());
         }
     }
+}
+
+/// Returns whether a read failed because this cluster has not given out its context.
+fn refuses_context(error: &ClientError) -> bool {
+    error.code == ErrorCode::InvalidArgument && error.message.starts_with("min_context: ")
 }
 
 impl Seen {

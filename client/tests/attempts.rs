@@ -487,3 +487,46 @@ async fn requests_go_alone_after_a_large_answer() {
     }
     assert_eq!(running.node.batched.lock().len(), before);
 }
+
+#[tokio::test]
+async fn a_write_that_may_have_happened_stays_unknown_when_the_next_address_is_none() {
+    let running = Node::start((0..4).map(|_| Reply::KeepSilent)).await;
+    let client = client(&[&running.address, "no address"]).await;
+    for _ in 0..2 {
+        let sent = running.node.puts.lock().len();
+        let error = put(&client).await.unwrap_err();
+        let was_sent = running.node.puts.lock().len() > sent;
+        assert_eq!(error.outcome == Outcome::Unknown, was_sent, "{error}");
+    }
+    assert!(!running.node.puts.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_timeout_without_a_limit_works() {
+    let running = Node::start([]).await;
+    let options = ClientOptions {
+        routing: Routing::Endpoint,
+        timeout: Duration::MAX,
+        attempt_timeout: Duration::MAX,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect([&running.address], options).await.unwrap();
+    put(&client).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_session_forgets_a_context_that_the_cluster_refuses() {
+    let refused = RequestError::rejected(ErrorCode::InvalidArgument, "min_context: not given out");
+    let running = Node::start([Reply::Succeed, Reply::Fail(refused)]).await;
+    let session = client(&[&running.address]).await.session();
+    session
+        .put(&key(), "v", &PutOptions::default())
+        .await
+        .unwrap();
+    session.get(&key(), &GetOptions::default()).await.unwrap();
+    let gets = running.node.gets.lock();
+    assert_eq!(
+        (&gets[0].min_context[..], &gets[1].min_context[..]),
+        (&b"written"[..], &b""[..])
+    );
+}

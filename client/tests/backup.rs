@@ -10,6 +10,7 @@ mod guarded_backups;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use annulus_client::{
     Client, ClientOptions, DeleteOptions, GetOptions, Key, KeyspaceName, KeyspaceRules, PutOptions,
@@ -17,6 +18,7 @@ use annulus_client::{
 };
 use dev_process::{Answer, DevRing, eventually};
 use futures::stream::{self, StreamExt as _};
+use nix::sys::signal::{Signal, kill};
 
 const KEYS: u32 = 3000;
 
@@ -382,4 +384,38 @@ async fn a_deleted_keyspace_is_made_again_and_what_another_can_t_keep_is_told() 
     let lives = found.values[0].ttl_seconds;
     assert!(lives > Some(3600), "it had no end: {lives:?}");
     assert_eq!(restore(&["cart"]).code, 2, "there was none of that name");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
+    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(data.path(), 3, &["--partitions", "8"]);
+    let behind = ring.pid(1).unwrap();
+    kill(behind, Signal::SIGSTOP).unwrap();
+    // Long enough for its links to be given up, so that no message about the keyspace waits for it.
+    std::thread::sleep(Duration::from_secs(7));
+    ring.annulus(2, &["keyspace", "create", "missed"]).ok();
+    ring.annulus(2, &["put", "k", "v", "--keyspace", "missed"])
+        .ok();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
+        std::thread::sleep(Duration::from_millis(300));
+        kill(behind, Signal::SIGCONT).unwrap();
+        backup.join().unwrap().ok();
+    });
+    ring.annulus(
+        2,
+        &[
+            "backup",
+            "restore",
+            place,
+            "--keyspace",
+            "missed",
+            "--as",
+            "kv",
+        ],
+    )
+    .ok();
+    assert_eq!(ring.annulus(2, &["get", "k"]).ok().stdout.trim(), "v");
 }

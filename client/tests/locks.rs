@@ -175,3 +175,20 @@ fn a_lock_ends_as_its_command_does_and_is_free_at_once() {
     eventually("all of its group has ended", || !is_alive(left));
     assert_eq!(lock(&["--", "true"]).code, 0);
 }
+
+#[test]
+fn no_common_signal_leaves_the_command_running_without_its_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    for signal in [Signal::SIGUSR1, Signal::SIGUSR2] {
+        let own = tempfile::tempdir().unwrap();
+        let mut holder = Contender::start(&ring, 1, own.path());
+        eventually("it leads", || holder.leading().is_some());
+        let command = holder.leading().unwrap().command;
+        holder.signal(Signal::SIGTSTP); // if this stopped it, it would not pass on the next one
+        holder.signal(signal);
+        eventually("the command ends", || !is_alive(command));
+        let code = holder.annulus.wait().unwrap().code();
+        assert_eq!(code, Some(128 + signal as i32));
+    }
+}

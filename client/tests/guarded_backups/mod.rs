@@ -161,3 +161,26 @@ async fn a_damaged_backup_pushes_out_no_older_one_and_the_next_is_whole() {
     assert_eq!(listed()[0]["verified"], true);
     ring.annulus(1, &["backup", "verify", place]).ok();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_list_is_not_taken_over_into_the_next_backup() {
+    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let ring = filled(data.path()).await;
+    let create = [
+        "backup",
+        "create",
+        backups.path().to_str().unwrap(),
+        "-o",
+        "json",
+    ];
+    let first = ring.annulus(1, &create).ok().json();
+    for list in files(&backups.path().join("backups")) {
+        if list.parent().unwrap().ends_with("partitions") {
+            let text = std::fs::read_to_string(&list).unwrap();
+            std::fs::write(&list, text.replace("\"kv\"", "\"kw\"")).unwrap();
+        }
+    }
+    let second = ring.annulus(1, &create).ok().json();
+    assert!(!first["keys"].is_null());
+    assert_eq!(second["keys"], first["keys"]);
+}

@@ -111,6 +111,7 @@ fn code(error: &ClientError) -> Exit {
             // An earlier attempt may have made the write, so that the condition no longer holds.
             Outcome::Unknown => Exit::NoQuorum,
         },
+        _ if error.outcome == Outcome::Unknown => Exit::NoQuorum,
         _ => Exit::Failed,
     }
 }
@@ -172,6 +173,7 @@ fn hint(error: &ClientError) -> Option<&'static str> {
         (ErrorCode::QuorumUnavailable | ErrorCode::Timeout, Outcome::Rejected) => {
             Some("nothing happened; `annulus status` shows which nodes are missing")
         }
+        (_, Outcome::Unknown) => Some("the request may have taken effect; read the key to see"),
         _ => None,
     }
 }
@@ -217,6 +219,18 @@ mod tests {
         error.outcome = Outcome::Unknown;
         assert_eq!(code(&error), Exit::NoQuorum);
         assert!(hint(&error).expect("advice").contains("read the key"));
+    }
+
+    #[test]
+    fn a_write_whose_answer_was_lost_says_that_it_may_have_happened() {
+        let mut error = ClientError::from(FieldRefused::invalid("node", "can't be reached"));
+        (error.code, error.outcome) = (ErrorCode::Unavailable, Outcome::Unknown);
+        assert_eq!(code(&error), Exit::NoQuorum);
+        assert!(
+            hint(&error)
+                .expect("advice")
+                .contains("may have taken effect")
+        );
     }
 
     #[test]

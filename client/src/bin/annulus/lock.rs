@@ -17,6 +17,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use serde::Deserialize;
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout_at};
 
 use crate::args::Connection;
@@ -135,6 +136,10 @@ async fn hold_and_run(connection: &Connection, args: &LockArgs) -> anyhow::Resul
 /// Runs the command until it ends or the lock is lost. Returns the exit code.
 async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
     let mut signals = Signals::new().context("listen to signals")?;
+    // These would end this program alone, and the command would go on without the lock.
+    let listen = |to: Signal| signal(SignalKind::from_raw(to as i32)).context("listen to signals");
+    let mut quit = listen(Signal::SIGQUIT)?;
+    let (mut first_user, mut second_user) = (listen(Signal::SIGUSR1)?, listen(Signal::SIGUSR2)?);
     let mut running = match Running::start(&args.command, lock.token()) {
         Ok(running) => running,
         Err(error) => {
@@ -147,6 +152,8 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
             });
         }
     };
+    // Ctrl-Z does not reach a command in a group of its own, so this program must go on renewing the lock.
+    let _ignored = running.group.map(|_| listen(Signal::SIGTSTP)).transpose()?;
     loop {
         tokio::select! {
             ended = running.ended() => {
@@ -160,6 +167,9 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
                 return Ok(LOST);
             }
             signal = signals.recv() => running.pass_on(signal),
+            _ = quit.recv() => running.pass_on(Signal::SIGQUIT),
+            _ = first_user.recv() => running.signal(Signal::SIGUSR1),
+            _ = second_user.recv() => running.signal(Signal::SIGUSR2),
         }
     }
 }
@@ -206,8 +216,8 @@ impl Running {
     /// Forwards a signal that this program received to the command.
     fn pass_on(&mut self, signal: Signal) {
         self.was_told = true;
-        // In the same process group, the command has already received Ctrl-C.
-        if self.group.is_some() || signal != Signal::SIGINT {
+        // In the same process group, the command has already received what came from the keyboard.
+        if self.group.is_some() || !matches!(signal, Signal::SIGINT | Signal::SIGQUIT) {
             self.signal(signal);
         }
     }

@@ -2,6 +2,7 @@
 
 use annulus_backup::Kept;
 use annulus_client::{Client, KeyspaceName};
+use anyhow::Context as _;
 
 use crate::exit::UsageError;
 
@@ -35,7 +36,8 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
     }
     for wanted in missing {
         let name = KeyspaceName::new(&wanted.name)?;
-        client.create_keyspace(&name, wanted.rules.clone()).await?;
+        let created = client.create_keyspace(&name, wanted.rules.clone()).await;
+        created.with_context(|| format!("create keyspace {name} with the rules that it had; if they don't fit this cluster, create it with others first"))?;
     }
     Ok(())
 }

@@ -150,6 +150,10 @@ fn source_of<'a>(kept: &'a [Kept], keyspace: &KeyspaceName) -> Result<&'a Kept, 
         let why = format!("--keyspace: the backup has no {keyspace}, but {names}");
         return Err(UsageError(why));
     };
+    if source.rules.evict.is_some() {
+        let why = format!("keyspace {keyspace} is a cache, and backups have no keys of caches");
+        return Err(UsageError(why));
+    }
     if source.has_types() {
         let why = format!(
             "the values of keyspace {keyspace} have types, and merge with what is there: restore the whole backup into a new \
