@@ -393,14 +393,14 @@ async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
     let ring = DevRing::start(data.path(), 3, &["--partitions", "8"]);
     let behind = ring.pid(1).unwrap();
     kill(behind, Signal::SIGSTOP).unwrap();
-    // Long enough for its links to be given up, so that no message about the keyspace waits for it.
-    std::thread::sleep(Duration::from_secs(7));
+    // No message about the keyspace may wait for it in a socket.
+    std::thread::sleep(Duration::from_secs(7)); // paced: a pause that outlasts its links
     ring.annulus(2, &["keyspace", "create", "missed"]).ok();
     ring.annulus(2, &["put", "k", "v", "--keyspace", "missed"])
         .ok();
     std::thread::scope(|scope| {
         let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
-        std::thread::sleep(Duration::from_millis(300));
+        std::thread::sleep(Duration::from_millis(300)); // paced: the backup asks before gossip does
         kill(behind, Signal::SIGCONT).unwrap();
         backup.join().unwrap().ok();
     });
