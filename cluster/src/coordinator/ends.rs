@@ -2,7 +2,7 @@
 //!
 //! An owner reads the elements at an end from a quorum, and gives them to pops one after the other. So a queue with many
 //! consumers is not read again for each of them, and no two of them are given the same element. Elements are given only
-//! for a moment after they were read, and only while nothing is pushed to that end.
+//! for a moment after they were read, and only while nothing is pushed to that end or inserted.
 //!
 //! Bounds: [`MOST_KNOWN`], [`SPARE`], [`FRESH`], [`MOST_BYTES`].
 
@@ -164,6 +164,19 @@ impl Ends {
         {
             if let Change::Pop { end, .. } = change {
                 known.remove(&(address.stored_bytes().clone(), *end == End::Right));
+            }
+        }
+    }
+
+    /// Forgets the ends of lists that an update has inserted into: the new element may be among the next ones.
+    pub(super) fn forget_inserted(&self, steps: &[PlacedStep]) {
+        let inserts = steps
+            .iter()
+            .filter(|step| matches!(step.change, Change::Insert { .. }));
+        for step in inserts {
+            let mut known = self.0.lock();
+            for is_right in [false, true] {
+                known.remove(&(step.address.stored_bytes().clone(), is_right));
             }
         }
     }

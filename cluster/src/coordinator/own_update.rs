@@ -94,6 +94,7 @@ impl Coordinator {
                     written,
                     collections,
                 } => {
+                    self.0.ends.forget_inserted(&placed.steps);
                     let spread = self.replicate_all(placement, (placed, began), written);
                     let replicated = self.replicate_collections(placement, placed, collections);
                     let (spread, replicated) = join(spread, replicated).await;

@@ -117,6 +117,24 @@ impl RequestBytes {
         })
     }
 
+    /// Adjusts a reservation to this many bytes; up to `free` bytes need none. Returns false if there is not enough.
+    pub(super) fn hold(&self, room: &mut Option<Room>, bytes: usize, free: usize) -> bool {
+        if bytes <= free {
+            *room = None;
+            return true;
+        }
+        let Some(room) = room else {
+            *room = self.take(bytes).ok();
+            return room.is_some();
+        };
+        let has = room.num_permits();
+        if bytes <= has {
+            drop(room.split(has - bytes));
+            return true;
+        }
+        self.take(bytes - has).map(|more| room.merge(more)).is_ok()
+    }
+
     /// Waits until memory can be reserved; `None` if the node is stopping.
     pub(crate) async fn wait_for(&self, bytes: usize) -> Option<Room> {
         let wanted = bytes.min(self.0.limit);

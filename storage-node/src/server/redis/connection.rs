@@ -1,6 +1,6 @@
 //! One client's connection: reads its commands, runs them, and sends the answers in order.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -28,10 +28,13 @@ use super::turns::Turns;
 use super::waits::{Wait, Waits};
 use crate::server::answer_bytes::AnswerRoom;
 use crate::server::listener::{self, Entry};
-use crate::server::request_bytes::{RequestBytes, Room};
+use crate::server::request_bytes::Room;
 
 /// Bytes reserved for each read from the socket.
 const READ_BYTES: usize = 16 << 10;
+
+/// Bytes that are read behind a blocking command. The end of the connection comes behind them.
+const BEHIND_BLOCKING_BYTES: usize = 1 << 20;
 
 /// Bytes of answers that a client has not taken yet from which it gets no further ones.
 const UNTAKEN_BYTES: usize = 64 << 10;
@@ -209,6 +212,8 @@ struct Talk {
     /// The `GET`s that have arrived, and are to be read together.
     gets: Gets,
     running: FuturesUnordered<BoxFuture<'static, Vec<Done>>>,
+    /// Numbers of the running commands that may wait for other clients.
+    blocking: BTreeSet<usize>,
     /// Answers in the order of their commands; `None` while a command is running.
     answers: VecDeque<Option<Answer>>,
     /// Number of the first command in `answers`.
@@ -241,6 +246,7 @@ impl Talk {
             turns: Turns::default(),
             gets: Gets::default(),
             running: FuturesUnordered::new(),
+            blocking: BTreeSet::new(),
             answers: VecDeque::new(),
             first: 0,
             held: 0,
@@ -393,6 +399,9 @@ impl Talk {
         let bytes = bytes + queue.bytes();
         self.answers.push_back(None);
         self.held += bytes;
+        if command.flags.contains("blocking") {
+            self.blocking.insert(number);
+        }
         if command.name == "get"
             && !queue.watches()
             && let Ok(key) = words.key(1)
@@ -442,6 +451,7 @@ impl Talk {
         for done in done {
             self.turns.end(&done.keys);
             self.held -= done.bytes;
+            self.blocking.remove(&done.number);
             self.answers[done.number - self.first] = Some(done.answer);
         }
         self.write_answers();
@@ -500,7 +510,12 @@ impl Talk {
             return false;
         }
         let waits = self.next.is_some() || !self.has_place();
-        if waits && (self.running.is_empty() || self.read.len() >= READ_BYTES) {
+        let most = if self.blocking.is_empty() {
+            READ_BYTES
+        } else {
+            BEHIND_BLOCKING_BYTES
+        };
+        if waits && (self.running.is_empty() || self.read.len() >= most) {
             return false;
         }
         if self.read.is_empty() && self.read.capacity() > FREE_BYTES {
@@ -512,7 +527,7 @@ impl Talk {
         let requests = self.session.door.edge.request_bytes();
         // Whoever has to log in takes no memory of others before.
         let is_stranger = bytes > FREE_BYTES && !self.session.edge.is_known();
-        let has_room = !is_stranger && hold(&mut self.room, bytes, requests);
+        let has_room = !is_stranger && requests.hold(&mut self.room, bytes, FREE_BYTES);
         if has_room || !self.running.is_empty() {
             return has_room;
         }
@@ -561,29 +576,5 @@ impl Talk {
     fn is_over(&self) -> bool {
         let takes_no_more = self.has_ended || self.session.is_over;
         takes_no_more && self.next.is_none() && self.answers.is_empty() && self.is_all_taken()
-    }
-}
-
-/// Adjusts the reserved memory to this many bytes. Returns false if there is not enough.
-fn hold(room: &mut Option<Room>, bytes: usize, requests: &RequestBytes) -> bool {
-    if bytes <= FREE_BYTES {
-        *room = None;
-        return true;
-    }
-    let Some(room) = room else {
-        *room = requests.take(bytes).ok();
-        return room.is_some();
-    };
-    let has = room.num_permits();
-    if bytes <= has {
-        drop(room.split(has - bytes));
-        return true;
-    }
-    match requests.take(bytes - has) {
-        Ok(more) => {
-            room.merge(more);
-            true
-        }
-        Err(_) => false,
     }
 }

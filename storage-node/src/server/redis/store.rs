@@ -1,13 +1,13 @@
 //! Access of the data commands to the node: typed values, and the keys of a keyspace. All commands go through this
 //! file. `asking` has the requests to the node, `held` what differs within a transaction, and `draft` and `key_draft`
-//! what differs within a script. `parts` and `replacing` have changes that may take several requests.
+//! what differs within a script. `parts` has changes that may take several requests, `conditions` those that rest on a read.
 
 mod asking;
+mod conditions;
 mod draft;
 mod held;
 mod key_draft;
 mod parts;
-mod replacing;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -78,6 +78,7 @@ pub(super) struct Text {
     pub(super) bytes: Bytes,
     /// Version for the condition [`Only::Unchanged`].
     pub(super) version: u64,
+    pub(super) expires_at_ms: Option<u64>,
 }
 
 /// A page of members of a collection.
@@ -301,6 +302,7 @@ impl Store {
             Some((head, Content::One(scalar))) => Ok(Some(Text {
                 bytes: scalar.to_bytes(),
                 version: head.version,
+                expires_at_ms: head.expires_at_ms,
             })),
             Some((_, Content::Members { .. })) => Err(Failure::WRONG_TYPE),
         }

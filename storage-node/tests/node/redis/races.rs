@@ -1,10 +1,10 @@
-//! Commands that read one key and write another, while a second client changes the same keys through another node.
+//! Commands that read before they write, while a second client changes the same keys through another node.
 
 use annulus_node::config::EngineKind;
 
 use super::client;
-use super::client::{Redis, sorted};
-use crate::cluster::Cluster;
+use super::client::{Redis, command, sorted};
+use crate::cluster::{Cluster, until};
 
 /// Number of times that each race is run. Each of them once lost data in most of its runs.
 const ROUNDS: usize = 10;
@@ -69,4 +69,81 @@ async fn a_key_that_is_stored_from_itself_keeps_what_was_added_meanwhile() {
         tokio::join!(one.ask("bitop or bits bits none"), other.ask("set bits A"));
         assert_eq!(one.ask("get bits").await, "A");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_nx_get_says_to_one_client_that_there_was_nothing() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    for round in 0..ROUNDS {
+        let set = |who| format!("set lock{round} {who} nx get");
+        let (mine, theirs) = (set("one"), set("other"));
+        let answers = <[_; 2]>::from(tokio::join!(one.ask(&mine), other.ask(&theirs)));
+        let holder = one.ask(&format!("get lock{round}")).await;
+        assert_eq!(
+            answers.iter().filter(|it| **it == holder).count(),
+            1,
+            "{answers:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_expiry_passes_to_the_value_of_another_client() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    for _ in 0..ROUNDS {
+        one.ask("set k old").await;
+        let (read, _) = tokio::join!(one.ask("getex k ex 100"), other.ask("set k new"));
+        assert_eq!(one.ask("ttl k").await == "-1", read == "old");
+
+        one.ask("set {r}a old ex 100").await;
+        tokio::join!(one.ask("rename {r}a {r}b"), other.ask("set {r}a new"));
+        let is_new = one.ask("get {r}b").await == "new";
+        assert_eq!(one.ask("ttl {r}b").await == "-1", is_new);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_on_lists_and_sorted_sets_end_as_in_some_order() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    for _ in 0..ROUNDS {
+        one.ask("rpush l p q").await;
+        let (inserted, _) = tokio::join!(one.ask("linsert l after p x"), other.ask("lpop l"));
+        let left = if inserted == "-1" { "[q]" } else { "[x q]" };
+        assert_eq!(one.ask("lrange l 0 -1").await, left);
+        tokio::join!(one.ask("rpushx l n"), other.ask("del l"));
+        assert_eq!(one.ask("llen l").await, "0");
+
+        one.ask("zadd z 1 m").await;
+        let (removed, _) =
+            tokio::join!(one.ask("zremrangebyscore z 0 10"), other.ask("zadd z 2 m"));
+        assert_eq!(removed, "1");
+        one.ask("del z").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pops_find_an_element_that_was_just_inserted() {
+    let (_ring, mut one, _) = two_clients().await;
+    for _ in 0..ROUNDS {
+        one.talk(&[
+            ("rpush l a b c", "3"),
+            ("lpop l", "a"),
+            ("linsert l before c x", "3"),
+        ])
+        .await;
+        one.talk(&[("lpop l", "b"), ("lpop l", "x"), ("lpop l", "c")])
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_popped_for_a_client_that_has_left_behind_a_long_pipeline() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    let set = command(&["set", "x", &"v".repeat(100_000)]);
+    one.write(command(&["blpop", "q", "0"]) + &command(&["ping"]) + &set)
+        .await;
+    drop(one);
+    // The commands behind the pop run once it has ended.
+    until(async || other.ask("exists x").await == "1").await;
+    other.talk(&[("rpush q job", "1"), ("lpop q", "job")]).await;
 }

@@ -157,12 +157,13 @@ async fn read(
     let Some(found) = store.count(key).await? else {
         return Ok(None);
     };
-    let (kind, expires_at_ms) = (found.head.kind, found.head.expires_at_ms);
+    let (kind, mut expires_at_ms) = (found.head.kind, found.head.expires_at_ms);
     let mut conditions = Vec::new();
     let parts = if let Kind::Text | Kind::Number = kind {
         let Some(text) = store.text(key).await? else {
             return Ok(None);
         };
+        expires_at_ms = text.expires_at_ms;
         let set = |only| Change::Set {
             value: Scalar::Text(text.bytes.clone()),
             only,
@@ -175,7 +176,7 @@ async fn read(
         if holds {
             conditions.extend(store.unchanged(key).await?);
         }
-        conditions.extend(store.absent(to).filter(|_| only == Only::Absent));
+        conditions.extend(store.only_if(to, only).filter(|_| only == Only::Absent));
         let members = store.all(key, kind).await?;
         if members.is_empty() {
             return Ok(None); // another client has removed it meanwhile

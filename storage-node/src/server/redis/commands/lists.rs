@@ -18,14 +18,27 @@ const MOST_TAKEN: usize = 1_000_000;
 /// Approximate limit on the bytes of the elements that one command pops.
 const MOST_TAKEN_BYTES: usize = 32 << 20;
 
-async fn push(call: &Call, end: End) -> Answered {
+/// Pushes a command's values. `condition` may refuse the first of them; then the answer is 0.
+async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
     let key = call.words.key(1)?;
     for values in call.words.rest(2).chunks(call.store.most_at_once()) {
         let values = values.to_vec();
-        let push = Change::Push { end, values };
-        call.store.change(&key, push, Expiry::Keep).await?;
+        let mut steps = Vec::from_iter(condition.take());
+        steps.push(Step::new(key.clone(), Change::Push { end, values }));
+        if call.store.update(steps).await?.is_none() {
+            return Ok(Reply::count(0));
+        }
     }
-    length_now(&call.store, &key).await
+    length_after(&call.store, &key).await
+}
+
+/// Returns the length of a list that a command has added to. The key may have another type by now, but the command has
+/// succeeded.
+async fn length_after(store: &Store, key: &Key) -> Answered {
+    match length_now(store, key).await {
+        Err(failure) if failure == Failure::WRONG_TYPE => Ok(Reply::count(0)),
+        length => length,
+    }
 }
 
 async fn length_now(store: &Store, key: &Key) -> Answered {
@@ -33,11 +46,11 @@ async fn length_now(store: &Store, key: &Key) -> Answered {
 }
 
 pub(crate) async fn lpush(call: &Call) -> Answered {
-    push(call, End::Left).await
+    push(call, End::Left, None).await
 }
 
 pub(crate) async fn rpush(call: &Call) -> Answered {
-    push(call, End::Right).await
+    push(call, End::Right, None).await
 }
 
 async fn push_to_some(call: &Call, end: End) -> Answered {
@@ -45,7 +58,7 @@ async fn push_to_some(call: &Call, end: End) -> Answered {
     if call.store.length_about(&key, Kind::List).await? == 0 {
         return Ok(Reply::count(0));
     }
-    push(call, end).await
+    push(call, end, call.store.only_if(&key, Only::Present)).await
 }
 
 pub(crate) async fn lpushx(call: &Call) -> Answered {
@@ -372,21 +385,28 @@ pub(crate) async fn linsert(call: &Call) -> Answered {
     if !before && !call.words.is(2, "AFTER") {
         return Err(Failure::SYNTAX);
     }
-    let found = call.store.all(&key, Kind::List).await?;
-    if found.is_empty() {
-        return Ok(Reply::Integer(0));
+    let until = call.store.patience();
+    loop {
+        let found = call.store.all(&key, Kind::List).await?;
+        if found.is_empty() {
+            return Ok(Reply::Integer(0));
+        }
+        let is_pivot = |element: &Member| element.value.to_bytes() == pivot;
+        let Some(beside) = found.into_iter().find(is_pivot) else {
+            return Ok(Reply::Integer(-1));
+        };
+        let insert = Change::Insert {
+            beside: beside.id,
+            before,
+            values: vec![call.words.bytes(4)],
+        };
+        let answer = call.store.change(&key, insert, Expiry::Keep).await?;
+        // Nothing is inserted if another client has removed that element meanwhile.
+        if answer.is_some_and(|answer| answer.members.iter().any(|member| member.done)) {
+            return length_after(&call.store, &key).await;
+        }
+        call.store.check_patience(until)?;
     }
-    let is_pivot = |element: &Member| element.value.to_bytes() == pivot;
-    let Some(beside) = found.into_iter().find(is_pivot) else {
-        return Ok(Reply::Integer(-1));
-    };
-    let insert = Change::Insert {
-        beside: beside.id,
-        before,
-        values: vec![call.words.bytes(4)],
-    };
-    call.store.change(&key, insert, Expiry::Keep).await?;
-    length_now(&call.store, &key).await
 }
 
 /// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`.

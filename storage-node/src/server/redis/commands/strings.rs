@@ -74,29 +74,45 @@ pub(crate) async fn set(call: &Call) -> Answered {
     let (only, gets) = (options.only(), options.get);
     let expiry = options.expiry.unwrap_or(call.store.usual_expiry());
     if gets {
-        return replace(&call.store, &key, set_to(value, only), expiry).await;
+        return replace(&call.store, &key, (value, only), expiry).await;
     }
     let answer = call.store.change(&key, set_to(value, only), expiry).await?;
     Ok(answer.map_or(Reply::Null, |_| Reply::OK))
 }
 
 /// Sets a string and returns its old value. A value of another type is not replaced.
-async fn replace(store: &Store, key: &Key, change: Change, expiry: Expiry) -> Answered {
-    let old = store.text(key).await?;
-    let replaced = store.change(key, change, expiry).await?;
-    let old = match replaced {
-        Some(answer) => answer.value.map(|value| value.to_bytes()),
-        None => old.map(|old| old.bytes),
-    };
-    Ok(Reply::found(old))
+async fn replace(
+    store: &Store,
+    key: &Key,
+    (value, only): (Bytes, Only),
+    expiry: Expiry,
+) -> Answered {
+    let until = store.patience();
+    loop {
+        let old = store.text(key).await?;
+        match store
+            .change(key, set_to(value.clone(), only), expiry)
+            .await?
+        {
+            Some(answer) => return Ok(Reply::found(answer.value.map(|value| value.to_bytes()))),
+            // What was read is the answer only if it is why the write was refused. Otherwise another client came between.
+            None if old.is_some() == (only == Only::Absent) => {
+                return Ok(Reply::found(old.map(|old| old.bytes)));
+            }
+            None => store.check_patience(until)?,
+        }
+    }
 }
 
 pub(crate) async fn getset(call: &Call) -> Answered {
-    let (key, change) = (
-        call.words.key(1)?,
-        set_to(call.words.bytes(2), Only::Always),
-    );
-    replace(&call.store, &key, change, call.store.usual_expiry()).await
+    let (key, value) = (call.words.key(1)?, call.words.bytes(2));
+    replace(
+        &call.store,
+        &key,
+        (value, Only::Always),
+        call.store.usual_expiry(),
+    )
+    .await
 }
 
 pub(crate) async fn getdel(call: &Call) -> Answered {
@@ -122,11 +138,24 @@ pub(crate) async fn getex(call: &Call) -> Answered {
     if !options.is_over() {
         return Err(Failure::SYNTAX);
     }
-    let text = call.store.text(&key).await?;
-    if let (Some(_), Some(expiry)) = (&text, expiry) {
-        call.store.change(&key, Change::Expire, expiry).await?;
+    let (store, until) = (&call.store, call.store.patience());
+    loop {
+        let Some(text) = store.text(&key).await? else {
+            return Ok(Reply::Null);
+        };
+        let Some(expiry) = expiry else {
+            return Ok(Reply::Bytes(text.bytes));
+        };
+        let mut steps = Vec::from_iter(store.only_if(&key, Only::Unchanged(text.version)));
+        steps.push(Step {
+            expiry,
+            ..Step::new(key.clone(), Change::Expire)
+        });
+        if store.update(steps).await?.is_some() {
+            return Ok(Reply::Bytes(text.bytes));
+        }
+        store.check_patience(until)?;
     }
-    Ok(Reply::found(text.map(|text| text.bytes)))
 }
 
 pub(crate) async fn setnx(call: &Call) -> Answered {

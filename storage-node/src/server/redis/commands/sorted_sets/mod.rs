@@ -388,10 +388,21 @@ pub(crate) async fn zpopmax(call: &Call) -> Answered {
 
 async fn remove_range(call: &Call, by: By) -> Answered {
     let key = call.words.key(1)?;
-    let mut set = read(&call.store, &key).await?;
-    let places = by.places(&set);
-    let removed = remove(&call.store, &key, set.drain(places).collect());
-    Ok(Reply::count(removed.await?.len()))
+    let (until, mut removed) = (call.store.patience(), 0);
+    loop {
+        let mut set = read(&call.store, &key).await?;
+        let places = by.places(&set);
+        let wanted = places.len();
+        let done = remove(&call.store, &key, set.drain(places).collect())
+            .await?
+            .len();
+        removed += done;
+        // A member that another client has changed meanwhile may still be in the range. Ranks have shifted by now.
+        let is_over = done == wanted || matches!(by, By::Place(..));
+        if is_over || call.store.check_patience(until).is_err() {
+            return Ok(Reply::count(removed));
+        }
+    }
 }
 
 pub(crate) async fn zremrangebyrank(call: &Call) -> Answered {

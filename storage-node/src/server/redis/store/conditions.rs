@@ -1,23 +1,18 @@
-//! Replaces the value of a key by one that was made from others, without losing what was written meanwhile.
+//! Conditions for commands that read before they write, so that they lose nothing that others write in between.
 
 use annulus_proto::model::Key;
 
-use super::held::as_counted;
-use super::{Change, Kind, MemberChange, Step, Store};
+use super::{Change, Kind, MemberChange, Only, Step, Store};
 use crate::server::redis::failure::Failure;
 
 impl Store {
-    /// Whether a command has to add conditions by itself. Transactions and scripts have them for all that they read.
-    fn needs_conditions(&self) -> bool {
-        self.has_slots() && !self.is_in_transaction()
-    }
-
-    /// Returns a step that refuses an update if the key has changed since now; `None` if none is needed.
+    /// Returns a step that refuses an update if the key has changed since now. `None` in transactions and scripts, which have
+    /// such steps for all that they read, and where each key changes by itself.
     pub(in crate::server::redis) async fn unchanged(
         &self,
         key: &Key,
     ) -> Result<Option<Step>, Failure> {
-        if !self.needs_conditions() {
+        if self.is_in_transaction() || !self.has_slots() {
             return Ok(None);
         }
         self.look_closely();
@@ -36,9 +31,13 @@ impl Store {
         self.unchanged(key).await
     }
 
-    /// Returns a step that refuses an update if the key exists; `None` if none is needed.
-    pub(in crate::server::redis) fn absent(&self, key: &Key) -> Option<Step> {
-        self.needs_conditions().then(|| as_counted(key, None))
+    /// Returns a step that refuses an update unless the key meets a condition; `None` in transactions and scripts.
+    pub(in crate::server::redis) fn only_if(&self, key: &Key, only: Only) -> Option<Step> {
+        let look = Change::Look {
+            only,
+            members: None,
+        };
+        (!self.is_in_transaction()).then(|| Step::new(key.clone(), look))
     }
 
     /// Replaces the value of a key by the members that `make` reads from `sources`: atomically, unless there are more than
