@@ -47,11 +47,14 @@ const escaped = character => {
   return code < 128 ? `\\x${code.toString(16).padStart(2, '0')}` : `\\u${code.toString(16).padStart(4, '0')}`;
 };
 
-/** A word as a shell takes it: quoted where it has to be. Whoever writes a key may not press keys in others' terminals. */
+/**
+ * A word as a shell takes it: quoted where it has to be. Whoever writes a key may not press keys in others' terminals.
+ * Shells disagree on `\'` between quotes (fish obeys it, dash has no `$'…'`), so that never appears.
+ */
 export function quoted(text) {
   if (/^[\w@%+=:,./-]+$/.test(text)) return text;
-  if (text.search(UNSEEN) < 0) return `'${text.replaceAll("'", `'\\''`)}'`;
-  return `$'${text.replace(/[\\']/g, '\\$&').replace(UNSEEN, escaped)}'`;
+  if (text.search(UNSEEN) < 0) return `'${text.replace(/['\\]/g, "'\\$&'")}'`;
+  return `$'${text.replace(/[\\']/g, escaped).replace(UNSEEN, escaped)}'`;
 }
 
 /** The command that writes a key; `null`: no command can name it. */

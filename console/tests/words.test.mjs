@@ -19,7 +19,8 @@ test('a key in a command is one word of a shell', () => {
 });
 
 test('a key that was pasted into a terminal is text, whatever is in it', () => {
-  assert.equal(quoted("it's\x03\nrm \\ \u202e"), `$'it\\'s\\x03\\x0arm \\\\ \\u202e'`);
+  assert.equal(quoted("it's\x03\nrm \\ \u202e"), `$'it\\x27s\\x03\\x0arm \\x5c \\u202e'`);
+  assert.equal(quoted("\\'; rm x; #"), `''\\\\''\\''; rm x; #'`);
   assert.equal(putting('-x', 'hello', 'kv'), 'annulus put --keyspace kv -- -x hello');
   assert.equal(putting('user:42', 'hello', 'kv'), 'annulus put user:42 hello --keyspace kv');
   assert.equal(putting('a\0b', 'hello', 'kv'), null);

@@ -238,10 +238,11 @@ pub(crate) async fn run(
             return Ok(Exit::Failed);
         }
     };
-    if let Ok(report) = &report {
-        output::print(format, report, Report::table)?;
-    }
+    let printed = report.as_ref().map_or(Ok(true), |report| {
+        output::print(format, report, Report::table)
+    });
     clean_up(connection, &command, &job.keys, &mut signals).await;
+    printed?;
     let failed = report?.runs.iter().all(|run| run.operations == 0);
     Ok(if failed { Exit::Failed } else { Exit::Done })
 }
