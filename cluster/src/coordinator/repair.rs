@@ -73,7 +73,8 @@ impl Coordinator {
         read: &Read,
         finding: &Finding,
     ) -> Result<(), RoundError> {
-        let owners = candidates.len();
+        // Quorums are those of all owners, also if some are down and thus no candidates.
+        let owners = placement.owners(read.address.partition()).len();
         let write = read
             .address
             .keyspace()
@@ -117,7 +118,7 @@ impl Coordinator {
         };
         // Owners that the read did not ask are used only if a stale one fails.
         let stale = finding.stale.iter().map(|place| candidates[*place]);
-        let spare = (0..owners)
+        let spare = (0..candidates.len())
             .filter(|place| !finding.holders.contains(place) && !finding.stale.contains(place))
             .map(|place| candidates[place])
             .collect();

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_ring::{NodeIndex, ReplicationFactor};
 
 use super::cluster::{Ask, Cluster, Fault};
 use super::hints::until;
@@ -101,4 +102,28 @@ async fn an_owner_that_is_down_is_owed_a_hint_at_once_and_others_hear_of_the_bac
         backlog == Some(bytes)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_read_shows_only_what_a_quorum_of_all_owners_has_while_some_are_down() {
+    let cluster = Cluster::start_without_placement(5).await;
+    let mut document = cluster.document(1);
+    document.replication_factor = ReplicationFactor::new(5).unwrap();
+    let rows = document.partitions.ids().flat_map(|_| 0..5);
+    document.owners = rows.map(NodeIndex).collect();
+    for node in &cluster.nodes {
+        let placement = document.clone().try_into().unwrap();
+        node.placement.install(placement).await.unwrap();
+    }
+    let (node, ask) = (&cluster.nodes[0], Ask::key("k"));
+    for down in &cluster.nodes[3..] {
+        node.view.assume(down.id, Liveness::Down);
+    }
+    cluster.fail(2, Fault::RefusesMerges);
+    node.put(&ask.clone().w("2"), "v").await.unwrap();
+    // Two of the three that are up have it, but a later read may ask the three others.
+    let error = node.get(&ask).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::QuorumUnavailable, "{error}");
+    cluster.heal();
+    assert_eq!(node.values(&ask).await, ["v"]);
 }
