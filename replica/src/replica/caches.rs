@@ -159,6 +159,17 @@ pub(super) fn forget(batch: &mut Batch, partition: PartitionId) {
     batch.delete_range(Space::Cache, range.start, end);
 }
 
+/// Returns whether a cached state was written before the vnode forgot its caches, like that of a late hint. It must not
+/// come back, because the write that replaced it may be among those that the vnode missed.
+pub(super) fn is_forgotten(vnode: &Vnode, state: &KeyState, now_ms: u64) -> bool {
+    let forgot_ms = vnode.forgot_caches_ms.load(Ordering::Relaxed);
+    // A time in the future was read from a wrong clock, and would keep the cache empty.
+    forgot_ms <= now_ms
+        && state
+            .max_stamp()
+            .is_some_and(|stamp| stamp.ms() < forgot_ms)
+}
+
 /// Decodes what the engine returned for a key. Damage is counted, reported and noted, except in caches, where it is
 /// only counted.
 pub(super) fn state_read(
@@ -206,6 +217,8 @@ impl Replica {
     pub async fn forget_caches(&self, partition: PartitionId) -> Result<(), ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let incarnation = vnode.incarnation();
+        let now_ms = self.shared.clock.wall_ms();
+        vnode.forgot_caches_ms.store(now_ms, Ordering::Relaxed);
         // The change runs alone in its group, so that no record is being rewritten meanwhile.
         let forget = |reply| Operation::Change {
             change: StageChange::ForgetCaches,

@@ -7,6 +7,7 @@ use annulus_causality::{Ancestry, Received};
 use tokio::sync::oneshot;
 
 use super::before::Before;
+use super::caches::is_forgotten;
 use super::commit_batch::CommitBatch;
 use super::committer::{Committer, leased};
 use super::damage::sound;
@@ -90,6 +91,11 @@ impl Committer {
         let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
             return Ok(None);
         };
+        let is_cache = address.keyspace().is_cache();
+        if is_cache && local.is_none() && is_forgotten(vnode, &merge.state, now_ms) {
+            let (changed, differs) = (false, false);
+            return Ok(Some(Merged { changed, differs }));
+        }
         let received = leased(&self.fatal, self.engine.as_ref(), vnode, 1, |clock| {
             transition::receive(clock, now_ms, local.as_deref(), merge)
         })?;
@@ -116,7 +122,7 @@ impl Committer {
         }
         // If a tombstone was removed here and a late copy brings it back, no event was forgotten.
         let was_reaped = local.is_none() && self.tombstones.is_due(&merge.state, now_ms);
-        if amnesia && !was_reaped && !address.keyspace().is_cache() {
+        if amnesia && !was_reaped && !is_cache {
             self.metrics.forgotten_events.inc();
             tracing::warn!(partition = %address.partition(), "vnode had forgotten its own events");
         }

@@ -54,6 +54,8 @@ pub(super) struct Vnode {
     tenures: AtomicU64,
     /// Whether its records were deleted; locked while they are deleted, or its stage changes.
     pub(super) is_erased: Mutex<bool>,
+    /// When it last forgot its caches, in milliseconds since 1970; 0: not since the process started.
+    pub(super) forgot_caches_ms: AtomicU64,
     node: Arc<OfNode>,
 }
 
@@ -98,6 +100,7 @@ impl Vnode {
             joining: AtomicBool::new(false),
             tenures: AtomicU64::new(0),
             is_erased: Mutex::new(false),
+            forgot_caches_ms: AtomicU64::new(0),
             node,
         })
     }

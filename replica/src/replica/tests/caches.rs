@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use annulus_proto::model::KeyspaceName;
 
-use super::fixture::{Fixture, write};
+use super::fixture::{Fixture, merge, write};
+use crate::clock::Clock as _;
 use crate::entropy::{Randomness as _, SeededRandomness};
 use crate::keyspace::{ConflictPolicy, Durability, Eviction, Keyspace};
 use crate::replica::{KeyAddress, ReplicaOptions, Write};
@@ -208,4 +209,21 @@ async fn caches_keep_nearly_what_an_exact_order_would() {
     println!("least recently used, exactly: {exact:.3}; lru: {lru:.3}; lfu: {lfu:.3}");
     assert!(lru > exact - 0.03, "{lru} of {exact}");
     assert!(lfu > exact - 0.03, "{lfu} of {exact}");
+}
+
+#[tokio::test]
+async fn a_late_hint_does_not_bring_back_what_a_cache_has_forgotten() {
+    let (fixture, other) = (Fixture::new().await, Fixture::new().await);
+    let cached = fixture.at(&cache(Eviction::Lru), "k");
+    let old = other.replica.mint(write(&cached, "old")).await.unwrap();
+    let later_ms = fixture.clock.wall_ms() + 100;
+    fixture.clock.set_wall_ms(later_ms);
+    other.clock.set_wall_ms(later_ms);
+    let replica = &fixture.replica;
+    replica.forget_caches(cached.partition()).await.unwrap();
+    replica.merge(merge(&cached, &old.state)).await.unwrap();
+    assert!(fixture.values(&cached).await.is_empty());
+    let new = other.replica.mint(write(&cached, "new")).await.unwrap();
+    replica.merge(merge(&cached, &new.state)).await.unwrap();
+    assert_eq!(fixture.values(&cached).await, ["new"]);
 }
