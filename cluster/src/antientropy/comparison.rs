@@ -18,7 +18,7 @@ use annulus_ring::{NodeId, PartitionId, Placement};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::exchange::{Exchange, KeyMove, Outcome, RoundLimit, Step};
+use super::exchange::{Exchange, KeyMove, Name, Outcome, Pair, RoundLimit, Step};
 use super::metrics::{AntiEntropyMetrics, WayLabels};
 use super::parts::{Looked, Parts};
 use crate::overload::Throttle;
@@ -175,6 +175,17 @@ impl Comparison<'_> {
         throttle: &impl Throttle,
     ) -> Result<(), ComparisonError> {
         let (epoch, partitions) = (self.placement.epoch(), self.placement.partitions());
+        let strong = self.keyspaces.strong();
+        let matters = |(keyspace, ..): &Name, (mine, theirs): &Pair| {
+            let way = if strong.contains(keyspace) {
+                Way::by_ballot
+            } else {
+                Way::between
+            };
+            let is_left_behind =
+                self.purpose == Purpose::Leave && way(mine.as_ref(), theirs.as_ref()) == Way::Pull;
+            !is_left_behind && !self.keyspaces.is_deleted(keyspace)
+        };
         while let Some(range) = parts.next() {
             let (replica, partition) = (self.replica, self.partition);
             let mine = replica.leaf_part(partitions, partition, &range, MOST_OF_PART);
@@ -187,7 +198,7 @@ impl Comparison<'_> {
                 .leaf_part(self.peer, epoch, question, mine.sum, deadline);
             let theirs = theirs.await?;
             self.pay(theirs.bytes, throttle).await;
-            parts.compared(mine, theirs.answer);
+            parts.compared(mine, theirs.answer, matters);
         }
         Ok(())
     }

@@ -99,8 +99,8 @@ impl Outcome {
     }
 }
 
-type Name = (KeyspaceName, Key, Option<Member>);
-type Pair = (Option<KeySummary>, Option<KeySummary>);
+pub(super) type Name = (KeyspaceName, Key, Option<Member>);
+pub(super) type Pair = (Option<KeySummary>, Option<KeySummary>);
 
 /// The state of one comparison.
 #[derive(Debug)]
@@ -301,16 +301,7 @@ impl Exchange {
                 self.outcome.unreadable += 1;
                 continue;
             };
-            let mut pairs: BTreeMap<Name, Pair> = BTreeMap::new();
-            for summary in mine {
-                let pair = pairs.entry(name_of(&summary)).or_default();
-                pair.0 = Some(summary);
-            }
-            for summary in theirs {
-                let pair = pairs.entry(name_of(&summary)).or_default();
-                pair.1 = Some(summary);
-            }
-            pairs.retain(|_, (mine, theirs)| mine != theirs);
+            let pairs = differences(mine, theirs);
             if !pairs.is_empty() {
                 differing.insert(leaf, pairs);
             }
@@ -343,6 +334,24 @@ impl Exchange {
         self.asked = Asked::Moves;
         Step::Move(moves)
     }
+}
+
+/// Returns the keys in which two lists differ, with what each list says of them.
+pub(super) fn differences(
+    mine: impl IntoIterator<Item = KeySummary>,
+    theirs: Vec<KeySummary>,
+) -> BTreeMap<Name, Pair> {
+    let mut pairs: BTreeMap<Name, Pair> = BTreeMap::new();
+    for summary in mine {
+        let pair = pairs.entry(name_of(&summary)).or_default();
+        pair.0 = Some(summary);
+    }
+    for summary in theirs {
+        let pair = pairs.entry(name_of(&summary)).or_default();
+        pair.1 = Some(summary);
+    }
+    pairs.retain(|_, (mine, theirs)| mine != theirs);
+    pairs
 }
 
 /// Returns whether one side still lacks what the other had the first time.

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use annulus_replica::hash_tree::{KeySummary, Leaf, LeafKeys, LeafPart, PartRange, TheirPart};
 use bytes::Bytes;
 
+use super::exchange::{Name, Pair, differences};
+
 /// Approximate limit on the keys that are gathered from differing parts. The next comparison finds the rest.
 const MOST_GATHERED: usize = 1 << 15;
 
@@ -52,7 +54,15 @@ impl Parts {
     }
 
     /// Reports what both owners have there. `theirs` is `None` if it is the same.
-    pub(super) fn compared(&mut self, mine: LeafPart, theirs: Option<TheirPart>) {
+    ///
+    /// Only differences that `matters` accepts are gathered. Others must not count towards the limit: nobody repairs
+    /// them, so every comparison would end at the same place.
+    pub(super) fn compared(
+        &mut self,
+        mine: LeafPart,
+        theirs: Option<TheirPart>,
+        matters: impl Fn(&Name, &Pair) -> bool,
+    ) {
         let Some(range) = self.left.pop_front() else {
             return;
         };
@@ -69,8 +79,12 @@ impl Parts {
                 });
                 let is_told = |place: &Bytes| through.as_ref().is_none_or(|last| place <= last);
                 let mine = mine.into_iter().filter(|(place, _)| is_told(place));
-                self.mine.extend(mine.map(|(_, key)| key));
-                self.theirs.extend(theirs);
+                let mut pairs = differences(mine.map(|(_, key)| key), theirs);
+                pairs.retain(|name, pair| matters(name, pair));
+                for (mine, theirs) in pairs.into_values() {
+                    self.mine.extend(mine);
+                    self.theirs.extend(theirs);
+                }
             }
             (None, _) | (_, Some((None, _))) => self.is_damaged = true,
         }
@@ -163,7 +177,9 @@ mod tests {
                 .keys
                 .map(|keys| keys.into_iter().map(|(_, key)| key).collect());
             let last = there.last;
-            parts.compared(here, differs.then_some(TheirPart { keys, last }));
+            parts.compared(here, differs.then_some(TheirPart { keys, last }), |_, _| {
+                true
+            });
         }
         let differing = parts.differing();
         let (mine, theirs) = parts.into_lists();
@@ -211,13 +227,42 @@ mod tests {
     }
 
     #[test]
+    fn what_only_the_other_has_does_not_keep_a_leaving_owner_from_finishing() {
+        let mut parts = Parts::begin(Leaf::new(3).unwrap(), None);
+        let member = |number: usize| KeySummary {
+            key: Key::new(number.to_string()).unwrap(),
+            ..summary(0)
+        };
+        for last in [Some(Bytes::from(vec![1])), None] {
+            let mine = part(&BTreeSet::from([7]), &parts.next().unwrap());
+            let keys = Some(
+                (0..MOST_GATHERED)
+                    .map(|number| member(number + 10))
+                    .collect(),
+            );
+            let is_given = |_: &Name, pair: &Pair| pair.0.is_some();
+            parts.compared(mine, Some(TheirPart { keys, last }), is_given);
+        }
+        let (mine, theirs) = parts.into_lists();
+        assert!(!mine.is_crowded);
+        assert_eq!(
+            (mine.keys, theirs.keys),
+            (Some(vec![summary(7)]), Some(vec![]))
+        );
+    }
+
+    #[test]
     fn damage_and_answers_that_lead_nowhere_end_it() {
         let all: BTreeSet<u8> = (0..20).collect();
         let begin = || Parts::begin(Leaf::new(3).unwrap(), None);
         let range = begin().next().unwrap();
         let mut damaged = begin();
         let (keys, last) = (None, None);
-        damaged.compared(part(&all, &range), Some(TheirPart { keys, last }));
+        damaged.compared(
+            part(&all, &range),
+            Some(TheirPart { keys, last }),
+            |_, _| true,
+        );
         assert_eq!(damaged.next(), None);
         assert_eq!(damaged.into_lists().0.keys, None);
         let mut circling = begin();
@@ -226,7 +271,7 @@ mod tests {
                 keys: Some(vec![summary(1)]),
                 last: Some(vec![1].into()),
             };
-            circling.compared(part(&all, &range), Some(theirs));
+            circling.compared(part(&all, &range), Some(theirs), |_, _| true);
         }
         assert_eq!(circling.next(), None);
         assert!(circling.into_lists().0.is_crowded, "there may be more");

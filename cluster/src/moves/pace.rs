@@ -135,8 +135,9 @@ pub struct Paced<'a> {
     direction: Direction,
 }
 
-impl Throttle for Paced<'_> {
-    async fn spend(&self, bytes: usize) {
+impl Paced<'_> {
+    /// Counts bytes without waiting. Returns the time until all that were counted are paid for.
+    pub fn charge(&self, bytes: usize) -> Duration {
         let Inner {
             rates,
             overload,
@@ -145,18 +146,21 @@ impl Throttle for Paced<'_> {
         } = &*self.pace.0;
         self.pace.counter(self.direction).inc_by(bytes as u64);
         let now = clock.now();
-        let owed = {
-            let mut rates = rates.lock();
-            let floor = FLOOR as f64 / rates.bytes_per_second as f64;
-            let share = overload.share(BackgroundClass::Stream).max(floor).min(1.0);
-            let allowance = match self.direction {
-                Direction::In => &mut rates.incoming,
-                Direction::Out => &mut rates.outgoing,
-            };
-            allowance.spend(bytes as u64, share, now);
-            allowance.owed(now)
+        let mut rates = rates.lock();
+        let floor = FLOOR as f64 / rates.bytes_per_second as f64;
+        let share = overload.share(BackgroundClass::Stream).max(floor).min(1.0);
+        let allowance = match self.direction {
+            Direction::In => &mut rates.incoming,
+            Direction::Out => &mut rates.outgoing,
         };
-        sleep(owed).await; // paced: the rate of moves
+        allowance.spend(bytes as u64, share, now);
+        allowance.owed(now)
+    }
+}
+
+impl Throttle for Paced<'_> {
+    async fn spend(&self, bytes: usize) {
+        sleep(self.charge(bytes)).await; // paced: the rate of moves
     }
 }
 

@@ -76,11 +76,14 @@ impl Responder {
             let message = "as many pages as may be are being given at the moment";
             return Err(RequestError::overloaded(message, RETRY_AFTER));
         };
+        // A page waits for the pages before it. If it waited for its own bytes, a large one would never be in time.
+        let outgoing = pace.towards(Direction::Out);
+        in_time(deadline, outgoing.spend(0)).await?;
         let most = pace.page_bytes(bytes as u64);
         let bytes = bytes.min(usize::try_from(most).unwrap_or(usize::MAX));
         let states = self.0.replica.states(partition, after, bytes);
         let page = in_time(deadline, states).await??;
-        in_time(deadline, pace.towards(Direction::Out).spend(page.bytes())).await?;
+        outgoing.charge(page.bytes());
         Ok(page)
     }
 }

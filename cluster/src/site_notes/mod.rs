@@ -40,7 +40,7 @@ use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::PartitionId;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
@@ -79,6 +79,9 @@ struct Inner {
     fingerprint: u64,
 }
 
+/// Most bytes of large states that a node has on their way to one site, unless a single one is larger.
+const MOST_LARGE_BYTES: usize = 16 << 20;
+
 /// What one site lacks: noted keys, marked partitions and refused keyspaces.
 #[derive(Debug)]
 pub struct SiteLacks {
@@ -92,6 +95,8 @@ pub struct SiteLacks {
     noted: Notify,
     awaited: Mutex<AwaitedQueue>,
     is_awaited: Notify,
+    /// Room for states that are on their way and too large for an ordinary call, in bytes.
+    large: Semaphore,
 }
 
 /// How far one site is behind.
@@ -129,6 +134,7 @@ impl SiteNotes {
                 noted: Notify::new(),
                 awaited: Mutex::default(),
                 is_awaited: Notify::new(),
+                large: Semaphore::new(MOST_LARGE_BYTES),
             })
         };
         let names: BTreeSet<String> = sites.into_iter().collect();
@@ -278,6 +284,14 @@ impl SiteLacks {
     /// Returns the site's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Reserves room for a large state until the result is dropped; `None`: others are on their way.
+    ///
+    /// Large states that share a slow line would all miss their deadlines, again and again.
+    pub fn room_for_large(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let bytes = u32::try_from(bytes.min(MOST_LARGE_BYTES)).ok()?;
+        self.large.try_acquire_many(bytes).ok()
     }
 
     /// Notes whether a call to the site succeeded.

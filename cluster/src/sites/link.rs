@@ -69,6 +69,7 @@ impl Link {
             return Err(error.into());
         }
         let (mut sent, mut states, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (site, mut large) = (self.site.clone(), None);
         let read_at = self.parts.node.clock.now();
         for key in taken {
             if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
@@ -77,6 +78,13 @@ impl Link {
             }
             match read(&self.parts, &self.site, &key).await {
                 Ok(Some(state)) => {
+                    if state.state.len() > MOST_BYTES {
+                        large = site.room_for_large(state.state.len());
+                        if large.is_none() {
+                            site.refuse(&key, self.parts.node.clock.now());
+                            continue;
+                        }
+                    }
                     bytes += state.state.len();
                     states.push(state);
                     sent.push(key);
@@ -94,6 +102,10 @@ impl Link {
         let refusals = match self.way.merge(states, read_at).await {
             Ok(refusals) => refusals,
             Err(error) => {
+                // The large state is the last. It may be why the call failed, so the others go first next time.
+                if let Some(key) = sent.pop_if(|_| large.is_some()) {
+                    site.refuse(&key, self.parts.node.clock.now());
+                }
                 for key in &sent {
                     self.site.put_back(key);
                 }

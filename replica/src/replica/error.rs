@@ -106,12 +106,14 @@ pub enum ReplicaError {
     },
     /// The state that other owners sent for the key is larger than normal writes can have made it.
     #[error(
-        "the key would have {bytes} bytes of concurrent values and a clock of {actors} actors, more than a key can have: \
+        "the key would have {bytes} bytes in {siblings} concurrent values and a clock of {actors} actors, more than a key can have: \
          delete it, or find out who sent that"
     )]
     TooLarge {
         /// Size of its values, in bytes.
         bytes: usize,
+        /// Number of its values.
+        siblings: usize,
         /// Number of entries in its clock.
         actors: usize,
     },

@@ -9,11 +9,15 @@ use annulus_ring::PartitionId;
 use super::error::ReplicaError;
 use super::operation::{Merge, Write};
 use super::version::{next_stamp, version_at};
+use crate::keyspace::MAX_VALUE_BYTES;
 use crate::mistake::{self, Mistake};
 
-/// Size up to which a merge may let a key's values grow, in bytes. It is eight times what one owner accepts from
-/// clients, and still fits into one message between nodes.
-const MOST_VALUE_BYTES: usize = 8 * KEY_BYTES_MAX;
+/// Size up to which a merge may let a key's values grow, in bytes. It is enough for three owners that each took a
+/// largest value at the same time, and still fits into one message between nodes.
+const MOST_VALUE_BYTES: usize = 3 * MAX_VALUE_BYTES + 2 * KEY_BYTES_MAX;
+
+/// Number of siblings up to which a merge may let a key grow. Each owner accepts 64 from clients.
+const MOST_SIBLINGS: usize = 1 << 12;
 
 /// Length up to which a merge may let a key's clock grow. Only unclean starts of an owner add an actor.
 const MOST_ACTORS: usize = 1 << 14;
@@ -87,15 +91,21 @@ pub(super) fn receive(
     Ok(received)
 }
 
-/// Returns an error if a merge lets a key grow beyond the limits. Normal writes can't cause that, and accepting such
-/// a state would make the key unusable on all owners. A key that was too large before may stay so.
+/// Returns an error if a merge lets a key grow beyond the limits. Accepting such a state would make the key unusable
+/// on all owners. A key that was too large before may stay so.
 fn check_size(local: Option<&KeyState>, merged: &KeyState) -> Result<(), ReplicaError> {
     let (bytes, actors) = (merged.value_bytes(), merged.clock().len());
+    let siblings = merged.siblings().len();
     let before = |size: fn(&KeyState) -> usize| local.map_or(0, size);
     let grows = bytes > MOST_VALUE_BYTES.max(before(KeyState::value_bytes))
+        || siblings > MOST_SIBLINGS.max(before(|local| local.siblings().len()))
         || actors > MOST_ACTORS.max(before(|local| local.clock().len()));
     if grows {
-        return Err(ReplicaError::TooLarge { bytes, actors });
+        return Err(ReplicaError::TooLarge {
+            bytes,
+            siblings,
+            actors,
+        });
     }
     Ok(())
 }
@@ -146,8 +156,17 @@ mod tests {
         state
     }
 
-    fn of_bytes(count: usize) -> KeyState {
-        let mut vnode = VnodeClock::create(VnodeId(1));
+    /// Returns a key to which this many owners each wrote a value of this size at the same time.
+    fn of_siblings(count: usize, bytes: usize) -> KeyState {
+        let mut state = KeyState::new();
+        for owner in 0..count {
+            state.merge(&written_by(owner as u64, bytes), ConflictPolicy::Siblings);
+        }
+        state
+    }
+
+    fn written_by(owner: u64, count: usize) -> KeyState {
+        let mut vnode = VnodeClock::create(VnodeId(owner));
         let lease = vnode.needs_lease().unwrap();
         vnode.lease_granted(&lease);
         let write = NewWrite {
@@ -165,7 +184,14 @@ mod tests {
     fn a_merge_makes_no_key_larger_than_writes_can_have_made_it() {
         for [most, beyond] in [
             [of_actors(MOST_ACTORS), of_actors(MOST_ACTORS + 1)],
-            [of_bytes(MOST_VALUE_BYTES), of_bytes(MOST_VALUE_BYTES + 1)],
+            [
+                of_siblings(3, MAX_VALUE_BYTES),
+                of_siblings(4, MAX_VALUE_BYTES),
+            ],
+            [
+                of_siblings(MOST_SIBLINGS, 0),
+                of_siblings(MOST_SIBLINGS + 1, 0),
+            ],
         ] {
             assert_eq!(check_size(None, &most), Ok(()));
             for before in [None, Some(&most)] {

@@ -386,47 +386,68 @@ async fn a_copy_of_an_earlier_move_is_nothing_to_a_later_one() {
     assert_ne!(second().unwrap().vnode_id, first.vnode_id);
 }
 
+/// Asks the leaving owner for its first page, with a second to answer. Returns `given`, or the code of the error.
+async fn ask_for_page(operator: &Operator, session: String) -> String {
+    let body = request::Body::ScanStates(ScanStates {
+        partition: operator.partition.0.into(),
+        limit_bytes: 1000,
+        ..ScanStates::default()
+    });
+    let asked = Request {
+        id: 1,
+        epoch: operator.document.epoch.0,
+        session,
+        deadline_ms: 1000,
+        body: Some(body),
+    };
+    match operator
+        .node(operator.leaver)
+        .components
+        .responder
+        .respond(asked)
+        .await
+        .body
+    {
+        Some(reply::Body::Error(error)) => error.code,
+        Some(reply::Body::ScanStates(_)) => "given".into(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_takes_longer_than_a_deadline_at_the_rate_of_moves_is_given() {
+    let mut operator = Operator::start().await;
+    operator.walk_to(Stage::Stream).await;
+    let leaver = operator.node(operator.leaver);
+    leaver
+        .put(&Ask::key("k").w("all"), &"v".repeat(100_000))
+        .await
+        .unwrap();
+    leaver.components.moves.pace().set(1000);
+    let session = operator.document.moves[0].id.to_string();
+    assert_eq!(ask_for_page(&operator, session.clone()).await, "given");
+    assert_eq!(
+        ask_for_page(&operator, session).await,
+        "timeout",
+        "the next page pays for it"
+    );
+}
+
 #[tokio::test]
 async fn whatever_belongs_to_a_move_that_is_over_is_refused() {
     let mut operator = Operator::start().await;
     operator.walk_to(Stage::Dual).await;
-    let ask = async |operator: &Operator, session: String| {
-        let body = request::Body::ScanStates(ScanStates {
-            partition: operator.partition.0.into(),
-            limit_bytes: 1000,
-            ..ScanStates::default()
-        });
-        let asked = Request {
-            id: 1,
-            epoch: operator.document.epoch.0,
-            session,
-            deadline_ms: 1000,
-            body: Some(body),
-        };
-        match operator
-            .node(operator.leaver)
-            .components
-            .responder
-            .respond(asked)
-            .await
-            .body
-        {
-            Some(reply::Body::Error(error)) => error.code,
-            Some(reply::Body::ScanStates(_)) => "given".into(),
-            other => panic!("{other:?}"),
-        }
-    };
     let session = operator.document.moves[0].id.to_string();
-    let early = ask(&operator, session.clone()).await;
+    let early = ask_for_page(&operator, session.clone()).await;
     assert_eq!(
         early, "unavailable",
         "before the barrier of DUAL nothing is given"
     );
     operator.walk_on(Stage::Stream).await;
-    assert_eq!(ask(&operator, session.clone()).await, "given");
-    assert_eq!(ask(&operator, "e77-p0".into()).await, "conflict");
+    assert_eq!(ask_for_page(&operator, session.clone()).await, "given");
+    assert_eq!(ask_for_page(&operator, "e77-p0".into()).await, "conflict");
     operator.enter(None).await;
-    assert_eq!(ask(&operator, session).await, "conflict");
+    assert_eq!(ask_for_page(&operator, session).await, "conflict");
 }
 
 /// Returns the nodes' reports in the form in which the ring decides on moves.
