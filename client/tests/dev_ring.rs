@@ -30,6 +30,21 @@ fn identities(ring: &DevRing) -> BTreeMap<String, String> {
 }
 
 #[test]
+fn nodes_start_threads_for_their_share_of_the_cores() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 3, &[]);
+    let share = std::thread::available_parallelism()
+        .unwrap()
+        .get()
+        .div_ceil(3);
+    let threads = std::fs::read_dir(format!("/proc/{}/task", ring.pid(1).unwrap())).unwrap();
+    let committers = threads
+        .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("comm")).ok())
+        .filter(|name| name.starts_with("commit-"));
+    assert_eq!(committers.count(), share.min(2));
+}
+
+#[test]
 fn every_node_serves_every_key() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);

@@ -1,7 +1,9 @@
 //! Command line flags and environment variables: they override the configuration file.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::thread::available_parallelism;
 
 use clap::Parser;
 
@@ -66,6 +68,11 @@ pub struct Args {
     /// What takes traces by OTLP over gRPC; as `traces.endpoint` in the file.
     #[arg(long, value_name = "URL", env = "ANNULUS_NODE_TRACES_ENDPOINT")]
     pub traces_endpoint: Option<String>,
+    /// The number of processor cores that the node can count on, 1 to 1024; it starts threads to match. Default: those of the
+    /// machine, or the CPU limit of its container.
+    #[arg(long, value_name = "NUMBER", env = "ANNULUS_NODE_CORES")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub cores: Option<u16>,
     /// Drains and ends when standard input does, which must be a pipe: so the node does not outlive the process at the
     /// other end.
     #[arg(long)]
@@ -95,6 +102,8 @@ impl Args {
         set(&mut config.log.level, self.log_level);
         set(&mut config.log.format, self.log_format);
         set(&mut config.traces.endpoint, self.traces_endpoint);
+        let cores = self.cores.and_then(|cores| NonZeroUsize::new(cores.into()));
+        config.cores = cores.or_else(|| available_parallelism().ok());
         config.validate()?;
         Ok(config)
     }

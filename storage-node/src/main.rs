@@ -47,8 +47,10 @@ fn end_at_panics() {
 fn run(config: Config, follow_parent: bool) -> anyhow::Result<()> {
     start_logging(&config.log)?;
     let open_files = raise_open_files().context("raise the limit on open files")?;
+    let cores = config.cores.map_or(1, usize::from);
     tracing::info!(
         name = config.name,
+        cores,
         open_files,
         version = env!("CARGO_PKG_VERSION"),
         "starting"
@@ -61,7 +63,11 @@ fn run(config: Config, follow_parent: bool) -> anyhow::Result<()> {
             "the limit on open files is below what all limits allow"
         );
     }
-    let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(cores)
+        .enable_all()
+        .build()
+        .context("start the runtime")?;
     let ended = runtime.block_on(serve(config, follow_parent));
     if ended.is_ok() {
         // Tasks that were cut off still hold the database. They must release it before the process ends, because

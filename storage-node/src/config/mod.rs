@@ -29,6 +29,7 @@ mod storage;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -91,6 +92,10 @@ pub struct Config {
     /// Default false.
     #[serde(default)]
     pub open: bool,
+    /// Number of processor cores that the node can count on, if known. It comes from `--cores` or the machine, not from the
+    /// file.
+    #[serde(skip)]
+    pub cores: Option<NonZeroUsize>,
     /// Default consistency levels for all keyspaces.
     #[serde(default)]
     pub consistency: DefaultConsistency,

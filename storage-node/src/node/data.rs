@@ -119,10 +119,14 @@ pub(super) async fn open(
 
 /// Returns the options of the node's replica, on a real disk or a simulated one.
 pub(super) fn replica_options(config: &Config) -> ReplicaOptions {
+    let usual = ReplicaOptions::default();
+    let cores = config.cores.map_or(usize::MAX, usize::from);
     ReplicaOptions {
+        // On one core, a second committer only halves the groups that share an fsync.
+        committers: usual.committers.min(cores),
         tombstones: config.reaping.rule(),
         has_sites: !config.sites.others.is_empty(),
-        ..ReplicaOptions::default()
+        ..usual
     }
 }
 

@@ -166,7 +166,16 @@ impl Driver {
         if let Some(security) = &self.security {
             security.equip(&self.layout, node)?;
         }
-        let process = Process::spawn(&self.program, &self.layout, node, events, &self.tasks)?;
+        let members = self.ring.as_ref().map(|ring| ring.nodes().len());
+        let nodes = members.unwrap_or(self.first.len());
+        let process = Process::spawn(
+            &self.program,
+            &self.layout,
+            node,
+            nodes,
+            events,
+            &self.tasks,
+        )?;
         self.processes.insert(node, process);
         Ok(())
     }

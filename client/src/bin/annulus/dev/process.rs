@@ -31,6 +31,9 @@ const NODE_VARIABLES: [&str; 12] = [
     "ANNULUS_NODE_LISTEN_REDIS_CLUSTER",
 ];
 
+/// Environment variable that tells a node its number of cores. Unlike a flag, earlier versions of the node ignore it.
+const CORES_VARIABLE: &str = "ANNULUS_NODE_CORES";
+
 /// Capacity of the queue of signals for one process; it only ever gets SIGTERM and SIGKILL.
 const MAX_SIGNALS: usize = 4;
 
@@ -42,16 +45,17 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts the node. Its end is reported as [`Event::Exited`].
+    /// Starts one of `nodes` nodes. Its end is reported as [`Event::Exited`].
     pub(super) fn spawn(
         program: &Path,
         layout: &Layout,
         node: NodeOrdinal,
+        nodes: usize,
         events: mpsc::Sender<Event>,
         tasks: &TaskTracker,
     ) -> anyhow::Result<Self> {
         let log_before = fs::metadata(layout.log_file(node)).map_or(0, |log| log.len());
-        let child = start(program, layout, node)?;
+        let child = start(program, layout, node, nodes)?;
         let pid_file = layout.pid_file(node);
         let id = child.id().expect("nobody has waited for it yet");
         fs::write(&pid_file, format!("{id}\n"))
@@ -81,7 +85,12 @@ impl Process {
 /// Starts the process in a process group of its own, so that Ctrl-C in the terminal reaches only `annulus dev`, which
 /// tells the node to drain. The node's standard input is a pipe: it closes when `annulus dev` ends for any reason, and
 /// then the node ends, too.
-fn start(program: &Path, layout: &Layout, node: NodeOrdinal) -> anyhow::Result<Child> {
+fn start(
+    program: &Path,
+    layout: &Layout,
+    node: NodeOrdinal,
+    nodes: usize,
+) -> anyhow::Result<Child> {
     let log_file = layout.log_file(node);
     let log = OpenOptions::new()
         .create(true)
@@ -99,6 +108,11 @@ fn start(program: &Path, layout: &Layout, node: NodeOrdinal) -> anyhow::Result<C
         .process_group(0);
     for variable in NODE_VARIABLES {
         command.env_remove(variable);
+    }
+    // The nodes share the machine. If each had threads for all cores, these would mostly wake each other.
+    if std::env::var_os(CORES_VARIABLE).is_none() {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        command.env(CORES_VARIABLE, cores.div_ceil(nodes.max(1)).to_string());
     }
     command
         .spawn()
