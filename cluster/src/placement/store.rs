@@ -187,8 +187,13 @@ impl PlacementStore {
             .expect("installing does not panic and nobody aborts it")
     }
 
+    /// Waits for the installations that have begun. No other one runs until the result is dropped.
+    pub(crate) async fn between_installations(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.installing.lock().await
+    }
+
     async fn install_to_the_end(&self, offered: Placement) -> Result<Installed, InstallError> {
-        let _one_at_a_time = self.0.installing.lock().await;
+        let _one_at_a_time = self.between_installations().await;
         let held = self.current();
         let cluster = self.0.storage.cluster();
         let decided = {

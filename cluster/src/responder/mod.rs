@@ -230,6 +230,10 @@ impl Responder {
             request::Body::Propose(propose) => Box::pin(self.propose(propose, deadline)).await,
         };
         if fenced && !mistake::is_made(Mistake::FenceOnlyBefore) {
+            if matches!(&answer, Err(error) if error.code == ErrorCode::StaleEpoch) {
+                // Fences rise before their placement is in use. Without that placement the caller would ask again at once.
+                drop(in_time(deadline, self.0.placement.between_installations()).await);
+            }
             self.still_admits(stamp)?;
         }
         answer.map_err(|error| Box::new(wire::peer_error(&error)))

@@ -1,5 +1,8 @@
+use std::time::Duration;
+
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_ring::{NodeIndex, Placement, RingEpoch};
+use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
 
@@ -32,6 +35,28 @@ async fn a_node_with_an_old_placement_learns_the_new_one_from_whom_it_asks() {
     old.put(&Ask::key("k"), "value").await.unwrap();
     assert_eq!(epoch_of(old), RingEpoch(3));
     assert_eq!(old.values(&Ask::key("k")).await, ["value"]);
+}
+
+#[tokio::test]
+async fn a_write_outlasts_an_owner_that_is_slow_to_install_a_placement() {
+    let cluster = Cluster::start(3).await;
+    let (slow, next) = (&cluster.nodes[1], cluster.placement(3));
+    // The owner has raised its fences, but does not use the placement yet.
+    let halted = slow.placement.between_installations().await;
+    let partitions = next.partitions().ids().collect();
+    slow.replica.own(partitions, next.epoch()).await.unwrap();
+    let go_on = async {
+        sleep(Duration::from_millis(100)).await; // paced: a slow disk
+        drop(halted);
+    };
+    let ask = Ask::key("k").w("all").within_ms(20_000);
+    let (installed, written, ()) = tokio::join!(
+        slow.placement.install(next),
+        cluster.nodes[0].put(&ask, "value"),
+        go_on
+    );
+    installed.unwrap();
+    written.unwrap();
 }
 
 #[tokio::test]
