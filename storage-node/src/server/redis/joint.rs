@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
+use annulus_replica::types::Refusal;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -357,6 +358,10 @@ impl<'a> Attempt<'a> {
                     let answers = answers.into_iter().skip(conditions);
                     return self.end(answers.collect()).await;
                 }
+                Updated::Refused {
+                    step,
+                    why: Refusal::TooLarge,
+                } if step < conditions => return Err(Failure::TOO_LARGE),
                 Updated::Refused { step, .. } if step < watched.len() => {
                     return Ok(Tried::Watched);
                 }

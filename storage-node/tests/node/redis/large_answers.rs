@@ -6,9 +6,9 @@ use super::client::{Redis, command};
 use super::{client, ring};
 use crate::cluster::Cluster;
 
-/// Sends a command whose last word is a value of 1 MiB.
+/// Sends a command whose last word is a value of nearly 1 MiB: the name of a field counts towards that limit, too.
 async fn with_large_value(redis: &mut Redis, words: &[&str]) {
-    let value = "v".repeat(1 << 20);
+    let value = "v".repeat((1 << 20) - 1);
     redis.write(command(&[words, &[&value]].concat())).await;
     let answer = redis.read().await;
     assert!(answer == "OK" || answer == "1", "{answer}");
@@ -62,4 +62,20 @@ async fn a_node_compares_messages_with_a_limited_amount_of_patterns() {
     assert!(redis.ask(&subscribe(256)).await.contains("TRYAGAIN"));
     redis.ask(&subscribe(0).replace("psub", "punsub")).await;
     assert!(redis.ask(&subscribe(256)).await.starts_with("[psubscribe"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watching_too_much_is_an_error_and_no_conflict_to_retry() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    for number in 0..50 {
+        let key = format!("{{big}}{number}");
+        with_large_value(&mut redis, &["set", &key]).await;
+        assert_eq!(redis.ask(&format!("watch {key}")).await, "OK");
+    }
+    redis
+        .talk(&[("multi", "OK"), ("set {big}x v", "QUEUED")])
+        .await;
+    let answer = redis.ask("exec").await;
+    assert!(answer.contains("MiB"), "{answer:.200}");
 }

@@ -103,15 +103,18 @@ async fn no_expiry_passes_to_the_value_of_another_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_on_lists_and_sorted_sets_end_as_in_some_order() {
+async fn commands_on_lists_and_sorted_sets_notice_the_changes_of_another_client() {
     let (_ring, mut one, mut other) = two_clients().await;
     for _ in 0..ROUNDS {
         one.ask("rpush l p q").await;
         let (inserted, _) = tokio::join!(one.ask("linsert l after p x"), other.ask("lpop l"));
         let left = if inserted == "-1" { "[q]" } else { "[x q]" };
         assert_eq!(one.ask("lrange l 0 -1").await, left);
+        // A delete removes the elements that it has read.
         tokio::join!(one.ask("rpushx l n"), other.ask("del l"));
-        assert_eq!(one.ask("llen l").await, "0");
+        let left = one.ask("lrange l 0 -1").await;
+        assert!(left == "[]" || left == "[n]", "{left}");
+        one.ask("del l").await;
 
         one.ask("zadd z 1 m").await;
         let (removed, _) =

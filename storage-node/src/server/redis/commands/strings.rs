@@ -138,24 +138,24 @@ pub(crate) async fn getex(call: &Call) -> Answered {
     if !options.is_over() {
         return Err(Failure::SYNTAX);
     }
-    let (store, until) = (&call.store, call.store.patience());
-    loop {
-        let Some(text) = store.text(&key).await? else {
-            return Ok(Reply::Null);
-        };
-        let Some(expiry) = expiry else {
-            return Ok(Reply::Bytes(text.bytes));
-        };
-        let mut steps = Vec::from_iter(store.only_if(&key, Only::Unchanged(text.version)));
-        steps.push(Step {
-            expiry,
-            ..Step::new(key.clone(), Change::Expire)
-        });
-        if store.update(steps).await?.is_some() {
-            return Ok(Reply::Bytes(text.bytes));
-        }
-        store.check_patience(until)?;
-    }
+    let Some(text) = call.store.text(&key).await? else {
+        return Ok(Reply::Null);
+    };
+    let Some(expiry) = expiry else {
+        return Ok(Reply::Bytes(text.bytes));
+    };
+    let Some(look) = call.store.only_if(&key, Only::Present) else {
+        call.store.change(&key, Change::Expire, expiry).await?;
+        return Ok(Reply::Bytes(text.bytes));
+    };
+    // The answer is the value that gets the expiry, which another client may have written since the read.
+    let expire = Step {
+        expiry,
+        ..Step::new(key, Change::Expire)
+    };
+    let answers = call.store.update(vec![look, expire]).await?;
+    let value = answers.and_then(|answers| answers.into_iter().next()?.value);
+    Ok(Reply::found(value.map(|value| value.to_bytes())))
 }
 
 pub(crate) async fn setnx(call: &Call) -> Answered {

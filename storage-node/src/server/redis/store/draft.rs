@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::{iter, mem};
 
 use annulus_proto::model::Key;
-use annulus_replica::types::{Content, Counted, Head, id_of, member_named};
+use annulus_replica::types::{Content, Counted, Head, Refusal, id_of, member_named};
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -337,6 +337,10 @@ impl Draft {
             steps.append(&mut changes);
             match store.try_update(steps).await? {
                 Updated::Done(_) => {}
+                Updated::Refused {
+                    step,
+                    why: Refusal::TooLarge,
+                } if step < conditions => return Err(Failure::TOO_LARGE),
                 Updated::Refused { step, .. } if step < watched.len() => {
                     return Ok(Written::Watched);
                 }
