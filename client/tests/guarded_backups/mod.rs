@@ -103,11 +103,17 @@ async fn an_encrypted_backup_shows_nothing_and_outlives_its_first_key() {
         &planted,
     )
     .unwrap();
+    let file = planted.join("manifest.json");
+    let mut manifest: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    manifest["id"] = "99991231T235959Z-0".into();
+    manifest["seal"].take();
+    std::fs::write(&file, manifest.to_string()).unwrap();
     for keys in [OLD_KEY.to_owned(), format!("{OLD_KEY},none")] {
         let refused = with(&ring, &keys, &["restore"]);
         assert!(refused.stderr.contains("is not encrypted"), "{refused:?}");
     }
-    std::fs::remove_file(planted.join("manifest.json")).unwrap();
+    std::fs::remove_file(file).unwrap();
 
     let both = format!("{NEW_KEY},{OLD_KEY}");
     let last = with(&ring, &both, &["create", "--keep", "1"]).ok().json();

@@ -8,6 +8,7 @@ use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_ring::{HashSeed, PartitionCount, Placement, ReplicationFactor, found};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -104,7 +105,12 @@ impl Trio {
     /// Sends a process a signal that does not end it.
     pub(crate) fn signal(&self, node: usize, signal: Signal) {
         let id = i32::try_from(self.members[node].child.id().unwrap()).unwrap();
-        kill(Pid::from_raw(id), signal).unwrap();
+        let pid = Pid::from_raw(id);
+        kill(pid, signal).unwrap();
+        if signal == Signal::SIGSTOP {
+            // Its other threads go on answering until one has been scheduled to take the signal.
+            waitid(Id::Pid(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT).unwrap();
+        }
     }
 
     /// Sets a node's clocks, running or not.

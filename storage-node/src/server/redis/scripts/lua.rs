@@ -363,7 +363,7 @@ mod tests {
                 "bytes at most",
             ),
             (
-                "return redis.call(unpack(table.create(600000, 'x')))",
+                "return redis.call(unpack(table.create(100001, 'x')))",
                 "arguments at most",
             ),
             (
