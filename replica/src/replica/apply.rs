@@ -180,7 +180,7 @@ impl Turn<'_> {
             Change::Push { end, values } => self.push(step, *end, values),
             Change::Pop { end, most } => self.pop(step, *end, *most),
             Change::Insert { values, .. } => self.insert(step, values),
-            Change::Look { only, members } => self.look_on(step, *only, *members),
+            Change::Look { only, .. } => self.look_on(step, *only),
             Change::PushPopped { end } => self.push_popped(step, *end),
         }
     }
@@ -423,17 +423,13 @@ impl Turn<'_> {
         Ok(answer(found.existed, found.whole))
     }
 
-    fn look_on(
-        &mut self,
-        step: &PlacedStep,
-        only: Only,
-        members: Option<u64>,
-    ) -> Result<Answer, Stop> {
+    fn look_on(&mut self, step: &PlacedStep, only: Only) -> Result<Answer, Stop> {
         let address = &step.address;
         if !self.is_seen(address) {
             return Err(Stop::Unsure);
         }
         let found = self.find(address)?;
+        let members = step.expected_members(self.seen);
         if self.allows(address, only, found.existed)? && self.has_members(address, members)? {
             return Ok(answer(found.existed, found.whole));
         }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::address::KeyAddress;
 use super::crowds::Crowd;
 use super::operation::Minted;
-use crate::types::{Answer, Change, End, Expiry, Refusal};
+use crate::types::{Answer, Change, End, Expiry, Only, Refusal};
 
 /// An update with the addresses of all records that it touches. They are all in one partition.
 #[derive(Debug, Clone)]
@@ -50,15 +50,7 @@ impl Apply {
 
     /// Returns the keys whose members must not have changed.
     pub(super) fn compared(&self) -> impl Iterator<Item = &KeyAddress> {
-        let compares = |step: &&PlacedStep| {
-            matches!(
-                step.change,
-                Change::Look {
-                    members: Some(_),
-                    ..
-                }
-            )
-        };
+        let compares = |step: &&PlacedStep| step.expected_members(&self.seen).is_some();
         let steps = self.steps.iter().filter(compares);
         steps.map(|step| &step.address)
     }
@@ -82,6 +74,17 @@ impl Apply {
 }
 
 impl PlacedStep {
+    /// Returns the digest that the key's members must have at the moment of the update, if the step depends on them.
+    ///
+    /// A collection that was read as empty is absent only if no other update has added to it since.
+    pub(super) fn expected_members(&self, seen: &Seen) -> Option<u64> {
+        let Change::Look { only, members } = self.change else {
+            return None;
+        };
+        let read = seen.crowd(&self.address).map(|crowd| crowd.digest);
+        members.or(read.filter(|digest| *digest == 0 && only == Only::Absent))
+    }
+
     /// Returns whether the key can have more members afterwards.
     pub(super) fn adds_members(&self) -> bool {
         let has_members = matches!(

@@ -150,3 +150,18 @@ async fn nothing_is_popped_for_a_client_that_has_left_behind_a_long_pipeline() {
     until(async || other.ask("exists x").await == "1").await;
     other.talk(&[("rpush q job", "1"), ("lpop q", "job")]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_scripts_finds_that_a_hash_is_absent() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    let script = "if redis.call('exists', KEYS[1]) == 1 then return 0 end return redis.call('hset', KEYS[1], ARGV[1], 1)";
+    for _ in 0..ROUNDS {
+        one.write(command(&["eval", script, "1", "lock", "one"]))
+            .await;
+        other
+            .write(command(&["eval", script, "1", "lock", "other"]))
+            .await;
+        assert_ne!(one.read().await, other.read().await);
+        one.talk(&[("hlen lock", "1"), ("del lock", "1")]).await;
+    }
+}
