@@ -164,9 +164,10 @@ fn keys_that_a_site_refuses_hold_up_no_others() {
             group.is_held(&name(&taken[0]), &written[0])
         })?;
         let before = group.sent();
-        group.wait(SOON)?;
+        // Retries come in bursts, between those waits of five seconds.
+        group.wait(4 * SOON)?;
         match group.sent() - before {
-            0..15_000 => Ok(()), // the refused keys once more
+            0..60_000 => Ok(()), // the refused keys take some 20 KB each time
             sent => Err(Broken::new("G6 refused keys wait", format!("{sent} bytes"))),
         }
     };
