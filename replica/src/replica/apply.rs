@@ -28,6 +28,7 @@ use bytes::Bytes;
 use self::looking::Found;
 pub(super) use self::records::{Records, Touched};
 use super::address::KeyAddress;
+use super::crowds::Crowd;
 use super::update::{PlacedStep, Seen, Unsure};
 use super::version::next_stamp;
 use crate::mistake::{self, Mistake};
@@ -61,8 +62,8 @@ pub(super) struct Known<'a> {
     pub(super) seen: &'a Seen,
     /// Positions of the elements in lists that it adds to, by the lists' stored keys.
     pub(super) spans: BTreeMap<Bytes, Span>,
-    /// Digests over the members of keys that must not have changed, by stored key.
-    pub(super) digests: BTreeMap<Bytes, u64>,
+    /// The members that compared keys have on this replica now, by stored key.
+    pub(super) counted: BTreeMap<Bytes, Crowd>,
     /// Timestamp of the vnode's last change.
     pub(super) latest: HlcStamp,
 }
@@ -80,7 +81,7 @@ pub(super) fn apply(
         records: known.records,
         seen: known.seen,
         spans: known.spans,
-        digests: known.digests,
+        counted: known.counted,
         popped: Vec::new(),
         passed: BTreeMap::new(),
         brought: BTreeMap::new(),
@@ -136,8 +137,8 @@ struct Turn<'a> {
     seen: &'a Seen,
     /// Positions of the elements in lists that steps add to.
     spans: BTreeMap<Bytes, Span>,
-    /// Digests over the members of keys whose members are compared.
-    digests: BTreeMap<Bytes, u64>,
+    /// The members that compared keys had on this replica before the first step.
+    counted: BTreeMap<Bytes, Crowd>,
     /// The elements that the previous step removed from a list.
     popped: Vec<Bytes>,
     /// How many elements the steps have looked at, counted from one end of a list: the right end if `true`.
@@ -180,7 +181,7 @@ impl Turn<'_> {
             Change::Push { end, values } => self.push(step, *end, values),
             Change::Pop { end, most } => self.pop(step, *end, *most),
             Change::Insert { values, .. } => self.insert(step, values),
-            Change::Look { only, .. } => self.look_on(step, *only),
+            Change::Look { only, members } => self.look_on(step, *only, *members),
             Change::PushPopped { end } => self.push_popped(step, *end),
         }
     }
@@ -423,13 +424,17 @@ impl Turn<'_> {
         Ok(answer(found.existed, found.whole))
     }
 
-    fn look_on(&mut self, step: &PlacedStep, only: Only) -> Result<Answer, Stop> {
+    fn look_on(
+        &mut self,
+        step: &PlacedStep,
+        only: Only,
+        members: Option<u64>,
+    ) -> Result<Answer, Stop> {
         let address = &step.address;
         if !self.is_seen(address) {
             return Err(Stop::Unsure);
         }
         let found = self.find(address)?;
-        let members = step.expected_members(self.seen);
         if self.allows(address, only, found.existed)? && self.has_members(address, members)? {
             return Ok(answer(found.existed, found.whole));
         }

@@ -38,6 +38,11 @@ impl Crowd {
         kinds.find(|kind| is_own(*kind) && self.count(*kind) > 0)
     }
 
+    /// Returns whether there are no members of any kind.
+    pub fn is_empty(&self) -> bool {
+        self.kind(None).is_none()
+    }
+
     /// Returns the number of members of a kind.
     pub fn count(&self, kind: Kind) -> u64 {
         place(kind).map_or(0, |place| self.members[place])
@@ -167,10 +172,10 @@ impl Crowds {
         Some(count.crowd.members.iter().sum())
     }
 
-    /// Returns the digest over the states of the key's members, if they are counted.
-    pub(super) fn digest(&self, address: &KeyAddress) -> Option<u64> {
+    /// Returns the key's members, if all of them are counted.
+    pub(super) fn counted(&self, address: &KeyAddress) -> Option<Crowd> {
         let count = self.counts.get(address.stored())?;
-        count.is_whole.then_some(count.crowd.digest)
+        count.is_whole.then(|| count.crowd.clone())
     }
 
     /// Returns the stored key after which the scan of a key's members continues; empty: from the first member.

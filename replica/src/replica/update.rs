@@ -48,9 +48,19 @@ impl Apply {
         steps.map(|step| &step.address)
     }
 
-    /// Returns the keys whose members must not have changed.
+    /// Returns the keys whose members are counted again in its turn: those that must not have changed, and those that
+    /// had none when they were read.
     pub(super) fn compared(&self) -> impl Iterator<Item = &KeyAddress> {
-        let compares = |step: &&PlacedStep| step.expected_members(&self.seen).is_some();
+        let compares = |step: &&PlacedStep| match step.change {
+            Change::Look {
+                members: Some(_), ..
+            } => true,
+            Change::Delete
+            | Change::Set {
+                only: Only::Always, ..
+            } => false,
+            _ => self.seen.crowd(&step.address).is_some_and(Crowd::is_empty),
+        };
         let steps = self.steps.iter().filter(compares);
         steps.map(|step| &step.address)
     }
@@ -74,17 +84,6 @@ impl Apply {
 }
 
 impl PlacedStep {
-    /// Returns the digest that the key's members must have at the moment of the update, if the step depends on them.
-    ///
-    /// A collection that was read as empty is absent only if no other update has added to it since.
-    pub(super) fn expected_members(&self, seen: &Seen) -> Option<u64> {
-        let Change::Look { only, members } = self.change else {
-            return None;
-        };
-        let read = seen.crowd(&self.address).map(|crowd| crowd.digest);
-        members.or(read.filter(|digest| *digest == 0 && only == Only::Absent))
-    }
-
     /// Returns whether the key can have more members afterwards.
     pub(super) fn adds_members(&self) -> bool {
         let has_members = matches!(

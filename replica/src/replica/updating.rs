@@ -135,12 +135,12 @@ impl Committer {
             };
             spans.insert(list.stored().clone(), span);
         }
-        let mut digests = BTreeMap::new();
+        let mut counted = BTreeMap::new();
         for key in apply.compared() {
-            let Some(digest) = vnode.crowds.lock().digest(key) else {
+            let Some(crowd) = vnode.crowds.lock().counted(key) else {
                 return Ok(None);
             };
-            digests.insert(key.stored().clone(), digest);
+            counted.insert(key.stored().clone(), crowd);
         }
         let is_full =
             |address: &KeyAddress| vnode.crowds.lock().known(address) >= Some(MOST_MEMBERS);
@@ -158,7 +158,7 @@ impl Committer {
                 records,
                 seen,
                 spans,
-                digests,
+                counted,
                 latest,
             };
             apply::apply(clock, now_ms, known, &apply.steps)

@@ -72,8 +72,10 @@ impl Turn<'_> {
         let Some(cut) = &found.cut else {
             return Ok(());
         };
-        let crowd = self.crowd(address)?;
+        let read = self.crowd(address)?;
         let mut all = cut.clone();
+        all.join(&read.cut);
+        let crowd = self.added_since(address, &read, &all).unwrap_or(&read);
         all.join(&crowd.cut);
         let own = found.whole.as_ref().map(Whole::kind);
         let own = own.filter(|kind| kind.has_members());
@@ -112,6 +114,15 @@ impl Turn<'_> {
         }
         found.cut_all = Some(all);
         Ok(())
+    }
+
+    /// Returns the members that other updates have given a key on this replica since it was read as empty. `known`
+    /// covers what the read has met, also members that only this replica had not yet removed.
+    fn added_since(&self, address: &KeyAddress, read: &Crowd, known: &Cut) -> Option<&Crowd> {
+        let now = self.counted.get(address.stored())?;
+        let mut all = known.clone();
+        all.join(&now.cut);
+        (read.is_empty() && all != *known).then_some(now)
     }
 
     /// Returns whether a collection that expires may have lost its last member, so that the step begins it anew. Others
@@ -193,8 +204,8 @@ impl Turn<'_> {
             return Ok(true);
         };
         let known = self.crowd(address)?.digest;
-        let own = self.digests.get(address.stored());
-        Ok(known == digest && own == Some(&digest))
+        let own = self.counted.get(address.stored());
+        Ok(known == digest && own.is_some_and(|own| own.digest == digest))
     }
 
     /// Returns when the key expires after this step.

@@ -82,8 +82,16 @@ fn step(address: &KeyAddress, change: Change) -> PlacedStep {
 
 /// Applies steps like a coordinator, but asks only this owner.
 async fn try_update(owner: &Fixture, steps: Vec<PlacedStep>) -> Result<Vec<Answer>, Refusal> {
+    try_after(owner, Seen::default(), steps).await
+}
+
+/// Applies steps like [`try_update`], with what was read earlier.
+async fn try_after(
+    owner: &Fixture,
+    mut seen: Seen,
+    steps: Vec<PlacedStep>,
+) -> Result<Vec<Answer>, Refusal> {
     let steps: Arc<[PlacedStep]> = steps.into();
-    let mut seen = Seen::default();
     loop {
         let apply = Apply {
             steps: steps.clone(),
@@ -496,6 +504,53 @@ async fn a_look_sees_whether_anything_has_changed() {
     assert_eq!(refused, Err(Refusal::NotMet));
     let answers = try_update(&one, vec![add(), look(Only::Present)]).await;
     assert_eq!(answers.unwrap()[1].value, Some(Scalar::Number(2)));
+}
+
+#[tokio::test]
+async fn a_member_that_was_added_since_its_set_was_read_as_empty_is_not_written_over() {
+    let (only, wrong) = (Only::Absent, Refusal::WrongType(Kind::Set));
+    for (change, why) in [
+        (
+            Change::Set {
+                value: text("v"),
+                only,
+            },
+            Refusal::NotMet,
+        ),
+        (
+            Change::Look {
+                only,
+                members: None,
+            },
+            Refusal::NotMet,
+        ),
+        (Change::Add(1), wrong),
+        (members(Kind::Map, [put("field")]), wrong),
+    ] {
+        let emptied = [put("old"), remove("old")].map(|it| members(Kind::Set, [it]));
+        let (one, _, address) = two(emptied.into()).await;
+        let mut seen = Seen::default();
+        seen.members(&address, crowd(&one, &address).await);
+        update(&one, &address, members(Kind::Set, [put("new")])).await;
+        let refused = try_after(&one, seen, vec![step(&address, change)]).await;
+        assert_eq!(refused, Err(why));
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_a_quorum_knows_as_removed_does_not_keep_its_key_taken() {
+    let (one, _, address) = two(vec![members(Kind::Set, [put("old")])]).await;
+    let cut = crowd(&one, &address).await.cut;
+    let mut seen = Seen::default();
+    seen.members(
+        &address,
+        Crowd {
+            cut,
+            ..Crowd::default()
+        },
+    );
+    let answers = try_after(&one, seen, vec![step(&address, Change::Add(1))]).await;
+    assert!(!answers.unwrap()[0].existed);
 }
 
 /// Removes the owner's present record of a key in both phases, if that is allowed.
