@@ -36,7 +36,7 @@ impl Coordinator {
         }
         let placement = self.0.placement.require()?;
         let by_one = mistake::is_made(Mistake::SiteHoldsAfterOne).then_some(Consistency::One);
-        let write_quorum = quorum_of("w", by_one.or(level).unwrap_or(keyspace.write), &placement)?;
+        let write_quorum = quorum_of("w", by_one.or(level), keyspace.write, &placement)?;
         let address = KeyAddress::of(&placement, keyspace, key);
         if mistake::is_made(Mistake::MergesAreNoted) {
             self.0.site_notes.note(&address, self.0.clock.now());
@@ -59,7 +59,7 @@ impl Coordinator {
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require()?;
             let read = Read {
-                needed: quorum_of("r", level, &placement)?,
+                needed: quorum_of("r", None, level, &placement)?,
                 address: KeyAddress::of(&placement, keyspace.clone(), key.clone()),
                 min_context: None,
                 deadline,

@@ -57,7 +57,7 @@ impl Coordinator {
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require()?;
             let read = Read {
-                needed: quorum_of("r", get.read.unwrap_or(keyspace.read), &placement)?,
+                needed: quorum_of("r", get.read, keyspace.read, &placement)?,
                 address: KeyAddress::of(&placement, keyspace.clone(), get.key.clone()),
                 min_context: min_context.clone(),
                 deadline: get.deadline,

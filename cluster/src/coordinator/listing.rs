@@ -76,7 +76,7 @@ pub struct Listed {
 struct Wanted {
     keyspace: Arc<Keyspace>,
     prefix: Bytes,
-    read: Consistency,
+    read: Option<Consistency>,
     deadline: Instant,
     /// Token up to which the page is complete; `None`: nothing is known yet.
     after: Option<Token>,
@@ -109,7 +109,7 @@ impl Coordinator {
             let wanted = Wanted {
                 keyspace: keyspace.clone(),
                 prefix: list.prefix.clone(),
-                read: list.read.unwrap_or(keyspace.read),
+                read: list.read,
                 deadline: list.deadline,
                 after: walk.after(),
                 enough: walk.room(),
@@ -147,7 +147,7 @@ impl Coordinator {
         partition: PartitionId,
         wanted: &Wanted,
     ) -> Result<Vec<Known>, RoundError> {
-        let needed = quorum_of("r", wanted.read, placement)?;
+        let needed = quorum_of("r", wanted.read, wanted.keyspace.read, placement)?;
         let ask = |owner| self.heads(placement, owner, partition, wanted);
         self.ask_several(placement, (partition, needed), "listed their keys", ask)
             .await

@@ -263,18 +263,23 @@ impl From<RequestError> for RoundError {
     }
 }
 
-/// Converts a consistency level to a number of the key's owners.
+/// Converts the level that a request asks for, or else its keyspace's, to a number of the key's owners.
+///
+/// A keyspace may name more copies than there are, if their number was lowered since. It then needs all of them.
 fn quorum_of(
     parameter: &'static str,
-    level: Consistency,
+    asked: Option<Consistency>,
+    of_keyspace: Consistency,
     placement: &Placement,
 ) -> Result<usize, RequestError> {
+    let level = asked.unwrap_or(of_keyspace);
     if parameter == "r" && level == Consistency::EachQuorum {
         let message = "r: reads only ask this site; write with each_quorum, then a quorum read at any site sees the write";
         return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
     }
     let owners = usize::from(placement.replication_factor().get());
-    level.resolve(owners).ok_or_else(|| {
+    let all = asked.is_none().then_some(owners);
+    level.resolve(owners).or(all).ok_or_else(|| {
         RequestError::rejected(
             ErrorCode::InvalidArgument,
             format!("{parameter}: {level} replicas are asked for, each key has {owners}"),

@@ -228,7 +228,7 @@ impl Coordinator {
     /// are on this node's disk and will reach the other owners some day; better soon.
     fn keep_for(&self, round: ReplicationRound<'_>, owner: NodeIndex) {
         if self.is_self(round.placement, owner) {
-            return; // its own log has failed
+            return; // a node keeps no hint for itself
         }
         self.0.hints.keep_later(KeepFor {
             target: round.placement.node(owner).id,

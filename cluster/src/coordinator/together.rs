@@ -97,7 +97,7 @@ impl Coordinator {
         else {
             return seen;
         };
-        let Ok(needed) = quorum_of("r", level.unwrap_or(keyspace.read), &placement) else {
+        let Ok(needed) = quorum_of("r", level, keyspace.read, &placement) else {
             return seen;
         };
         let (mut places, mut parts) = (Vec::new(), Vec::new());

@@ -158,8 +158,8 @@ impl Coordinator {
             steps.map(|(step, at)| place_step(placement, keyspace, step, lot.wrapping_add(at)));
         Ok(Placed {
             steps: steps.collect(),
-            write_quorum: quorum_of("w", update.write.unwrap_or(keyspace.write), placement)?,
-            read_quorum: quorum_of("r", update.read.unwrap_or(keyspace.read), placement)?,
+            write_quorum: quorum_of("w", update.write, keyspace.write, placement)?,
+            read_quorum: quorum_of("r", update.read, keyspace.read, placement)?,
             deadline: update.deadline,
         })
     }

@@ -259,7 +259,7 @@ impl Coordinator {
     ) -> Result<Option<Root>, RoundError> {
         self.0.heat.count(Use::Read, &keyspace.name, key);
         let read = Read {
-            needed: quorum_of("r", level.unwrap_or(keyspace.read), placement)?,
+            needed: quorum_of("r", level, keyspace.read, placement)?,
             address: KeyAddress::of(placement, keyspace, key.clone()),
             min_context: None,
             deadline,

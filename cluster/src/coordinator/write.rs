@@ -73,8 +73,8 @@ impl Coordinator {
         )?;
         let placement = self.0.placement.require()?;
         let write = QuorumWrite {
-            write_quorum: quorum_of("w", request.write.unwrap_or(keyspace.write), &placement)?,
-            read_quorum: quorum_of("r", request.read.unwrap_or(keyspace.read), &placement)?,
+            write_quorum: quorum_of("w", request.write, keyspace.write, &placement)?,
+            read_quorum: quorum_of("r", request.read, keyspace.read, &placement)?,
             keyspace: keyspace.name.clone(),
             key: request.key,
             value: request.value,

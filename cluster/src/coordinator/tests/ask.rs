@@ -25,10 +25,10 @@ pub(super) fn cache() -> Keyspace {
     }
 }
 
-/// A keyspace whose reads ask all owners.
+/// A keyspace whose reads ask all owners: it names four, as if the ring once had more copies.
 pub(super) fn careful() -> Keyspace {
     Keyspace {
-        read: Consistency::All,
+        read: "4".parse::<Consistency>().unwrap(),
         ..Keyspace::new(KeyspaceName::new("careful").unwrap(), ConflictPolicy::Lww)
     }
 }

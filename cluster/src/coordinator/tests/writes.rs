@@ -417,3 +417,16 @@ async fn a_write_past_its_deadline_is_not_begun() {
     assert_eq!(verdict(&error), (ErrorCode::Timeout, Outcome::Rejected));
     assert_eq!(cluster.copies(&ask).await, [None, None, None]);
 }
+
+#[tokio::test]
+async fn a_keyspace_that_names_more_copies_than_are_left_needs_all_of_them() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask {
+        keyspace: careful().name,
+        ..Ask::key("k")
+    };
+    cluster.nodes[0].put(&ask, "value").await.unwrap();
+    cluster.nodes[0].get(&ask).await.unwrap();
+    cluster.fail(2, Fault::Hangs);
+    cluster.nodes[0].get(&ask.within_ms(100)).await.unwrap_err();
+}
