@@ -237,19 +237,14 @@ impl Held {
     }
 
     /// Returns how many of a partition's `owners` copies must be read so that each acknowledged write is in at least
-    /// one of them, for writes with the default consistency. `agree`: whether there are `strong` keyspaces, whose
-    /// writes are on more than half of the owners.
-    pub(crate) fn needed(&self, owners: usize, agree: bool) -> usize {
-        let majority = owners / 2 + 1;
+    /// one of them, for writes with the default consistency and for those at a quorum, which any keyspace may ask for.
+    pub(crate) fn needed(&self, owners: usize) -> usize {
         let held_by = |status: &GetStatusResponse| {
             let level = status.default_write.parse::<Consistency>().ok();
             level.and_then(|level| level.resolve(owners))
         };
-        let fewest = self
-            .statuses()
-            .map(|status| held_by(status).unwrap_or(majority));
-        let fewest = fewest.min().unwrap_or(majority);
-        owners + 1 - if agree { fewest.min(majority) } else { fewest }
+        let defaults = self.statuses().filter_map(held_by);
+        owners + 1 - defaults.fold(owners / 2 + 1, usize::min)
     }
 
     /// Returns the approximate number of keys that fill an object.

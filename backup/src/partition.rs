@@ -122,7 +122,7 @@ impl Copying<'_> {
                 Err(error) => failed.push(error),
             }
         }
-        let needed = held.needed(owners.len(), !self.strong.is_empty());
+        let needed = held.needed(owners.len());
         if copies.len() < needed
             && let Some(error) = failed.pop()
         {

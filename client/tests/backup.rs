@@ -324,15 +324,17 @@ async fn keyspaces_come_back_with_their_rules_and_without_what_an_earlier_one_ha
 
     let ring = DevRing::start(new.path(), 2, &[]);
     let client = connect(&ring).await;
-    let siblings = KeyspaceRules::default();
-    client.create_keyspace(&carts, siblings).await.unwrap();
     let restore = || ring.annulus(1, &["backup", "restore", place]).code;
-    assert_ne!(restore(), 0, "the keyspace has another conflict policy");
-    eventually("the restore that failed leaves no mark", || {
-        let there = ring.annulus(1, &["keyspace", "list"]).ok().stdout;
-        !there.contains("restoring-")
-    });
-    client.delete_keyspace(&carts).await.unwrap();
+    for other in ["--conflict=siblings", "--evict=lru"] {
+        ring.annulus(1, &["keyspace", "create", "carts", other])
+            .ok();
+        assert_ne!(restore(), 0, "{other}");
+        eventually("the restore that failed leaves no mark", || {
+            let there = ring.annulus(1, &["keyspace", "list"]).ok().stdout;
+            !there.contains("restoring-")
+        });
+        client.delete_keyspace(&carts).await.unwrap();
+    }
     eventually("the backup is restored", || restore() == 0);
     let read = GetOptions::of(carts);
     let [before, after] = [

@@ -13,7 +13,7 @@ pub(super) async fn all(client: &Client) -> anyhow::Result<Vec<Kept>> {
 }
 
 /// Creates the keyspaces that the cluster lacks; existing ones keep their rules. Fails before creating any if an
-/// existing one resolves concurrent writes in a different way.
+/// existing one resolves concurrent writes in a different way, or has become a cache.
 pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
     let there = all(client).await?;
     let mut missing = Vec::new();
@@ -21,6 +21,13 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
         let held = there.iter().find(|held| held.name == wanted.name);
         let is_known = wanted.rules.conflict.is_some();
         match held {
+            Some(held) if held.rules.evict.is_some() && wanted.rules.evict.is_none() => {
+                let name = &wanted.name;
+                let why = format!(
+                    "keyspace {name} is a cache here, which would forget the keys of the backup: delete it first"
+                );
+                return Err(UsageError(why).into());
+            }
             Some(held) if held.rules.conflict == wanted.rules.conflict || !is_known => {}
             None if is_known => missing.push(wanted),
             _ => {

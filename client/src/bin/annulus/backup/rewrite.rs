@@ -227,6 +227,11 @@ impl Writing<'_> {
                 Err(error) if error.code == ErrorCode::Conflict && !self.overwrite => {
                     &self.tally.kept
                 }
+                Err(error) if error.code == ErrorCode::TooLarge => {
+                    let raise = format!("annulus keyspace set {} --max-value-bytes", self.target);
+                    return Err(error)
+                        .context(format!("key {key} needs a higher limit (`{raise}`)"));
+                }
                 written => {
                     written.with_context(|| format!("key {key}"))?;
                     self.tally.cut.fetch_add(is_cut.into(), Ordering::Relaxed);
