@@ -131,7 +131,9 @@ pub(crate) fn plan_change(
             .filter(|plan| plan.moves > 0),
         plan_id,
         remaining: remaining(ring, observed, left),
-        waits: waits(&target, losses, &stages, observed),
+        waits: to_be_named(observed, desired, losses)
+            .chain(waits(&target, losses, &stages, observed))
+            .collect(),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,
         problem,
     };
@@ -194,6 +196,19 @@ fn phase(ring: &Placement, target: &Target, left: usize, pending: bool, blocked:
     } else {
         Phase::Leaving
     }
+}
+
+/// Asks a person to name lost disks as destroyed, where a single node is a quorum. No barrier is passed until then.
+fn to_be_named(
+    observed: &Observed,
+    desired: &Desired,
+    losses: &Losses,
+) -> impl Iterator<Item = String> {
+    let one_is_enough = desired.rules.read_min.min(desired.rules.write_min) == 1;
+    let replaced = losses.replaced.iter();
+    replaced
+        .filter(move |id| one_is_enough && observed.written_off(**id).is_none())
+        .map(|id| format!("R or W is 1: if the disk {id} will never return, name it as destroyed"))
 }
 
 /// Lists the reasons why the change waits. Moves under way come first, because everything else waits for them.

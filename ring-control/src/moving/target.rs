@@ -359,7 +359,16 @@ impl TargetBuilder<'_> {
             let mut nodes = self.target.now.nodes.iter();
             nodes.any(|node| node.name == *name && node.state == NodeState::Active)
         };
-        if self.target.joining.iter().all(active) {
+        // Other new nodes may never pass their barrier, and copies are missing meanwhile.
+        let now = &self.target.now;
+        let succeeds = |node: &Node| {
+            node.addresses == member.addresses
+                && node.state == NodeState::Active
+                && !is_displaced(node)
+        };
+        let is_succeeded =
+            now.nodes.iter().any(succeeds) && now.are_enough_for(self.ring.replication_factor());
+        if is_succeeded || self.target.joining.iter().all(active) {
             self.target.now.gone.insert(member.id);
         } else {
             self.target.now.nodes.push(member.clone());

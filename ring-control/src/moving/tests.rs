@@ -605,3 +605,30 @@ proptest! {
         world.is_as_desired();
     }
 }
+
+#[test]
+fn with_quorums_of_one_a_lost_disk_has_to_be_named() {
+    let mut world = World::new(4, 1);
+    world.desired.rules.read_min = 1;
+    let lost = world.disk(1).id;
+    world.wipe(1);
+    world.wait(REPLACE_AFTER);
+    world.rounds(20);
+    assert!(world.moving().waits[0].contains("name it as destroyed"));
+    world.destroyed.insert(lost);
+    world.settle();
+    assert_eq!(world.ring.node_by_id(lost), None);
+}
+
+#[test]
+fn a_silent_newcomer_holds_up_no_replacement() {
+    let mut world = World::new(3, 1);
+    world.scale(4);
+    world.round(usize::MAX);
+    world.disk(3).up = false;
+    let lost = world.disk(1).id;
+    world.destroyed.insert(lost);
+    world.wipe(1);
+    world.rounds(MAX_ROUNDS / 2);
+    assert_eq!(world.ring.node_by_id(lost), None);
+}
