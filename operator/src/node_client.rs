@@ -109,6 +109,8 @@ pub(crate) struct NodeReport {
     pub(crate) health: Health,
     /// Default consistency levels of its reads and writes, as the spec writes them.
     pub(crate) levels: [String; 2],
+    /// The same for its keyspaces, which may have their own.
+    pub(crate) keyspace_levels: Vec<[String; 2]>,
     /// Number of comparisons with other owners that it has not completed in time.
     pub(crate) comparisons_overdue: u32,
     /// Number of times that its data directory has been opened.
@@ -302,6 +304,7 @@ fn report(answer: GetStatusResponse) -> Result<NodeReport, NodeError> {
         }),
     };
     let (phase, health) = (phase(answer.phase()), Health::of(&answer));
+    let keyspace_levels = answer.keyspace_levels.into_iter();
     Ok(NodeReport {
         id,
         name: answer.name,
@@ -321,6 +324,7 @@ fn report(answer: GetStatusResponse) -> Result<NodeReport, NodeError> {
         mends: partitions(&answer.partitions_mending),
         health,
         levels: [answer.default_read, answer.default_write],
+        keyspace_levels: keyspace_levels.map(|it| [it.read, it.write]).collect(),
         comparisons_overdue: answer.comparisons_overdue,
         generation: answer.generation,
         version: answer.version,

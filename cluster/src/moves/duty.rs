@@ -53,8 +53,8 @@ fn synchronises(placement: &Placement, own: NodeIndex, mv: &Move) -> bool {
     placement.syncers(mv).any(|syncer| syncer == own)
 }
 
-/// Returns the sources of a replica. Writes that were acknowledged as durable are on a majority of owners at least,
-/// which determines how many sources are needed.
+/// Returns the sources of a replica. It serves once it has all writes that a majority holds; where W is smaller, the
+/// operator holds the move until the other sources are read, too.
 fn sources(placement: &Placement, own: NodeIndex, mv: &Move) -> Sources {
     let owners = placement.old_owners(mv.partition()).len();
     let on_disks = if mistake::is_made(Mistake::ReplacedFromOne) {

@@ -129,7 +129,16 @@ pub(super) fn of_authority(
     authorities: &Authorities,
     (rung, wish): (u32, Option<&str>),
 ) -> Option<Change> {
-    let first = authorities.first_step()?;
+    let Some(first) = authorities.first_step() else {
+        let away = nodes
+            .iter()
+            .filter(|(_, view)| view.is_certified() && goes_by(view).is_none());
+        return authorities.is_overtaken(wish).then(|| Change {
+            reason: Reason::AuthorityChanging,
+            what: "the authority is replaced once all nodes answer",
+            waits: away.map(|(name, _)| name.clone()).collect(),
+        });
+    };
     let waits = lagging(nodes, |issue| issue.rung != rung);
     let (reason, what) = match rung.checked_sub(first) {
         Some(0) if authorities.is_overtaken(wish) => (

@@ -17,6 +17,7 @@ use annulus_ring_control::is_displaced;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::repairs::repairs_awaited;
+use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::validate::{ValidCluster, copies};
 use crate::names;
 use crate::status::listed;
@@ -32,6 +33,8 @@ pub(crate) struct Evictions {
     lacking: Vec<NodeId>,
     /// Whether no member may ever be evicted, because requests need every copy.
     pub(crate) never: bool,
+    /// Whether a node would lose its disk with its pod.
+    pub(crate) risks_disk: bool,
 }
 
 impl Evictions {
@@ -64,6 +67,7 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
     let never = why.is_empty() && short(&lacking) > 0;
     let (ending, why_ending) = ending(ring, world);
     why.extend(why_ending);
+    let risks_disk = !ending.is_empty();
     let short = short(&[&lacking[..], &ending].concat());
     let why = if never {
         "requests need every copy".to_owned()
@@ -74,9 +78,11 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
     Evictions {
         members: members.map(|member| member.name.clone()).collect(),
         refused: (short > 0)
-            .then(|| format!("{short} of {all} partitions have no copy to spare: {why}")),
+            .then(|| format!("{short} of {all} partitions have no copy to spare: {why}"))
+            .or(risks_disk.then_some(why)),
         lacking,
         never,
+        risks_disk,
     }
 }
 
@@ -95,7 +101,7 @@ pub(crate) fn can_spare(
 }
 
 /// Whether the ring can do without this node's disk for good. The others must have as many copies as requests need, or
-/// all others if requests need every copy. The last copy is never given up.
+/// all others if requests need every copy. What may be the last copy of a write is never given up.
 pub(crate) fn can_lose(
     cluster: &ValidCluster,
     world: &ObservedCluster,
@@ -103,7 +109,11 @@ pub(crate) fn can_lose(
     name: &str,
 ) -> bool {
     let needed = needed(cluster, world);
-    let least = |owners: usize| needed(owners).min(owners.saturating_sub(1)).max(1);
+    let written = usize::from(rules(cluster, world).write_min);
+    let least = |owners: usize| {
+        let serving = needed(owners).min(owners.saturating_sub(1));
+        serving.max((owners + 1).saturating_sub(written)).max(1)
+    };
     let is_enough = others_hold(world, evictions, name, least);
     is_enough.unwrap_or(false) // the disk of who is no member is that of another one
 }
@@ -138,6 +148,7 @@ fn without_ring(cluster: &ValidCluster, world: &ObservedCluster) -> Evictions {
     Evictions {
         members: world.nodes.keys().cloned().collect(),
         refused: Some("the KVRing can't be read".to_owned()),
+        risks_disk: world.nodes.values().any(loses_disk_with_pod),
         ..Evictions::default()
     }
 }
@@ -154,7 +165,7 @@ fn lacking(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<Strin
 fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String>) {
     let ending = ring.nodes().iter().filter(|member| {
         let view = world.nodes.get(&member.name);
-        view.is_some_and(|view| view.ending == Some(Ending::InUse))
+        view.is_some_and(loses_disk_with_pod)
     });
     let told = ending.map(|member| {
         let name = &member.name;
@@ -164,14 +175,21 @@ fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String
     told.unzip()
 }
 
+fn loses_disk_with_pod(view: &NodeView) -> bool {
+    view.ending == Some(Ending::InUse)
+}
+
 /// Returns a function that says how many copies a request needs of a partition with a given number of owners.
+///
+/// `strong` keyspaces need a majority whatever the levels are. It counts unless it would never let a node go.
 fn needed(cluster: &ValidCluster, world: &ObservedCluster) -> impl Fn(usize) -> usize {
     let levels = levels(cluster, world);
     move |owners| {
         let factor = u8::try_from(owners).unwrap_or(u8::MAX);
         let of = levels.iter().map(|level| copies("read", level, factor));
         let of = of.map(|copies| copies.unwrap_or(owners));
-        of.max().unwrap_or(owners)
+        let majority = (owners / 2 + 1).min(owners.saturating_sub(1));
+        of.max().unwrap_or(owners).max(majority)
     }
 }
 

@@ -20,13 +20,21 @@ pub(super) fn rules(cluster: &ValidCluster, world: &ObservedCluster) -> Rules {
     });
     let asked = &cluster.consistency;
     let mut levels = vec![[asked.read.as_str(), asked.write.as_str()]];
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
-    levels.extend(reports.map(|report| report.levels.each_ref().map(String::as_str)));
-    smallest(&levels, [fewest, wanted])
+    let reports = || world.nodes.values().filter_map(|view| view.report.as_ref());
+    levels.extend(reports().map(|report| report.levels.each_ref().map(String::as_str)));
+    // A keyspace's own level counts only for writes, which may be lost. If its reads at `one` counted, no lost disk of
+    // the whole cluster would be replaced without a person.
+    let read_min = smallest(&levels, [fewest, wanted]).read_min;
+    let of_keyspaces = reports().flat_map(|report| &report.keyspace_levels);
+    levels.extend(of_keyspaces.map(|levels| levels.each_ref().map(String::as_str)));
+    Rules {
+        read_min,
+        ..smallest(&levels, [fewest, wanted])
+    }
 }
 
 /// Returns the smallest quorums of all pairs of levels (for reads and for writes) that overlap; other pairs promise
-/// nothing. Majorities always count, because any keyspace may ask for them.
+/// nothing. Majorities always count, because any request may ask for them.
 fn smallest(levels: &[[&str; 2]], factors: [u8; 2]) -> Rules {
     let mut rules = Rules {
         read_min: u8::MAX,

@@ -163,6 +163,19 @@ impl Keyspaces {
         strong.map(|keyspace| keyspace.name.clone()).collect()
     }
 
+    /// Returns the consistency levels of all keyspaces but caches, each pair once.
+    pub fn levels(&self) -> Vec<Levels> {
+        let (known, mut all) = (self.known.load(), Vec::new());
+        for keyspace in known.stored.values().filter(|it| !it.is_cache()) {
+            let (read, write) = (keyspace.read, keyspace.write);
+            let levels = Levels { read, write };
+            if !all.contains(&levels) {
+                all.push(levels);
+            }
+        }
+        all
+    }
+
     /// Returns whether the stored name may belong to a new keyspace that this node has not heard of yet.
     pub fn may_be_new(&self, stored: &str) -> bool {
         let name = KeyspaceName::from_stored(stored).ok();

@@ -259,6 +259,7 @@ fn status_source(
         placement: core.data.placement.clone(),
         access: core.data.access.clone(),
         shown,
+        keyspaces: core.parts.keyspaces.clone(),
         replica: core.data.replica.clone(),
         transport: core.transport.clone(),
         hints: core.data.hints.clone(),

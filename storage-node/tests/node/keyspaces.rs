@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use annulus_node::config::{Config, EngineKind};
+use annulus_proto::admin::v1::GetStatusRequest;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::keyspaces_client::KeyspacesClient;
 use serde_json::{Value, json};
@@ -210,4 +211,16 @@ async fn who_looks_after_one_changes_it_alone() {
     let listed = listed.unwrap().into_inner().keyspaces;
     let names: Vec<_> = listed.iter().map(|keyspace| &*keyspace.name).collect();
     assert_eq!(names, ["data", "kv", "types"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_operator_is_told_the_levels_of_keyspaces() {
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let rules = json!({"read": "all", "write": "one"});
+    assert_eq!(make(&ring, 0, rules).await, 201);
+    let mut admin = ring.admin(0).await;
+    let status = admin.get_status(GetStatusRequest {}).await.unwrap();
+    let told = status.into_inner().keyspace_levels.into_iter();
+    let told: Vec<_> = told.map(|levels| [levels.read, levels.write]).collect();
+    assert_eq!(told, [["quorum", "quorum"], ["all", "one"]]);
 }

@@ -76,8 +76,8 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
         Some((_, folder)) => format!("{MOUNT}/{folder}"),
         None => asked.to.clone(),
     };
-    // Runs like the pods of the first pool: on the same machines, with images from the same registry.
-    let pool = cluster.pools.values().next();
+    // Runs like the pods of the first pool that has any: on the same machines, with images from the same registry.
+    let pool = cluster.pools.values().find(|pool| pool.nodes > 0);
     let template = pool.and_then(|pool| pool.pod_template.clone());
     let template = template.unwrap_or_default();
     PodSpec {

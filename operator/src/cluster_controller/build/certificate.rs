@@ -25,22 +25,25 @@ pub(crate) fn certificate(
     metadata.name = Some(names::certificate_secret(source.name, uid));
     metadata.owner_references = Some(vec![node_owner(source.name, node)]);
     let terms = serde_json::to_vec(terms).expect("terms are plain data");
+    let of_sites = match cluster.linked_sites() {
+        Some(sites) => {
+            let each = sites
+                .others
+                .iter()
+                .map(|it| it.authority.trim().to_owned() + "\n");
+            each.collect::<String>().into_bytes()
+        }
+        // A pod of an earlier revision may still name sites. It needs the file to start, and then trusts none of them.
+        None => pem.authorities.clone(),
+    };
     let data = [
         ("tls.crt", pem.certificate),
         ("tls.key", pem.key),
         ("ca.crt", pem.authorities),
+        ("sites.crt", of_sites),
         ("terms.json", terms),
     ];
-    let data = data.map(|(file, bytes)| (file.to_owned(), ByteString(bytes)));
-    let mut data = BTreeMap::from(data);
-    if let Some(sites) = cluster.linked_sites() {
-        let authorities = sites
-            .others
-            .iter()
-            .map(|it| it.authority.trim().to_owned() + "\n");
-        let authorities: String = authorities.collect();
-        data.insert("sites.crt".to_owned(), ByteString(authorities.into_bytes()));
-    }
+    let data = BTreeMap::from(data.map(|(file, bytes)| (file.to_owned(), ByteString(bytes))));
     Secret {
         metadata,
         type_: Some("kubernetes.io/tls".to_owned()),

@@ -20,6 +20,12 @@ pub(super) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptio
         operator: "In".to_owned(),
         values: Some(evictions.members.iter().cloned().collect()),
     };
+    // A pod that is not ready serves nothing, so evicting it costs nothing, unless its disk goes with it.
+    let not_ready = if evictions.risks_disk {
+        "IfHealthyBudget"
+    } else {
+        "AlwaysAllow"
+    };
     PodDisruptionBudget {
         metadata: cluster_meta(cluster, cluster.name.clone()),
         spec: Some(PodDisruptionBudgetSpec {
@@ -28,8 +34,7 @@ pub(super) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptio
                 match_labels: Some(names::pod_selector(&cluster.name)),
                 match_expressions: (!evictions.members.is_empty()).then(|| vec![members]),
             }),
-            // A pod that is not ready serves nothing, so evicting it costs nothing.
-            unhealthy_pod_eviction_policy: Some("AlwaysAllow".to_owned()),
+            unhealthy_pod_eviction_policy: Some(not_ready.to_owned()),
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()

@@ -105,3 +105,14 @@ async fn backups_may_need_a_key_and_be_read_back() {
     let last = &container["args"].as_array().unwrap()[7..];
     assert_eq!(last, ["--encrypted", "--verify-every", "7d"]);
 }
+
+#[tokio::test]
+async fn backups_do_not_run_on_the_machines_of_an_emptied_pool() {
+    let lab = Lab::new(3);
+    let mut old = fixtures::pool("ancient", 0);
+    old.pod_template = serde_json::from_value(json!({"nodeSelector": {"gone": "yes"}})).unwrap();
+    lab.edit(|cluster| cluster.spec.pools.push(old));
+    ask(&lab, &json!({"to": "s3://backups/orders"}));
+    lab.run().await.unwrap();
+    assert_eq!(runs(&lab).1["spec"]["nodeSelector"], Value::Null);
+}

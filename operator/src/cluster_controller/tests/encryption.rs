@@ -338,3 +338,28 @@ async fn a_node_that_went_away_before_it_refused_plain_connections_is_waited_for
     let told = "plain connections are refused from now on; waiting for orders-default-1";
     assert_eq!(lab.message("Encrypted"), told);
 }
+
+#[tokio::test]
+async fn a_replacement_that_can_not_begin_says_whom_it_waits_for() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.unschedule("orders-default-1");
+    lab.kubelet();
+    lab.encrypt(Encryption::Required, Some("leaked"));
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("Encrypted").1, "AuthorityChanging");
+    assert!(lab.message("Encrypted").ends_with("orders-default-1"));
+}
+
+#[tokio::test]
+async fn certificates_also_do_for_pods_that_still_name_sites() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    let secrets: Vec<Value> = lab.api.all("secrets");
+    let whole = secrets
+        .iter()
+        .filter(|it| it["data"]["sites.crt"].is_string());
+    assert_eq!(whole.count(), 3);
+}

@@ -92,6 +92,17 @@ async fn the_last_copy_stays_though_its_pod_has_ended() {
     let lab = Lab::new(3);
     lab.edit(|cluster| cluster.spec.replication_factor = 1);
     lab.run_until("Ready").await;
+    keeps_the_pod_that_has_ended(&lab).await;
+}
+
+#[tokio::test]
+async fn a_disk_stays_that_may_hold_the_only_copy_of_a_write() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.keyspace_levels = vec![["all".into(), "one".into()]]);
+    keeps_the_pod_that_has_ended(&lab).await;
+}
+
+async fn keeps_the_pod_that_has_ended(lab: &Lab) {
     lab.end_claim("orders-default-0");
     let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
     pod["status"] = json!({"phase": "Failed", "reason": "Terminated"});
@@ -126,4 +137,27 @@ async fn a_node_that_was_emptied_gets_another_disk_at_once() {
     lab.settle().await;
     assert_eq!(lab.members().len(), 4);
     assert_eq!(lab.condition("FullyReplicated").0, "True");
+}
+
+#[tokio::test]
+async fn a_pod_that_is_not_ready_is_not_evicted_with_its_disk() {
+    let lab = Lab::ready(3).await;
+    let policy = || {
+        let budget = lab.api.get("poddisruptionbudgets", "orders").unwrap();
+        budget["spec"]["unhealthyPodEvictionPolicy"].clone()
+    };
+    assert_eq!(policy(), "AlwaysAllow");
+    lab.end_claim("orders-default-0");
+    lab.run().await.unwrap();
+    assert_eq!(policy(), "IfHealthyBudget");
+}
+
+#[tokio::test]
+async fn no_disk_is_evicted_though_copies_are_to_spare() {
+    let lab = Lab::new(5);
+    lab.edit(|cluster| cluster.spec.replication_factor = 5);
+    lab.run_until("Ready").await;
+    lab.end_claim("orders-default-0");
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("DisruptionAllowed").0, "False");
 }

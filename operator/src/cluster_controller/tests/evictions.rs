@@ -151,3 +151,17 @@ async fn a_third_copy_lets_a_node_go_when_it_is_there_not_when_it_is_asked_for()
     assert_eq!(lab.disruption().await.0, "True");
     assert_eq!(lab.budget().1, 2);
 }
+
+#[tokio::test]
+async fn a_majority_stays_whatever_the_spec_asks_for() {
+    let lab = Lab::new(3);
+    lab.edit(|it| {
+        it.spec.consistency.read = "one".into();
+        it.spec.consistency.write = "one".into();
+    });
+    lab.run_until("Ready").await;
+    lab.every_node(|node| (node.read, node.write) = ("one".into(), "one".into()));
+    assert_eq!(lab.disruption().await.0, "True");
+    lab.every_node(|node| node.mending = u32::from(node.name.ends_with("-1")));
+    assert_eq!(lab.disruption().await.0, "False");
+}

@@ -37,8 +37,12 @@ pub(super) struct FakeNode {
     /// Whether the operator cannot reach the node.
     pub(super) is_silent: bool,
     pub(super) owes: BTreeMap<NodeId, u64>,
+    /// Default consistency level of its reads.
+    pub(super) read: String,
     /// Default consistency level of its writes.
     pub(super) write: String,
+    /// Consistency levels of the reads and writes of its keyspaces.
+    pub(super) keyspace_levels: Vec<[String; 2]>,
     /// Transfer rate in bytes per second that it was told.
     pub(super) rate: u64,
     /// Whether it does nothing for its moves.
@@ -121,7 +125,8 @@ impl NodeClient for FakeNodes {
             mending: node.mending,
             mends: node.mends,
             health: node.health,
-            levels: ["quorum".into(), node.write],
+            levels: [node.read, node.write],
+            keyspace_levels: node.keyspace_levels,
             comparisons_overdue: node.comparisons_overdue,
             generation: 1,
             version: "1".into(),

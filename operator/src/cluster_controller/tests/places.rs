@@ -179,6 +179,20 @@ async fn no_disk_is_given_up_while_another_copy_is_mended_though_writes_ask_for_
 }
 
 #[tokio::test]
+async fn no_disk_is_given_up_that_may_hold_the_only_copy_of_a_keyspace_s_write() {
+    let lab = Lab::ready(4).await;
+    lab.every_node(|node| node.keyspace_levels = vec![["all".into(), "one".into()]]);
+    lab.lose_a_machine().await;
+    pass(900);
+    let claim = |lab: &Lab| lab.api.get("persistentvolumeclaims", "orders-default-1");
+    lab.run().await.unwrap();
+    assert!(claim(&lab).is_some());
+    lab.every_node(|node| node.keyspace_levels.clear());
+    lab.run().await.unwrap();
+    assert_eq!(claim(&lab), None);
+}
+
+#[tokio::test]
 async fn an_operator_that_is_killed_while_it_gives_a_disk_up_goes_on() {
     let lab = Lab::ready(4).await;
     lab.lose_a_machine().await;

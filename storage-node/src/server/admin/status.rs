@@ -21,6 +21,7 @@ use annulus_proto::admin::v1::{
 };
 use annulus_replica::clock::{Clock as _, ClockDoubt, ClockStanding, ComparedClock, milliseconds};
 use annulus_replica::disk_meter::micros;
+use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{Amount, Replica};
 use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use annulus_replica::versions::{self, Versions};
@@ -58,6 +59,7 @@ pub(crate) struct Sources {
     /// Certificate shown to clients, if it is a separate one.
     pub(crate) shown: Option<ClientCertificate>,
     pub(crate) replica: Replica,
+    pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) transport: TonicTransport,
     pub(crate) hints: Hints,
     pub(crate) membership: Membership,
@@ -311,6 +313,7 @@ impl StatusSource {
             partitions_mending: mending,
             default_read: self.0.consistency.read.to_string(),
             default_write: self.0.consistency.write.to_string(),
+            keyspace_levels: levels(&self.0.keyspaces),
             copies_aside: u32::try_from(replica.released().len()).unwrap_or(u32::MAX),
             disk_room: replica.room().as_str().to_owned(),
             disk_slow: slowness.is_slow,
@@ -434,6 +437,14 @@ impl StatusSource {
             reaping: json_reaping(status.reaping.unwrap_or_default()),
         }
     }
+}
+
+fn levels(keyspaces: &Keyspaces) -> Vec<pb::Levels> {
+    let all = keyspaces.levels().into_iter().map(|levels| pb::Levels {
+        read: levels.read.to_string(),
+        write: levels.write.to_string(),
+    });
+    all.collect()
 }
 
 impl From<HintBacklog> for JsonHints {
