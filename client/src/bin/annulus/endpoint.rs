@@ -75,6 +75,12 @@ fn split(address: &str) -> Result<(&str, &str), String> {
     if address.is_empty() {
         return Err("is empty; give HOST:PORT".to_owned());
     }
+    if address.contains(',') {
+        return Err("names several nodes; give one, and the others are found".to_owned());
+    }
+    if address.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(("", address)); // as a host, the resolver would read it as an IPv4 address
+    }
     if address.starts_with('[') {
         let end = address.find(']').map_or(0, |at| at + 1);
         let (host, port) = address.split_at(end);
@@ -152,6 +158,7 @@ mod tests {
             ("127.0.0.1:9700", "127.0.0.1:9700"),
             ("orders.default.svc", "orders.default.svc:9600"),
             ("localhost:", "localhost:9600"),
+            ("9700", "127.0.0.1:9700"),
             (":9700", "127.0.0.1:9700"),
             ("http://127.0.0.1:9700", "127.0.0.1:9700"),
             ("http://orders/", "orders:9600"),
@@ -169,6 +176,7 @@ mod tests {
             ("", "empty"),
             ("http://", "empty"),
             ("::1:9700", "brackets"),
+            ("a:9700,b:9800", "several nodes"),
             ("::1", "brackets"),
             ("[::1:9700", "brackets"),
             ("[::1]9700", "no :"),

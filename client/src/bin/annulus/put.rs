@@ -174,6 +174,13 @@ async fn write(
             let writing = client.put(key, value, &without_reading).await?;
             Ok((writing, 0))
         }
+        // The read has the write's level, so that is the option to correct.
+        Err(mut error)
+            if command.read_consistency.is_none() && error.message.starts_with("r: ") =>
+        {
+            error.message.replace_range(..1, "w");
+            Err(error)
+        }
         // In `strong` keyspaces an update depends on the version it has read, and other writers were faster each time.
         // The caller set no condition, so write without one.
         Err(error) if is_unmet(&error) => {

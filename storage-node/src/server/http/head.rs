@@ -60,9 +60,8 @@ pub(super) fn refuse(form: Option<Form>, method: &Method, headers: &HeaderMap) -
             "{condition}: conditions are not taken from headers; {instead}"
         )));
     }
-    let of_values = ["x-annulus-ttl", "x-annulus-context"].into_iter();
-    let mut unread = of_values.filter(|_| matches!(form, None | Some(Form::Types)));
-    if let Some(name) = unread.find(|name| headers.contains_key(*name)) {
+    if let Some(name) = headers.keys().find(|name| is_unread(form, name)) {
+        let name = shorten(name.as_str());
         return Some(refused(&format!("{name}: has no meaning at this path")));
     }
     if headers.contains_key(CONTENT_RANGE) {
@@ -86,6 +85,13 @@ pub(super) fn refuse(form: Option<Form>, method: &Method, headers: &HeaderMap) -
         let other = given.find(|it| !it.as_bytes().eq_ignore_ascii_case(known.as_bytes()));
         other.map(|other| unsupported(name, other))
     })
+}
+
+/// Whether a header is meant for Annulus, but a write would ignore it: it is mistyped, or belongs to answers.
+fn is_unread(form: Option<Form>, name: &HeaderName) -> bool {
+    let has_raw_values = matches!(form, Some(Form::Kv | Form::Data));
+    let is_read = has_raw_values && [raw::TTL, raw::CONTEXT].contains(name);
+    name.as_str().starts_with("x-annulus-") && !is_read
 }
 
 /// Media types of bodies. The last two are what common clients say of JSON if nobody tells them.
@@ -204,6 +210,20 @@ mod tests {
             let refusal = refuse(Some(Form::Data), &Method::PUT, &headers(&[(name, text)]));
             let refused = refusal.map(|refusal| refusal.status().as_u16());
             assert_eq!(refused, status, "{name}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_header_does_not_make_a_delete_blind() {
+        for (name, is_refused) in [
+            ("x-annulus-context", false),
+            ("x-annulus-contxt", true),
+            ("x-annulus-version", true),
+            ("x-request-id", false),
+        ] {
+            let given = headers(&[(&HeaderName::from_static(name), "1")]);
+            let refusal = refuse(Some(Form::Kv), &Method::DELETE, &given);
+            assert_eq!(refusal.is_some(), is_refused, "{name}");
         }
     }
 

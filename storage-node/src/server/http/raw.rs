@@ -14,9 +14,9 @@ use super::condition;
 use crate::server::contexts::JsonContext;
 
 /// Header with a context as JSON.
-const CONTEXT: HeaderName = HeaderName::from_static("x-annulus-context");
+pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-annulus-context");
 /// Header with the time to live in seconds.
-const TTL: HeaderName = HeaderName::from_static("x-annulus-ttl");
+pub(super) const TTL: HeaderName = HeaderName::from_static("x-annulus-ttl");
 /// Header with the version of a value in keyspaces without siblings.
 const VERSION: HeaderName = HeaderName::from_static("x-annulus-version");
 
@@ -50,9 +50,9 @@ impl Raw {
         let body = is_put && media_types(headers, &CONTENT_TYPE).any(|kind| is(kind, OCTETS));
         let (context, ttl) = (headers.get(CONTEXT), headers.get(TTL));
         if is_put && !body && (context.is_some() || ttl.is_some()) {
-            let reason = "and x-annulus-ttl go with a body of application/octet-stream; \
-                          JSON has fields for them";
-            return Err(FieldRefused::invalid("x-annulus-context", reason));
+            let name = ttl.map_or("x-annulus-context", |_| "x-annulus-ttl");
+            let reason = "goes with a body of application/octet-stream; JSON has a field for it";
+            return Err(FieldRefused::invalid(name, reason));
         }
         if !is_put && ttl.is_some() {
             let reason = "means nothing for a delete";

@@ -71,7 +71,7 @@ static KINDS: [Kind; 27] = [
     Kind {
         id: "AnnulusSuspect",
         severity: Severity::Warning,
-        means: "Others got no answer either. Who does not contradict within seconds counts as down.",
+        means: "Others got no answer either. If it stays silent for some more seconds, it counts as down.",
         to_do: "Nothing has to be done yet.",
     },
     Kind {

@@ -161,7 +161,7 @@ impl Situation<'_> {
             return Some(self.problem("AnnulusUnavailable", title, "", &down));
         }
         let quorum = if self.left.at_the_limit {
-            "all have their quorum, some just so"
+            "all have their quorum, some with no copy to spare"
         } else {
             "all have their quorum"
         };

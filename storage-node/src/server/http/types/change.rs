@@ -37,27 +37,35 @@ impl<'body> JsonBody<'body> for ChangeBody<'body> {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that names the change")]
 struct OfString {
     set: String,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that names the change")]
 struct OfCounter {
     add: Option<i64>,
     set: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "an object that names the change"
+)]
 struct OfSet {
     add: Texts,
     remove: Texts,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "an object that names the change"
+)]
 struct OfMap<'body> {
     #[serde(borrow)]
     set: Fields<&'body RawValue>,
@@ -66,7 +74,11 @@ struct OfMap<'body> {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "an object that names the change"
+)]
 struct OfList {
     push_left: Texts,
     push_right: Texts,
@@ -75,7 +87,11 @@ struct OfList {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "an object that names the change"
+)]
 struct OfSortedSet<'body> {
     #[serde(borrow)]
     set: Fields<&'body RawValue>,
