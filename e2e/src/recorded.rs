@@ -368,8 +368,12 @@ impl Arena {
         let Some(refusal) = refusal else {
             return;
         };
-        *told.refusals.entry(refusal.code.clone()).or_default() += 1;
-        eprintln!("refused: {}", refusal.message);
+        let count = told.refusals.entry(refusal.code.clone()).or_default();
+        *count += 1;
+        // Hundreds of like lines would push a failure's reason out of sight.
+        if count.is_power_of_two() {
+            eprintln!("refusal {count} of its kind: {}", refusal.message);
+        }
         if !refusal.retryable {
             let first = told.not_retryable.entry(refusal.code.clone());
             first.or_insert_with(|| refusal.clone());
