@@ -18,6 +18,7 @@ mod growth;
 mod hot;
 mod in_turns;
 mod lab;
+mod promises;
 mod redis_bench;
 mod redis_clients;
 mod redis_tests;
@@ -76,6 +77,14 @@ enum Task {
         /// Link the RocksDB that tests use, to try the other steps sooner. The programs then run only on this machine.
         #[arg(long)]
         prebuilt_rocksdb: bool,
+    },
+    /// Run the commands on which a release rests, and print each promise with its figures and its verdict.
+    Promises {
+        /// Names from `xtask/promises.txt`, or `all`, which takes eight hours. For the others, their latest run counts.
+        runs: Vec<String>,
+        /// Write the tables into the release's page in `docs`.
+        #[arg(long)]
+        write: bool,
     },
     /// Check the tree against the rules that no other tool knows.
     Tidy,
@@ -177,6 +186,7 @@ fn main() -> ExitCode {
         Task::Advisories { offline } => supply::advisories(offline),
         Task::Sbom => supply::bill_of_materials(),
         Task::Release { prebuilt_rocksdb } => release::run(prebuilt_rocksdb),
+        Task::Promises { runs, write } => promises::run(&runs, write),
         Task::Tidy => tidy::run(),
         Task::Test { without_cluster } => test::run(without_cluster),
         Task::Upgrade {
