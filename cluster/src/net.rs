@@ -35,6 +35,15 @@ pub use simulated::{SimulatedAcceptor, SimulatedConnection, SimulatedNetwork};
 /// without closing their connection.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
+/// What decides the address at which a node is looked for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Attempt {
+    /// Number of attempts in a row that have failed. Each leads to the next address of the node's name.
+    pub failures: u32,
+    /// The IP address that the node has called from, to be tried in place of those of its name.
+    pub origin: Option<IpAddr>,
+}
+
 /// The network that connections are made and accepted on.
 #[derive(Debug, Clone)]
 pub enum Network {
@@ -58,17 +67,16 @@ impl Network {
         }
     }
 
-    /// Connects to another node's peer port, to which `endpoint` points. After each of its `failures` in a row, the
-    /// caller is led to the next address of the node's name.
+    /// Connects to another node's peer port, to which `endpoint` points.
     pub async fn connect(
         &self,
         endpoint: &Endpoint,
         node: &Node,
-        failures: u32,
+        attempt: Attempt,
     ) -> Result<Channel, tonic::transport::Error> {
         match self {
             Self::Encrypted(certificates, resolver) => {
-                let known = resolver.find(&node.addresses.peer, failures).await;
+                let known = resolver.find(&node.addresses.peer, attempt).await;
                 let held = certificates.held();
                 if held.terms.nodes == Stage::Accept {
                     return connect(endpoint, known).await;
@@ -77,7 +85,7 @@ impl Network {
                 dialer.connect(endpoint, target(node, &held, known)).await
             }
             Self::System(resolver) => {
-                let known = resolver.find(&node.addresses.peer, failures).await;
+                let known = resolver.find(&node.addresses.peer, attempt).await;
                 connect(endpoint, known).await
             }
             #[cfg(feature = "simulation")]

@@ -23,6 +23,8 @@ use tokio::net::lookup_host;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::Attempt;
+
 /// Most names that are looked up at a time. The runtime has 512 threads for all blocking work.
 const AT_A_TIME: usize = 64;
 
@@ -67,15 +69,18 @@ impl Resolver {
     }
 
     /// Resolves a name. If the system's resolver has no answer, returns the last known address. `None`: the address is
-    /// numeric, or could not be resolved; connecting to it by name then reports the error. `failures`: how often in a
-    /// row the addresses that this returned have led nowhere.
-    pub(super) async fn find(&self, address: &str, failures: u32) -> Option<SocketAddr> {
+    /// numeric, or could not be resolved; connecting to it by name then reports the error.
+    pub(super) async fn find(&self, address: &str, attempt: Attempt) -> Option<SocketAddr> {
         if address.parse::<SocketAddr>().is_ok() {
             return None;
         }
+        if let Some(origin) = attempt.origin {
+            let (_, port) = address.rsplit_once(':')?;
+            return Some(SocketAddr::new(origin, port.parse().ok()?));
+        }
         let known = self.0.known.lock().get(address).copied();
         let look_up = || {
-            let last = (known, failures > 0);
+            let last = (known, attempt.failures > 0);
             in_turn(&PLACES, self.clone().look_up(address.to_owned(), last))
         };
         let found = first_answer(look_up);
@@ -239,8 +244,21 @@ mod tests {
     #[tokio::test]
     async fn an_address_in_numbers_needs_no_dns_and_is_not_remembered() {
         let resolver = Resolver::default();
-        assert_eq!(resolver.find("127.0.0.1:9602", 0).await, None);
+        let found = resolver.find("127.0.0.1:9602", Attempt::default()).await;
+        assert_eq!(found, None);
         assert!(resolver.0.known.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_origin_of_a_call_stands_in_for_a_name_but_not_for_numbers() {
+        let attempt = Attempt {
+            failures: 1,
+            origin: "10.0.0.9".parse().ok(),
+        };
+        let resolver = Resolver::default();
+        let found = resolver.find("node-1.invalid:9602", attempt).await;
+        assert_eq!(found, "10.0.0.9:9602".parse().ok());
+        assert_eq!(resolver.find("10.0.0.7:9602", attempt).await, None);
     }
 
     #[tokio::test]
@@ -253,7 +271,7 @@ mod tests {
         assert!(!before.remember(name.to_owned(), found), "known");
         before.write();
         let resolver = Resolver::kept_in(file.clone());
-        assert_eq!(resolver.find(name, 0).await, Some(found));
+        assert_eq!(resolver.find(name, Attempt::default()).await, Some(found));
         for unreadable in ["", "2\nnode-1.invalid:9602 10.0.0.7:9602\n", "1\nnode-1"] {
             std::fs::write(&file, unreadable).unwrap();
             let known = Resolver::kept_in(file.clone());

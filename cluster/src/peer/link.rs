@@ -2,11 +2,13 @@
 //!
 //! After an established stream has broken, callers wait for one attempt to reconnect, since the peer may just have been
 //! restarted. If that fails, calls fail at once until a later attempt succeeds. Each attempt resolves the address
-//! again, since a peer that moved has a new one behind the same name.
+//! again, since a peer that moved has a new one behind the same name. DNS may name the old one for half a minute,
+//! so every other attempt goes to where the peer has lately called from, if it has.
 //!
 //! When the node's certificates change, its streams are reconnected one after the other, each at a moment at which no
 //! request is in flight on it, so that no request fails.
 
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,6 +19,7 @@ use annulus_proto::peer::v1::{Hello, ReplyFrame, RequestFrame, Welcome};
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::versions;
+use annulus_replica::watched::Watched;
 use annulus_ring::{NodeId, Placement};
 use annulus_tls::Held;
 use futures::Stream;
@@ -31,7 +34,7 @@ use super::cluster_name::ClusterName;
 use super::outbox::{MAX_CALL_BYTES, Outbox};
 use super::transport::Reachability;
 use crate::backoff::Backoff;
-use crate::net::Network;
+use crate::net::{Attempt, Network};
 use crate::placement::PlacementStore;
 
 /// Largest frame in either direction, in bytes. It has room for 1 MiB of requests, or for a single one with the
@@ -49,6 +52,9 @@ const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(100),
     longest: Duration::from_secs(2),
 };
+
+/// Time for which the address that a peer has called from is tried. After that, DNS knows at least as much.
+const ORIGIN_LASTS: Duration = Duration::from_secs(60);
 
 /// Shortest life of a stream that counts as a success. If it breaks sooner, the next attempt comes after a pause.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
@@ -99,7 +105,11 @@ pub(super) struct Link {
     pub(super) randomness: Arc<dyn Randomness>,
     pub(super) renewals: Arc<AsyncMutex<()>>,
     pub(super) made_with: MadeWith,
+    pub(super) called_from: CalledFrom,
 }
+
+/// The IP address that the peer has last called from, and when; `None`: it has never called.
+pub(super) type CalledFrom = Arc<Watched<Option<(IpAddr, Instant)>>>;
 
 /// The certificates that a link's last stream was made with.
 pub(super) type MadeWith = Arc<Mutex<Option<Arc<Held>>>>;
@@ -107,24 +117,28 @@ pub(super) type MadeWith = Arc<Mutex<Option<Arc<Held>>>>;
 impl Link {
     /// Keeps the peer connected until the link is stopped.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut failures = 0;
+        let mut attempt = Attempt::default();
         let mut turn = None;
         while !stop.is_cancelled() {
+            let began = self.clock.now();
             let stood_long = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                stood_long = self.session(failures, &mut turn) => stood_long,
+                stood_long = self.session(attempt, &mut turn) => stood_long,
             };
             if stood_long {
-                failures = 0;
+                attempt.failures = 0;
+                attempt.origin = self.origin().filter(|now| attempt.origin == Some(*now));
                 continue; // at once, and callers may wait for it
             }
-            failures += 1;
+            attempt.failures += 1;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                () = sleep(self.pause(failures)) => {}
+                () = sleep(self.pause(attempt.failures)) => {}
+                () = self.called_after(began) => {}
             }
+            attempt.origin = self.origin().filter(|now| attempt.origin != Some(*now));
         }
         self.outbox.close(
             "this node stops, or the peer left the ring",
@@ -132,13 +146,27 @@ impl Link {
         );
     }
 
+    /// Waits until the peer has called after this moment, and then for the shortest pause: two nodes whose streams
+    /// break at once must not call each other in a tight loop.
+    async fn called_after(&self, moment: Instant) {
+        let is_later = |call: Option<(_, Instant)>| call.is_some_and(|(_, at)| at > moment);
+        self.called_from.wait_for(is_later).await;
+        sleep(BACKOFF.first / 2).await;
+    }
+
+    /// Returns the IP address that the peer has called from within [`ORIGIN_LASTS`].
+    fn origin(&self) -> Option<IpAddr> {
+        let (origin, at) = self.called_from.get()?;
+        (self.clock.now() < at + ORIGIN_LASTS).then_some(origin)
+    }
+
     /// Makes one attempt to connect, and carries requests while the stream lasts. Returns `true` if the stream lasted
     /// for a while, or is to be reconnected for new certificates.
-    async fn session(&self, failures: u32, turn: &mut Option<Turn>) -> bool {
+    async fn session(&self, attempt: Attempt, turn: &mut Option<Turn>) -> bool {
         let session = self.outbox.begin_session();
         let peer = self.peer;
         let held = self.network.held();
-        let greeted = timeout(CONNECT_TIMEOUT, self.greet(session, failures)).await;
+        let greeted = timeout(CONNECT_TIMEOUT, self.greet(session, attempt)).await;
         *turn = None;
         match greeted {
             Ok(Ok(replies)) => {
@@ -160,7 +188,7 @@ impl Link {
                     Ok(Err(error)) => error,
                     _ => SessionError::Timeout,
                 };
-                if failures == 0 {
+                if attempt.failures == 0 {
                     tracing::warn!(%peer, %error, "peer can't be reached; trying on");
                 }
                 self.outbox
@@ -174,7 +202,7 @@ impl Link {
     async fn greet(
         &self,
         session: u64,
-        failures: u32,
+        attempt: Attempt,
     ) -> Result<Streaming<ReplyFrame>, SessionError> {
         let placement = self.placement.current().ok_or(SessionError::NotPlaced)?;
         let node = placement
@@ -186,7 +214,7 @@ impl Link {
             cause: innermost(&error),
         };
         let endpoint = endpoint(address).map_err(failed)?;
-        let channel = self.network.connect(&endpoint, node, failures).await;
+        let channel = self.network.connect(&endpoint, node, attempt).await;
         let channel = channel.map_err(failed)?;
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)

@@ -1,11 +1,13 @@
 //! Transport over gRPC, with a link to every other node of the placement.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use annulus_proto::peer::v1::reply;
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
+use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
 use annulus_tls::Certificates;
 use futures::future::BoxFuture;
@@ -16,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::cluster_name::ClusterName;
-use super::link::{Link, MadeWith};
+use super::link::{CalledFrom, Link, MadeWith};
 use super::outbox::Outbox;
 use super::transport::{Call, PeerCallError, Reachability, Transport};
 use crate::net::Network;
@@ -45,6 +47,7 @@ struct Handle {
     outbox: Arc<Outbox>,
     stop: CancellationToken,
     made_with: MadeWith,
+    called_from: CalledFrom,
 }
 
 impl Handle {
@@ -92,6 +95,14 @@ impl TonicTransport {
             .iter()
             .map(|(peer, link)| (*peer, link.is_connected()));
         peers.collect()
+    }
+
+    /// Notes that a peer has greeted this node from an IP address. A link that can't reach the peer then tries that
+    /// address, without waiting for the end of its pause.
+    pub fn called_from(&self, peer: NodeId, origin: IpAddr) {
+        if let Some(link) = self.0.links.lock().get(&peer) {
+            link.called_from.set(Some((origin, self.0.clock.now())));
+        }
     }
 
     /// Returns the certificates that this node presents to others, if it has any.
@@ -152,6 +163,7 @@ impl TonicTransport {
         let outbox = Arc::new(Outbox::new(peer));
         let stop = self.0.shutdown.child_token();
         let made_with = MadeWith::default();
+        let called_from = Arc::new(Watched::new(None));
         let link = Link {
             peer,
             outbox: outbox.clone(),
@@ -162,12 +174,14 @@ impl TonicTransport {
             randomness: self.0.randomness.clone(),
             renewals: self.0.renewals.clone(),
             made_with: made_with.clone(),
+            called_from: called_from.clone(),
         };
         self.0.tasks.spawn(link.run(stop.clone()));
         Handle {
             outbox,
             stop,
             made_with,
+            called_from,
         }
     }
 

@@ -314,7 +314,8 @@ fn serve_peers(listener: Listener, core: &Core, config: &Config) {
     } = &core.parts.tasks;
     let responder = core.components.responder.clone();
     let name = ClusterName::new(&config.cluster_name);
-    let service = PeerService::new(responder, name, background.clone(), stop.clone());
+    let links = core.transport.clone();
+    let service = PeerService::new(responder, links, name, background.clone(), stop.clone());
     let metrics = core.metrics.requests.clone();
     let stop = Stop {
         drain: stop.clone(),

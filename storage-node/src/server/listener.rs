@@ -249,12 +249,13 @@ impl Server {
             Entry::Plain(_) | Entry::Over => return,
         };
         let is_plain = matches!(stream, Connection::System(_));
+        let origin = stream.origin().filter(|_| self.protocol == Protocol::Peer);
         let patience = SharedPatience::new(self.waits);
         // Encrypted connections gather by themselves.
         let gathers = is_plain && self.protocol == Protocol::Grpc;
         let socket = TokioIo::new(Socket::new(stream, patience.clone(), gathers));
         let identity = caller.as_ref().map(|caller| caller.identity.clone());
-        let answering = Answering::new(self.served.clone(), patience.clone(), identity);
+        let answering = Answering::new(self.served.clone(), patience.clone(), identity, origin);
         let mut connection = pin!(self.http.serve_connection(socket, answering));
         // The stream of another node would never end by itself.
         let of_nodes = (self.protocol == Protocol::Peer).then_some(LAST_WORDS);

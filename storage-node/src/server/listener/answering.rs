@@ -1,6 +1,7 @@
 //! Connects hyper's requests with the router, and reports their progress to the connection's timeouts (`patience`).
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -31,20 +32,23 @@ pub(super) struct Answering {
     served: Served,
     patience: SharedPatience,
     caller: Option<Arc<Identity>>,
+    origin: Option<IpAddr>,
 }
 
 impl Answering {
-    /// Creates the service for one connection. `caller` is the identity from the client's certificate, if known; it is
-    /// added to each request as an extension.
+    /// Creates the service for one connection. `caller` is the identity from the client's certificate, and `origin`
+    /// its address. Each is added to all requests as an extension, if it is given.
     pub(super) fn new(
         served: Served,
         patience: SharedPatience,
         caller: Option<Arc<Identity>>,
+        origin: Option<IpAddr>,
     ) -> Self {
         Self {
             served,
             patience,
             caller,
+            origin,
         }
     }
 }
@@ -60,6 +64,9 @@ impl Service<Request<Incoming>> for Answering {
         let mut request = request.map(Body::new);
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());
+        }
+        if let Some(origin) = self.origin {
+            request.extensions_mut().insert(origin);
         }
         Box::pin(async move {
             let is_http2 = request.version() >= Version::HTTP_2;

@@ -7,11 +7,12 @@
 //! Until its greeting is checked, only a few KiB are read from a caller ([`first_frame`]). The memory that a frame
 //! needs is known before it is read (`annulus_proto::weight`).
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::peer::outbox::{self, MAX_CALL_BYTES, MAX_CALLS, MAX_FRAME_REQUESTS};
-use annulus_cluster::peer::{ClusterName, MAX_MESSAGE_BYTES};
+use annulus_cluster::peer::{ClusterName, MAX_MESSAGE_BYTES, TonicTransport};
 use annulus_cluster::responder::Responder;
 use annulus_proto::peer::v1::peer_server::{Peer, PeerServer};
 use annulus_proto::peer::v1::{
@@ -53,6 +54,8 @@ const MAX_FRAME_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct PeerService {
     responder: Responder,
+    /// The node's own links, which are told where their peers call from.
+    links: TonicTransport,
     cluster_name: ClusterName,
     tasks: TaskTracker,
     shutdown: CancellationToken,
@@ -62,12 +65,14 @@ impl PeerService {
     /// Creates a service whose streams end at `shutdown`.
     pub(crate) fn new(
         responder: Responder,
+        links: TonicTransport,
         cluster_name: ClusterName,
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> Self {
         Self {
             responder,
+            links,
             cluster_name,
             tasks,
             shutdown,
@@ -130,6 +135,7 @@ impl Peer for PeerService {
         request: tonic::Request<Streaming<RequestFrame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let caller = request.extensions().get::<Arc<Identity>>().cloned();
+        let origin = request.extensions().get::<IpAddr>().copied();
         let mut requests = request.into_inner();
         let first = timeout(HELLO_TIMEOUT, requests.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello came"))??;
@@ -142,6 +148,9 @@ impl Peer for PeerService {
         self.check(&hello)?;
         if let Some(caller) = caller {
             self.check_name(&hello, &caller)?;
+        }
+        if let (Ok(peer), Some(origin)) = (hello.from.parse(), origin) {
+            self.links.called_from(peer, origin);
         }
         let speaks = versions::common(hello.speaks);
 

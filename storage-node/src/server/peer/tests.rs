@@ -83,8 +83,10 @@ impl Server {
         .await;
         let placement = Placement::try_from(document.clone()).unwrap();
         node.placement.install(placement).await.unwrap();
+        let transport = transport.unwrap();
         let service = PeerService::new(
             node.components.responder.clone(),
+            transport.clone(),
             ClusterName::new(NAME),
             tasks.clone(),
             shutdown.clone(),
@@ -97,7 +99,7 @@ impl Server {
         tasks.spawn(listener.serve(service.router(), Limits::default(), metrics, stop));
         Self {
             node,
-            transport: transport.unwrap(),
+            transport,
             tasks,
             shutdown,
         }
@@ -206,6 +208,24 @@ async fn many_requests_and_large_values_share_a_stream() {
         let values = servers[reader].node.values(&ask.r("all")).await;
         assert_eq!(values.iter().map(String::len).collect::<Vec<_>>(), [size]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_dns_does_not_know_is_found_where_it_calls_from() {
+    let (mut document, mut listeners) = listen(2).await;
+    let moved = &mut document.nodes[1].addresses.peer;
+    *moved = moved.replace("127.0.0.1", "moved.invalid");
+    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
+    let peer = document.nodes[1].id;
+    assert!(!stayed.transport.reach(peer, soon()).await);
+    let moved = Server::start(&document, 1, listeners.remove(0)).await;
+    eventually("it is reached", async || {
+        stayed.transport.reach(peer, soon()).await
+    })
+    .await;
+    let ask = Ask::key("key").w("all");
+    stayed.node.put(&ask, "value").await.unwrap();
+    assert_eq!(moved.node.values(&ask).await, ["value"]);
 }
 
 fn servers_next(turn: usize) -> usize {
