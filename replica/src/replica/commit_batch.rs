@@ -301,6 +301,18 @@ impl CommitBatch {
         self.synced.batch.put(Space::Meta, SYNC_MARK, Bytes::new());
     }
 
+    /// Makes sure that callers who wait for an fsync get one, even if their operations changed nothing: what they found
+    /// may have been written while its keyspace was `async`. `is_unsynced`: the log has such writes since its last
+    /// fsync. Returns whether it has after this batch.
+    pub(super) fn sync_what_was_found(&mut self, is_unsynced: bool) -> bool {
+        let is_unsynced = is_unsynced || !self.buffered.batch.is_empty();
+        let found = |waiter: &Waiter| matches!(waiter, Waiter::Minted(_) | Waiter::Merged { .. });
+        if is_unsynced && self.synced.batch.is_empty() && self.synced.waiters.iter().any(found) {
+            self.force_sync();
+        }
+        is_unsynced && self.synced.batch.is_empty()
+    }
+
     /// Answers a caller before the log is written, but together with others of the group: each answer alone could
     /// wake a thread, and send a message to each other owner.
     pub(super) fn answer<T: Send + 'static>(&mut self, reply: oneshot::Sender<T>, answer: T) {

@@ -192,6 +192,8 @@ pub(super) struct Committer {
     pub(super) metrics: ReplicaMetrics,
     pub(super) meter: DiskMeter,
     pub(super) fatal: Fatal,
+    /// Whether it has written the log without an fsync, and not with one since.
+    pub(super) is_unsynced: bool,
 }
 
 /// Stops the node if the committer thread panics, because its keys would then have no writer.
@@ -225,6 +227,7 @@ impl Committer {
         for operation in group {
             self.apply(operation, &mut batch);
         }
+        self.is_unsynced = batch.sync_what_was_found(self.is_unsynced);
         batch.seal()
     }
 

@@ -550,6 +550,7 @@ impl Shared {
             metrics: self.metrics.clone(),
             meter: self.meter.clone(),
             fatal: self.fatal.clone(),
+            is_unsynced: false,
         }
     }
 

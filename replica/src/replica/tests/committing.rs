@@ -11,7 +11,7 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::fixture::{Fixture, merge, write};
+use super::fixture::{Fixture, merge, request, write};
 use crate::keyspace::{Durability, Keyspace};
 use crate::replica::{ReplicaError, ReplicaOptions, SideRecords, TombstoneRule, Write};
 use crate::storage::Persistence;
@@ -222,6 +222,39 @@ async fn writes_keep_their_order_while_the_durability_of_their_keyspace_changes(
     ];
     assert_eq!(fixture.engine.writes(), buffered_first);
     assert_eq!(fixture.values(&synced).await, ["after"]);
+}
+
+#[tokio::test]
+async fn what_was_written_without_an_fsync_gets_one_before_it_counts_as_synced() {
+    for is_retry in [false, true] {
+        let fixture = Fixture::new().await;
+        let synced = fixture.data("k");
+        let rules = Keyspace {
+            durability: Durability::Async,
+            ..Keyspace::clone(synced.keyspace())
+        };
+        let put = async |address| {
+            let write = Write {
+                request_id: Some(request(1)),
+                ..write(address, "v")
+            };
+            let minted = fixture.replica.mint(write).await.unwrap();
+            minted.durable.await.unwrap();
+            minted.state
+        };
+        let buffered = fixture.at(&rules.into(), "k");
+        let state = put(&buffered).await;
+        let syncs = fixture.engine.syncs();
+        for _ in 0..2 {
+            if is_retry {
+                put(&synced).await;
+            } else {
+                let merged = fixture.replica.merge(merge(&synced, &state)).await;
+                assert!(!merged.unwrap().changed);
+            }
+            assert_eq!(fixture.engine.syncs(), syncs + 1, "the first time only");
+        }
+    }
 }
 
 #[tokio::test]
