@@ -5,19 +5,16 @@
 //! is dropped when a deletion covers only some of the members, when the key is deleted and had none since the scan
 //! began, and when too many keys are counted.
 
-use std::collections::BTreeMap;
-
 use annulus_causality::{Cut, HlcStamp, KeyState, Sight};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::address::KeyAddress;
 use super::lists::Lists;
+use super::recent::Recent;
 use crate::storage::key_encoding::{self, Member};
 use crate::types::{Field, Kind, kind_of};
-
-/// Limit for the number of keys in a vnode that are counted at a time.
-const MOST_COUNTED: usize = 1024;
 
 /// The members of a key, counted and summarized.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,7 +87,6 @@ struct Count {
     /// The last stored key that is counted; `None`: the scan has not begun.
     through: Option<Bytes>,
     is_whole: bool,
-    asked: u64,
 }
 
 impl Count {
@@ -128,41 +124,64 @@ impl Count {
 /// The member counts of one vnode.
 #[derive(Debug, Default)]
 pub(super) struct Crowds {
-    counts: BTreeMap<Bytes, Count>,
-    asked: u64,
+    counts: Recent<Count>,
     pub(super) lists: Lists,
     /// Timestamp of the last change by this vnode. The next change of any member must get a later one, so that a cut
     /// that covers this change does not cover the next one.
     pub(super) latest: HlcStamp,
 }
 
+/// Places for the counts and the lists of one update. They are given back when this is dropped.
+pub(super) struct Reserved<'a> {
+    crowds: &'a Mutex<Crowds>,
+    counts: usize,
+    lists: usize,
+}
+
+impl<'a> Reserved<'a> {
+    pub(super) fn new(crowds: &'a Mutex<Crowds>, counts: usize, lists: usize) -> Self {
+        let mut held = crowds.lock();
+        held.counts.reserve(counts);
+        held.lists.known.reserve(lists);
+        Self {
+            crowds,
+            counts,
+            lists,
+        }
+    }
+}
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        let mut held = self.crowds.lock();
+        held.counts.release(self.counts);
+        held.lists.known.release(self.lists);
+    }
+}
+
 impl Crowds {
+    /// Forgets everything, because the vnode begins anew.
+    pub(super) fn clear(&mut self) {
+        self.counts.clear();
+        self.lists.known.clear();
+        self.latest = HlcStamp::default();
+    }
+
     /// Returns the members of a key with this cut. `None`: they are not completely counted yet; continue the scan.
     pub(super) fn ask(&mut self, address: &KeyAddress, cut: &Cut) -> Option<Crowd> {
-        self.asked += 1;
-        if let Some(count) = self.counts.get_mut(address.stored()) {
-            count.asked = self.asked;
-            // A scan that has begun is finished even if the cut has changed, because its caller waits for it.
-            if !count.is_whole {
-                return None;
-            }
-            if count.cut_at(cut) {
-                return Some(count.crowd.clone());
-            }
-        }
-        self.counts.remove(address.stored());
-        if self.counts.len() >= MOST_COUNTED {
-            let oldest = self.counts.iter().min_by_key(|(_, count)| count.asked);
-            if let Some(key) = oldest.map(|(key, _)| key.clone()) {
-                self.counts.remove(&key);
-            }
-        }
-        let count = Count {
+        let new = || Count {
             cut: cut.clone(),
-            asked: self.asked,
             ..Count::default()
         };
-        self.counts.insert(address.stored().clone(), count);
+        let count = self.counts.touch(address.stored(), new);
+        // A scan that has begun is finished even if the cut has changed, because its caller waits for it.
+        if !count.is_whole {
+            return None;
+        }
+        if count.cut_at(cut) {
+            return Some(count.crowd.clone());
+        }
+        *count = new();
         None
     }
 

@@ -3,15 +3,11 @@
 //! A list that is used as a queue has tombstones at its ends until they are removed. To avoid reading them again and
 //! again, a scan remembers the first element that still exists, and later scans start there.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
+use super::recent::Recent;
 use crate::storage::key_encoding::Member;
 use crate::types::{Span, id_of};
-
-/// Number of lists of a vnode that are remembered.
-const MOST_KNOWN: usize = 1024;
 
 /// One end of a list.
 #[derive(Debug, Default)]
@@ -29,19 +25,20 @@ struct Edge {
     pushes: u64,
 }
 
+/// What is remembered of one list.
 #[derive(Debug, Default)]
-struct List {
+pub(super) struct List {
     /// The outermost positions in the list; `None`: not measured yet.
     span: Option<Span>,
     /// The left and the right end.
     edges: [Edge; 2],
-    used: u64,
 }
 
 /// The remembered lists of one vnode, by their stored keys.
 #[derive(Debug, Default)]
 pub(super) struct Lists {
-    known: BTreeMap<Bytes, List>,
+    pub(super) known: Recent<List>,
+    /// Number that grows with every use of a list and every element that comes.
     used: u64,
 }
 
@@ -140,23 +137,15 @@ impl Lists {
 
     fn of(&mut self, list: &Bytes) -> &mut List {
         self.used += 1;
-        if !self.known.contains_key(list) && self.known.len() >= MOST_KNOWN {
-            let oldest = self.known.iter().min_by_key(|(_, list)| list.used);
-            if let Some(key) = oldest.map(|(key, _)| key.clone()) {
-                self.known.remove(&key);
-            }
-        }
         let used = self.used;
-        let known = self.known.entry(list.clone()).or_insert_with(|| {
+        self.known.touch(list, || {
             let mut list = List::default();
             // It may have been known before, with smaller numbers.
             for edge in &mut list.edges {
                 (edge.pushes, edge.scans, edge.since) = (used, used, used);
             }
             list
-        });
-        known.used = used;
-        known
+        })
     }
 }
 

@@ -13,6 +13,7 @@
 //! | [`before`] | the state of a key before an operation |
 //! | [`update`], [`apply`] | updates of typed values, and the records that result (pure) |
 //! | [`updating`], [`crowds`], [`lists`] | the same in the committer thread; member counts; the ends of lists |
+//! | [`recent`] | the table in which counts and ends are remembered |
 //! | [`ancestries`] | what the last writes began with, in memory |
 //! | [`changed_leaves`] | where records were written since a reader last looked |
 //! | [`caches`] | eviction of keys from caches that are full |
@@ -65,6 +66,7 @@ mod minting;
 mod mistaken;
 mod operation;
 mod rebuilding;
+mod recent;
 mod reclaiming;
 mod record;
 mod released;

@@ -247,7 +247,7 @@ impl Vnode {
         // Whoever sees the new id must see that it is being filled; whoever sees the new incarnation, the new id.
         self.change(|state| state.fill(rebuilding));
         *self.clock.lock() = clock;
-        *self.crowds.lock() = Crowds::default();
+        self.crowds.lock().clear();
         self.change(VnodeState::renew);
         self.node.losses.change(|count| count + 1);
     }

@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 
 use super::Replica;
 use crate::replica::committer::Operation;
-use crate::replica::crowds::Crowd;
+use crate::replica::crowds::{Crowd, Reserved};
 use crate::replica::update::{Applied, Apply};
 use crate::replica::updating::{COUNTED_AT_ONCE, OfTypes, elements_of};
 use crate::replica::vnode::Vnode;
@@ -94,6 +94,8 @@ impl Replica {
         vnode.check_fence(apply.fence, false)?;
         vnode.serving()?;
         let (apply, mut was_read) = (Arc::new(apply), false);
+        let (counts, lists) = (apply.compared().count(), apply.lists().count());
+        let _places = Reserved::new(&vnode.crowds, counts, lists);
         loop {
             let turn = |reply| {
                 Operation::Types(OfTypes::Apply {

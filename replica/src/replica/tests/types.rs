@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::fixture::{EPOCH, Fixture, NOW_MS, merge, soon};
 use crate::clock::Clock as _;
 use crate::keyspace::{ConflictPolicy, Keyspace};
+use crate::replica::recent::MOST_KEYS;
 use crate::replica::{
     Applied, Apply, Crowd, Elements, KeyAddress, MembersWanted, PlacedStep, Reclaim, ReclaimStep,
     Reclaimed, Seen, Unsure, digest_together,
@@ -551,6 +552,40 @@ async fn a_member_that_a_quorum_knows_as_removed_does_not_keep_its_key_taken() {
     );
     let answers = try_after(&one, seen, vec![step(&address, Change::Add(1))]).await;
     assert!(!answers.unwrap()[0].existed);
+}
+
+/// Returns more keys of one partition than a vnode remembers.
+fn too_many_keys(owner: &Fixture) -> Vec<KeyAddress> {
+    let keys = (0..).map(|number| key(owner, &format!("k{number}")));
+    let keys = keys.filter(|key| key.partition().0 == 0);
+    keys.take(MOST_KEYS + 1).collect()
+}
+
+#[tokio::test]
+async fn an_update_may_push_to_more_lists_than_a_vnode_remembers() {
+    let owner = Fixture::new().await;
+    let push = |list| {
+        let (end, values) = (End::Right, vec![Bytes::from("v")]);
+        step(list, Change::Push { end, values })
+    };
+    let lists = too_many_keys(&owner);
+    let answers = try_update(&owner, lists.iter().map(push).collect()).await;
+    assert_eq!(answers.unwrap().len(), lists.len());
+}
+
+#[tokio::test]
+async fn an_update_may_change_more_emptied_keys_than_a_vnode_counts() {
+    let owner = Fixture::new().await;
+    let keys = too_many_keys(&owner);
+    for change in [
+        members(Kind::Set, [put("old")]),
+        members(Kind::Set, [remove("old")]),
+        Change::Add(1),
+    ] {
+        let steps = keys.iter().map(|key| step(key, change.clone()));
+        let answers = try_update(&owner, steps.collect()).await;
+        assert_eq!(answers.unwrap().len(), keys.len());
+    }
 }
 
 /// Removes the owner's present record of a key in both phases, if that is allowed.
