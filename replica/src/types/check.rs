@@ -6,7 +6,7 @@ use annulus_ring::{has_slots, slot_of};
 use super::naming::member_at;
 use super::update::{Change, MemberChange, MemberWrite, Step, Update};
 use super::value::{Kind, Scalar};
-use crate::keyspace::{ConflictPolicy, Keyspace};
+use crate::keyspace::{ConflictPolicy, Keyspace, MAX_VALUE_BYTES};
 
 /// Approximate limit for the members of a key. Owners that add members at the same time may exceed it.
 pub const MOST_MEMBERS: u64 = 10_000_000;
@@ -14,8 +14,8 @@ pub const MOST_MEMBERS: u64 = 10_000_000;
 /// Limit for the members and elements of one update, over all its steps; also for the number of steps.
 const MOST_AT_ONCE: usize = 10_000;
 
-/// Limit for the keys of one update whose members are compared with an earlier count. An owner counts the members of
-/// only a few more keys than that at a time.
+/// Limit for the keys of one update whose members are compared with an earlier count. An owner may have to read
+/// all members of each.
 const MOST_COMPARED: usize = 500;
 
 /// Returns an error if the update breaks a rule, whatever its keys hold.
@@ -33,7 +33,7 @@ pub fn check(update: &Update, keyspace: &Keyspace) -> Result<(), FieldRefused> {
     update
         .steps
         .iter()
-        .try_for_each(|step| check_step(step, keyspace.max_value_bytes))
+        .try_for_each(|step| check_change(&step.change, keyspace.max_value_bytes))
 }
 
 fn check_keys(update: &Update) -> Result<(), FieldRefused> {
@@ -69,7 +69,8 @@ fn check_keys(update: &Update) -> Result<(), FieldRefused> {
     Err(FieldRefused::invalid("key", reason))
 }
 
-fn check_step(step: &Step, most: usize) -> Result<(), FieldRefused> {
+/// Returns an error if no key can take the change. `most`: the size of the largest value or member, in bytes.
+pub fn check_change(change: &Change, most: usize) -> Result<(), FieldRefused> {
     let check = |bytes: usize| {
         if bytes <= most {
             return Ok(());
@@ -77,7 +78,7 @@ fn check_step(step: &Step, most: usize) -> Result<(), FieldRefused> {
         let reason = format!("has {bytes} bytes; the keyspace allows {most}");
         Err(FieldRefused::too_large("value", reason))
     };
-    match &step.change {
+    match change {
         Change::Set { value, .. } => check(value.len()),
         Change::Members { kind, .. } if !kind.has_members() => {
             let reason = format!("a {} has none", kind.as_str());
@@ -85,6 +86,10 @@ fn check_step(step: &Step, most: usize) -> Result<(), FieldRefused> {
         }
         Change::Members { kind, changes } => changes.iter().try_for_each(|change| {
             check_member(*kind, change)?;
+            // A member may have been added while the keyspace allowed more.
+            if change.to == MemberWrite::Remove && change.bytes() <= MAX_VALUE_BYTES {
+                return Ok(());
+            }
             check(change.bytes())
         }),
         Change::Insert { beside, .. } if member_at(Kind::List, beside).is_none() => {
@@ -173,6 +178,13 @@ mod tests {
             kind,
             changes: vec![change],
         }
+    }
+
+    #[test]
+    fn a_member_that_is_larger_than_its_keyspace_allows_by_now_can_be_removed() {
+        let check = |to| check_change(&member(Kind::Set, "too long", to), 3);
+        assert!(check(MemberWrite::Put(Scalar::Text("".into()))).is_err());
+        assert!(check(MemberWrite::Remove).is_ok());
     }
 
     #[test]

@@ -22,7 +22,7 @@ mod update;
 mod value;
 pub mod wire;
 
-pub use check::{MOST_MEMBERS, check};
+pub use check::{MOST_MEMBERS, check, check_change};
 pub use naming::{id_of, kind_of, member_at, member_brought, member_named};
 pub use positions::{Span, between};
 pub use reading::{

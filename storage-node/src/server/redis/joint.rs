@@ -24,7 +24,9 @@ use tokio_util::sync::CancellationToken;
 use super::call::{Call, OnData};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
-use super::store::{Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused};
+use super::store::{
+    Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused, watched_and_read,
+};
 use super::transactions::Queued;
 
 /// Result of a command's changes; `None` if one of their conditions is not met.
@@ -346,8 +348,8 @@ impl<'a> Attempt<'a> {
     async fn finish(mut self, call: &Call, watched: &[Step]) -> Result<Tried, Failure> {
         let until = call.store.patience();
         for _ in 0..=self.places.len() {
-            let mut steps = watched.to_vec();
-            steps.extend(self.joint.known.lock().read.values().cloned());
+            let mut steps =
+                watched_and_read(watched, self.joint.known.lock().read.values().cloned());
             let conditions = steps.len();
             let of = self.add_steps(&mut steps);
             if steps.is_empty() {

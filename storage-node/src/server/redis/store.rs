@@ -20,6 +20,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(super) use self::conditions::watched_and_read;
 pub(super) use self::draft::{Draft, Written};
 use super::Door;
 use super::failure::Failure;

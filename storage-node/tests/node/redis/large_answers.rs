@@ -79,3 +79,63 @@ async fn watching_too_much_is_an_error_and_no_conflict_to_retry() {
     let answer = redis.ask("exec").await;
     assert!(answer.contains("MiB"), "{answer:.200}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_of_more_than_one_answer_can_carry_is_renamed() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let value = "v".repeat(1 << 20);
+    for length in 1..=50 {
+        redis.write(command(&["rpush", "{l}a", &value])).await;
+        assert_eq!(redis.read().await, length.to_string());
+    }
+    let renamed = [
+        ("rename {l}a {l}b", "OK"),
+        ("llen {l}a", "0"),
+        ("llen {l}b", "50"),
+    ];
+    redis.talk(&renamed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_whose_last_part_is_too_large_changes_nothing() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let large = "v".repeat((1 << 20) + 1);
+    let many: Vec<String> = (0..10_000).map(|number| number.to_string()).collect();
+    let many: Vec<&str> = many.iter().map(String::as_str).collect();
+    for words in [
+        [&["mset"], &many[..41]].concat(),
+        [&["sadd", "set"], &many[..]].concat(),
+        [&["rpush", "list"], &many[..]].concat(),
+    ] {
+        redis
+            .write(command(&[&words[..], &[&large]].concat()))
+            .await;
+        let answer = redis.read().await;
+        assert!(answer.starts_with("!ERR value: has"), "{answer:.200}");
+        assert_eq!(redis.ask("dbsize").await, "0", "{}", words[0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collection_that_is_watched_and_read_counts_once() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let keys: Vec<String> = (0..251).map(|number| format!("{{w}}{number}")).collect();
+    for key in &keys {
+        assert_eq!(redis.ask(&format!("hset {key} f v")).await, "1");
+    }
+    for with_script in [false, true] {
+        assert_eq!(redis.ask(&format!("watch {}", keys.join(" "))).await, "OK");
+        assert_eq!(redis.ask("multi").await, "OK");
+        if with_script {
+            assert_eq!(redis.ask("eval return(1) 1 {w}0").await, "QUEUED");
+        }
+        for key in &keys {
+            assert_eq!(redis.ask(&format!("hget {key} f")).await, "QUEUED");
+        }
+        let answer = redis.ask("exec").await;
+        assert!(answer.ends_with("v v]"), "{answer:.200}");
+    }
+}

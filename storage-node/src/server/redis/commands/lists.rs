@@ -21,10 +21,16 @@ const MOST_TAKEN_BYTES: usize = 32 << 20;
 /// Pushes a command's values. `condition` may refuse the first of them; then the answer is 0.
 async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
     let key = call.words.key(1)?;
+    let mut parts = Vec::new();
     for values in call.words.rest(2).chunks(call.store.most_at_once()) {
         let values = values.to_vec();
+        let part = Change::Push { end, values };
+        call.store.check_ahead(&part)?;
+        parts.push(part);
+    }
+    for part in parts {
         let mut steps = Vec::from_iter(condition.take());
-        steps.push(Step::new(key.clone(), Change::Push { end, values }));
+        steps.push(Step::new(key.clone(), part));
         if call.store.update(steps).await?.is_none() {
             return Ok(Reply::count(0));
         }

@@ -5,6 +5,20 @@ use annulus_proto::model::Key;
 use super::{Change, Kind, MemberChange, Only, Step, Store};
 use crate::server::redis::failure::Failure;
 
+/// Returns the conditions of watched keys, which are sorted by key, followed by those of reads that say something else.
+/// So a key that is both watched and read counts once towards the limits of an update.
+pub(in crate::server::redis) fn watched_and_read(
+    watched: &[Step],
+    read: impl IntoIterator<Item = Step>,
+) -> Vec<Step> {
+    let is_new = |read: &Step| {
+        let found = watched.binary_search_by(|it| it.key.cmp(&read.key));
+        !found.is_ok_and(|at| watched[at] == *read)
+    };
+    let read = read.into_iter().filter(is_new);
+    watched.iter().cloned().chain(read).collect()
+}
+
 impl Store {
     /// Returns a step that refuses an update if the key has changed since now. `None` in transactions and scripts, which have
     /// such steps for all that they read, and where each key changes by itself.

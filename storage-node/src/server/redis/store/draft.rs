@@ -16,7 +16,7 @@ use super::held::as_counted;
 use super::key_draft::{KeyDraft, Known};
 use super::{
     Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Scalar,
-    Start, Step, Store, Updated, at_once, refused,
+    Start, Step, Store, Updated, at_once, refused, watched_and_read,
 };
 use crate::server::redis::failure::Failure;
 
@@ -316,14 +316,14 @@ impl Draft {
         watched: &[Step],
     ) -> Result<Written, Failure> {
         let state = mem::take(&mut *self.state.lock().await);
-        let (mut steps, mut changes) = (watched.to_vec(), Vec::new());
-        steps.extend(state.conditions);
+        let (mut read, mut changes) = (state.conditions, Vec::new());
         for key in state.keys.into_values() {
-            steps.push(key.condition().clone());
+            read.push(key.condition().clone());
             if !state.is_undone {
                 changes.extend(key.steps());
             }
         }
+        let mut steps = watched_and_read(watched, read);
         // A single string was read at one moment, so there is nothing to check.
         let is_one_read = match &steps[..] {
             [] => true,

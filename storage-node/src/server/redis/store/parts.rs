@@ -3,12 +3,22 @@
 use std::collections::BTreeMap;
 
 use annulus_proto::model::Key;
+use annulus_replica::types::check_change;
 use bytes::Bytes;
 
 use super::{Answer, Change, Kind, MemberAnswer, MemberChange, Step, Store, at_once};
 use crate::server::redis::failure::Failure;
 
 impl Store {
+    /// Refuses a command before its first part is made, if a later part would be refused whatever its key holds.
+    /// Transactions and scripts are refused as a whole.
+    pub(in crate::server::redis) fn check_ahead(&self, change: &Change) -> Result<(), Failure> {
+        if !self.is_in_transaction() {
+            check_change(change, self.max_value_bytes())?;
+        }
+        Ok(())
+    }
+
     /// Changes keys of any slots, with those of one slot together. Returns one answer per step, in their order.
     pub(in crate::server::redis) async fn change_all(
         &self,
@@ -16,6 +26,7 @@ impl Store {
     ) -> Result<Vec<Answer>, Failure> {
         let mut groups: BTreeMap<Bytes, Vec<(usize, Step)>> = BTreeMap::new();
         for (at, step) in steps.into_iter().enumerate() {
+            self.check_ahead(&step.change)?;
             let group = groups.entry(self.group(&step.key)).or_default();
             group.push((at, step));
         }
@@ -41,6 +52,10 @@ impl Store {
             let changes = changes.to_vec();
             vec![Step::new(key.clone(), Change::Members { kind, changes })]
         };
+        if changes.len() > self.most_at_once() {
+            let changes = changes.clone();
+            self.check_ahead(&Change::Members { kind, changes })?;
+        }
         let answers = self.in_parts(&changes, step).await?.into_iter();
         Ok(answers.flat_map(|answer| answer.members).collect())
     }
