@@ -155,9 +155,10 @@ impl KeyState {
         })
     }
 
+    /// Returns a length that usual states don't exceed: a buffer that has to grow copies all values once more.
     fn encoded_len_hint(&self) -> usize {
         let requests = self.recent.as_slice().len().min(RECENT_REQUESTS_MAX);
-        16 + self.clock.len() * 14 + self.siblings.len() * 48 + self.value_bytes() + requests * 24
+        16 + self.clock.len() * 16 + self.siblings.len() * 48 + self.value_bytes() + requests * 32
     }
 }
 
