@@ -129,6 +129,11 @@ impl RingView {
 }
 
 impl NodeView {
+    /// Whether the node would lose its data with its pod, because its claim is being deleted.
+    pub(crate) fn loses_disk_with_pod(&self) -> bool {
+        self.ending == Some(Ending::InUse)
+    }
+
     /// Whether the pod serves: it runs, is ready, and is not being deleted.
     pub(crate) fn serves(&self) -> bool {
         self.pod.as_deref().is_some_and(|pod| {

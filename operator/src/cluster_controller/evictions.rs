@@ -15,7 +15,6 @@ use annulus_ring::{Node, NodeId, Placement, partitions_below};
 use annulus_ring_control::is_displaced;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
-use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::validate::{ValidCluster, copies};
@@ -148,7 +147,7 @@ fn without_ring(cluster: &ValidCluster, world: &ObservedCluster) -> Evictions {
     Evictions {
         members: world.nodes.keys().cloned().collect(),
         refused: Some("the KVRing can't be read".to_owned()),
-        risks_disk: world.nodes.values().any(loses_disk_with_pod),
+        risks_disk: world.nodes.values().any(NodeView::loses_disk_with_pod),
         ..Evictions::default()
     }
 }
@@ -165,7 +164,7 @@ fn lacking(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<Strin
 fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String>) {
     let ending = ring.nodes().iter().filter(|member| {
         let view = world.nodes.get(&member.name);
-        view.is_some_and(loses_disk_with_pod)
+        view.is_some_and(NodeView::loses_disk_with_pod)
     });
     let told = ending.map(|member| {
         let name = &member.name;
@@ -173,10 +172,6 @@ fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String
         (member.id, text)
     });
     told.unzip()
-}
-
-fn loses_disk_with_pod(view: &NodeView) -> bool {
-    view.ending == Some(Ending::InUse)
 }
 
 /// Returns a function that says how many copies a request needs of a partition with a given number of owners.

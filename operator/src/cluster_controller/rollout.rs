@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
-use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::pod_state::{
     is_idle, is_late, is_unscheduled, makes_room, problem, revision,
 };
@@ -79,11 +78,6 @@ pub(crate) fn rollout(world: &ObservedCluster, rules: &Rules<'_>) -> Rollout {
         next,
         dead: nodes.dead(),
     }
-}
-
-/// Whether the node would lose its data with its pod.
-fn loses_disk(view: &NodeView) -> bool {
-    view.ending == Some(Ending::InUse)
 }
 
 struct Nodes<'a> {
@@ -181,7 +175,7 @@ impl<'a> Nodes<'a> {
 
     fn may_go(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         (self.rules.is_kept)(&self.rules.wanted[name])
-            && !self.view(name).is_some_and(loses_disk)
+            && !self.view(name).is_some_and(NodeView::loses_disk_with_pod)
             && (self.is_dispensable(name) || self.is_useless(name, revisions))
     }
 
@@ -191,7 +185,7 @@ impl<'a> Nodes<'a> {
         let is_dead = |name: &str| {
             let pod = self.pod(name);
             let has_ended = pod.is_some_and(|pod| makes_room(pod, self.world.seen));
-            has_ended && self.view(name).is_some_and(loses_disk)
+            has_ended && self.view(name).is_some_and(NodeView::loses_disk_with_pod)
         };
         let mut names = self.rules.wanted.keys();
         let dead = names
