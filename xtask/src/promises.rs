@@ -1,7 +1,8 @@
 //! `cargo xtask promises`: runs the commands on which a release rests, and writes their figures and verdicts into its page.
 //!
 //! `xtask/promises.txt` lists the commands and what each must show. Together they take many hours, so the output of each
-//! is kept, and the page is written from the latest ones. It names the commit of each.
+//! is kept, and the page is written from the latest ones. It names the commit of each, and keeps the figures of
+//! commands that have not run on this machine.
 
 mod list;
 mod verdict;
@@ -25,6 +26,9 @@ const PAGE: &str = concat!("docs/release-", env!("CARGO_PKG_VERSION"), ".md");
 /// Line of the page behind which everything is replaced.
 const MARK: &str = "<!-- `cargo xtask promises --write` writes the rest of this page. -->\n";
 
+/// Start of the section of a run.
+const HEADING: &str = "\n### ";
+
 /// Carries out the runs with these names, or `all`. Then writes the page, or else prints its tables.
 pub(crate) fn run(names: &[String], write: bool) -> Result<()> {
     let text = fs::read_to_string(root().join(LIST)).with_context(|| format!("read {LIST}"))?;
@@ -39,15 +43,18 @@ pub(crate) fn run(names: &[String], write: bool) -> Result<()> {
     }
     let is_asked = |run: &&Run<'_>| names.iter().any(|name| name == run.name || name == "all");
     runs.iter().filter(is_asked).try_for_each(carry_out)?;
-    let tables = runs.iter().map(table).collect::<Result<String>>()?;
+    let page = fs::read_to_string(root().join(PAGE)).with_context(|| format!("read {PAGE}"))?;
+    let (by_hand, written) = page
+        .split_once(MARK)
+        .with_context(|| format!("{PAGE} lacks the line {MARK}"))?;
+    let tables = runs
+        .iter()
+        .map(|run| table(run, outcome(run).as_ref(), written));
+    let tables = tables.collect::<Result<String>>()?;
     if !write {
         print!("{tables}");
         return Ok(());
     }
-    let page = fs::read_to_string(root().join(PAGE)).with_context(|| format!("read {PAGE}"))?;
-    let (by_hand, _) = page
-        .split_once(MARK)
-        .with_context(|| format!("{PAGE} lacks the line {MARK}"))?;
     fs::write(root().join(PAGE), [by_hand, MARK, &tables].concat())
         .with_context(|| format!("write {PAGE}"))
 }
@@ -93,18 +100,53 @@ fn outcome(run: &Run<'_>) -> Option<Outcome> {
     })
 }
 
-fn table(run: &Run<'_>) -> Result<String> {
-    let outcome = outcome(run);
-    let how = outcome.as_ref().map_or("was not run".to_owned(), |it| {
+/// Returns the section of a run. Without an outcome, that is the one among the `written` ones, which names its commit.
+fn table(run: &Run<'_>, outcome: Option<&Outcome>, written: &str) -> Result<String> {
+    let head = format!("{}\n`{}` ", run.name, run.command);
+    let mut sections = written.split(HEADING);
+    if outcome.is_none()
+        && let Some(earlier) = sections.find(|it| it.starts_with(&head))
+    {
+        return Ok([HEADING, earlier].concat());
+    }
+    let how = outcome.map_or("was not run".to_owned(), |it| {
         let ended = if it.passed { "ended" } else { "**failed**" };
         format!("{ended} after {} s, on commit {}", it.seconds, it.commit)
     });
-    let mut text = format!("\n### {}\n`{}` {how}.\n\n", run.name, run.command);
+    let mut text = format!("{HEADING}{head}{how}.\n\n");
     text += "| promise | figure | verdict |\n|---|---|---|\n";
     for promise in &run.promises {
-        let (figures, verdict) = judge(promise, outcome.as_ref());
+        let (figures, verdict) = judge(promise, outcome);
         let figures = figures.join("<br>");
         writeln!(text, "| {} | {figures} | {verdict} |", promise.says)?;
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_keeps_its_figures_until_there_are_newer_ones() {
+        let runs = ["one", "two"].map(|name| Run {
+            name,
+            command: "true",
+            promises: Vec::new(),
+        });
+        let outcome = |commit: &str| Outcome {
+            commit: commit.to_owned(),
+            seconds: 1,
+            passed: true,
+            said: String::new(),
+        };
+        let page = |outcome: Option<&Outcome>, written: &str| -> String {
+            let tables = runs.iter().map(|run| table(run, outcome, written).unwrap());
+            tables.collect()
+        };
+        assert!(page(None, "").contains("was not run"));
+        let written = page(Some(&outcome("old")), "");
+        assert_eq!(page(None, &written), written);
+        assert!(!page(Some(&outcome("new")), &written).contains("commit old"));
+    }
 }
