@@ -25,7 +25,7 @@ struct Edge {
     pushes: u64,
 }
 
-/// What is remembered of one list.
+/// Holds the positions and the ends of one list.
 #[derive(Debug, Default)]
 pub(super) struct List {
     /// The outermost positions in the list; `None`: not measured yet.
