@@ -9,8 +9,8 @@
 //!   ever taken over from the sum of an older epoch or of another vnode, because a later version of that sum may still
 //!   be on its way.
 //! - T3: readers see the value with the largest `(stamp, dot)`; a tombstone counts only if there is no value. They also
-//!   see everything that was added and that the value has not noted. So after a deletion and a concurrent addition,
-//!   just the added number is left.
+//!   see everything that was added and that neither the value nor a tombstone has noted. So after a deletion and a
+//!   concurrent addition, just the added number is left.
 //!
 //! What has expired, or was deleted together with a whole key ([`Cut`]), no longer counts: an actor whose sum has ended
 //! begins at 0 again. Only a vnode that has not heard of the end yet continues its sum, and so brings all of it back.
@@ -21,7 +21,7 @@
 use bytes::Bytes;
 
 use crate::cut::Cut;
-use crate::dot::{Counter, Dot};
+use crate::dot::Dot;
 use crate::hlc::HlcStamp;
 use crate::key_state::KeyState;
 use crate::sibling::{Content, Notes, Sibling, Sum};
@@ -90,7 +90,7 @@ impl KeyState {
         let is_value = |base: &&Sibling| !ended && matches!(base.content, Content::Value(_));
         let added = self.sums().filter_map(|(sibling, sum)| {
             let over = is_over(sibling, base, sight);
-            let added = (!over).then(|| added_since(sibling.dot, sum, base));
+            let added = (!over).then(|| self.added_since(sibling.dot, sum, sight.cut));
             Some((added.flatten()?, &sum.label))
         });
         let added = added.reduce(|(all, label), (one, _)| (all.wrapping_add(one), label));
@@ -150,7 +150,7 @@ impl KeyState {
         };
         let base = self.base(&nothing);
         self.sums().all(|(sibling, sum)| {
-            is_over(sibling, base, sight) || added_since(sibling.dot, sum, base).is_none()
+            is_over(sibling, base, sight) || self.added_since(sibling.dot, sum, &nothing).is_none()
         })
     }
 
@@ -190,9 +190,33 @@ impl KeyState {
             if is_over(sibling, base, sight) {
                 return Some((sibling.dot, sum.total));
             }
-            noted(sibling.dot, sum.since, base)
+            self.noted(sibling.dot, sum, sight.cut)
         });
         counted.collect()
+    }
+
+    /// Returns the latest amount of a sum that the value has noted, or a deletion beside it; `None` if none has.
+    fn noted(&self, dot: Dot, sum: &Sum, cut: &Cut) -> Option<(Dot, i64)> {
+        let deletions = self.siblings.iter().filter(|it| {
+            let is_deletion = it.content == Content::Tombstone && it.expires_at_ms.is_none();
+            is_deletion && !cut.covers(it.dot.actor.vnode, it.stamp)
+        });
+        let notes = deletions
+            .chain(self.base(cut))
+            .filter_map(|it| it.notes.as_ref());
+        notes
+            .flat_map(|notes| notes.counted.iter().copied())
+            .filter(|(seen, _)| seen.actor == dot.actor && seen.counter >= sum.since)
+            .max_by_key(|(seen, _)| seen.counter)
+    }
+
+    /// Returns how much a sum has grown since it was noted; `None` if nothing was added since.
+    fn added_since(&self, dot: Dot, sum: &Sum, cut: &Cut) -> Option<i64> {
+        match self.noted(dot, sum, cut) {
+            Some((seen, _)) if seen.counter >= dot.counter => None,
+            Some((_, before)) => Some(sum.total.wrapping_sub(before)),
+            None => Some(sum.total),
+        }
     }
 }
 
@@ -303,20 +327,4 @@ fn is_over(sibling: &Sibling, base: Option<&Sibling>, sight: Sight<'_>) -> bool 
     let is_cut = sight.cut.covers(sibling.dot.actor.vnode, sibling.stamp);
     let ended = base.and_then(|base| ended_ms(base, sight.now_ms));
     is_cut || ended.is_some_and(|ended| sibling.stamp.ms() <= ended)
-}
-
-/// Returns the amount that a value has noted of the sum which began with this event; `None` if it has noted none.
-fn noted(dot: Dot, since: Counter, base: Option<&Sibling>) -> Option<(Dot, i64)> {
-    let counted = &base?.notes.as_ref()?.counted;
-    let noted = counted.iter().find(|(seen, _)| seen.actor == dot.actor)?;
-    (noted.0.counter >= since).then_some(*noted)
-}
-
-/// Returns how much a sum has grown since the value noted it; `None` if nothing was added since.
-fn added_since(dot: Dot, sum: &Sum, base: Option<&Sibling>) -> Option<i64> {
-    match noted(dot, sum.since, base) {
-        Some((seen, _)) if seen.counter >= dot.counter => None,
-        Some((_, before)) => Some(sum.total.wrapping_sub(before)),
-        None => Some(sum.total),
-    }
 }

@@ -268,14 +268,14 @@ impl Coordinator {
             after: None,
             backwards: end == End::Right,
             most,
-            cut: self.own_cut(placement, list).await?,
+            cut: self.own_cut(placement, placed, list).await?,
         };
         let (mut elements, mut bytes) = (Vec::new(), 0);
         // This node's copy may lack a deletion of the list. The others are asked while they send the first page.
         let seen = self.see_record(placement, placed, list);
         let (seen, first) = join(seen, self.page(placement, &read, &wanted)).await;
         seen?;
-        let cut = self.own_cut(placement, list).await?;
+        let cut = self.own_cut(placement, placed, list).await?;
         let mut first = Some(first?).filter(|_| cut == wanted.cut);
         wanted.cut = cut;
         loop {

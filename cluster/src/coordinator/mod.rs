@@ -42,7 +42,6 @@
 //! how nodes are reached (`peer`).
 
 mod channels;
-mod collections;
 mod delete_target;
 mod each_quorum;
 mod ends;
@@ -70,6 +69,7 @@ mod sloppy;
 mod speculation;
 mod strong;
 mod together;
+mod unchanged;
 mod update;
 mod values;
 mod waiting_values;
@@ -92,13 +92,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
-use self::collections::Replicated;
 use self::ends::Ends;
 use self::gathering::Gathering;
 use self::hot_keys::Heat;
 use self::owners::OwnerFailure;
 use self::speculation::SpeculationBudget;
 use self::together::Waiting;
+use self::unchanged::Replicated;
 use self::waiting_values::WaitingValues;
 use crate::hints::Hints;
 use crate::membership::MembershipView;

@@ -18,20 +18,21 @@ use annulus_replica::types::{
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::future::{TryFutureExt as _, join, join_all, try_join_all};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::collections::Holding;
 use super::ends::EndFound;
 use super::get::Read;
 use super::members::Wanted;
 use super::own_write::verdict_in_time;
 use super::owners::OwnerFailure;
+use super::unchanged::Holding;
 use super::update::Placed;
 use super::{Coordinator, RoundError};
 
 /// Most records that are read, or replicated to the other owners, at the same time.
-const AT_ONCE: usize = 256;
+pub(super) const AT_ONCE: usize = 256;
 
 impl Coordinator {
     /// Makes an update as one of the owners of its keys. If this fails because the placement is stale, nothing was
@@ -92,11 +93,11 @@ impl Coordinator {
                 Applied::Done {
                     answers,
                     written,
-                    collections,
+                    relied_on,
                 } => {
                     self.0.ends.forget_inserted(&placed.steps);
                     let spread = self.replicate_all(placement, (placed, began), written);
-                    let replicated = self.replicate_collections(placement, placed, collections);
+                    let replicated = self.replicate_unchanged(placement, placed, relied_on);
                     let (spread, replicated) = join(spread, replicated).await;
                     spread.and(replicated)?;
                     return Ok(Updated::Done(answers));
@@ -142,7 +143,7 @@ impl Coordinator {
                 Ok(Sight::Record(address.clone()))
             }
             Unsure::Members(address) => {
-                let cut = self.own_cut(placement, address).await?;
+                let cut = self.own_cut(placement, placed, address).await?;
                 let read = as_read(address, placed);
                 let crowd = self.crowd(placement, &read, &cut).await?;
                 Ok(Sight::Members(address.clone(), crowd))
@@ -162,15 +163,20 @@ impl Coordinator {
     }
 
     /// Returns the key's cut as this node's copy knows it: it says which members were removed by a deletion of the
-    /// whole key.
+    /// whole key. That the key has expired is believed only of a read quorum: this copy may have missed a later end.
     pub(super) async fn own_cut(
         &self,
-        placement: &Placement,
+        placement: &Arc<Placement>,
+        placed: &Placed,
         address: &KeyAddress,
     ) -> Result<Cut, RoundError> {
-        let own = self.own_record(placement, address).await?;
-        let cut = own.and_then(|own| own.cut(self.0.clock.wall_ms()));
-        Ok(cut.unwrap_or_default())
+        let mut own = self.own_record(placement, address).await?;
+        let now_ms = self.0.clock.wall_ms();
+        if own.as_ref().is_some_and(|own| own.ended(now_ms).is_some()) {
+            Box::pin(self.see_record(placement, placed, address)).await?;
+            own = self.own_record(placement, address).await?;
+        }
+        Ok(own.and_then(|own| own.cut(now_ms)).unwrap_or_default())
     }
 
     async fn own_record(
@@ -225,7 +231,7 @@ impl Coordinator {
                 after: Some(beside.clone()),
                 backwards: before,
                 most: 1,
-                cut: self.own_cut(placement, &step.address).await?,
+                cut: self.own_cut(placement, placed, &step.address).await?,
             };
             let read = as_read(&step.address, placed);
             let page = self.page(placement, &read, &wanted).await?;
@@ -255,12 +261,15 @@ impl Coordinator {
 
     /// Replicates all changed records to all owners, even if some of them fail. The changes are made already, so the
     /// outcome of any error is `unknown`.
+    ///
+    /// Tombstones are sent last: if this node dies meanwhile, what was moving between keys is rather in both than in none.
     async fn replicate_all(
         &self,
         placement: &Arc<Placement>,
         (placed, began): (&Placed, Instant),
-        written: Vec<(KeyAddress, Minted)>,
+        mut written: Vec<(KeyAddress, Minted)>,
     ) -> Result<(), RoundError> {
+        written.sort_by_cached_key(|(_, minted)| minted.state.ended_at_ms().is_some());
         let mut written = written.into_iter().peekable();
         let mut verdict = Ok(());
         while written.peek().is_some() {
@@ -274,15 +283,18 @@ impl Coordinator {
                 let (coordinator, placement) = (self.clone(), placement.clone());
                 let spread =
                     async move { coordinator.replicate(placement, job, minted, sender).await };
-                self.0.tasks.spawn(spread);
                 let verdict = verdict_in_time(placed.deadline, verdict, placed.write_quorum);
-                verdict.inspect_ok(move |_| {
+                let verdict = verdict.inspect_ok(move |_| {
                     if let Some(holding) = holding {
                         self.0.replicated.note(holding);
                     }
-                })
+                });
+                (spread, verdict)
             });
-            let verdicts = join_all(spreads).await.into_iter();
+            let (spreads, verdicts): (FuturesUnordered<_>, Vec<_>) = spreads.unzip();
+            // One task begins them in their order; several would run in any.
+            self.0.tasks.spawn(spreads.collect::<()>());
+            let verdicts = join_all(verdicts).await.into_iter();
             verdict = verdicts.fold(verdict, |all, one| all.and(one.map(|_| ())));
         }
         verdict

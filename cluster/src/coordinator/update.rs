@@ -65,6 +65,13 @@ impl Coordinator {
                 .offer(&placement, &placed, &update, &mut progress)
                 .await
             {
+                Ok(Updated::Refused { .. })
+                    if progress.may_have_happened && !update.only_looks() =>
+                {
+                    let message = "an owner's answer was lost, and the next owner refused the update; the first \
+                                   may have made it: read the keys, and decide again";
+                    return Err(RequestError::unknown(ErrorCode::Conflict, message));
+                }
                 Ok(updated) => return Ok(updated),
                 Err(RoundError::Failed(error)) => return Err(progress.end(error)),
                 Err(RoundError::Stale(epoch)) => self.await_placement(epoch, update.deadline).await,

@@ -238,6 +238,22 @@ impl Owners<'_> {
         join_all(merges).await;
     }
 
+    /// Returns whether all owners answer, and none knows more of a key than this state.
+    pub(super) async fn know_no_more(
+        &self,
+        placement: &Placement,
+        owners: &[NodeId],
+        (address, own): (&KeyAddress, &KeyState),
+    ) -> bool {
+        let deadline = self.deadline();
+        let reads = owners
+            .iter()
+            .map(|owner| self.read_at(placement, *owner, address, deadline));
+        let is_known = |copy: Option<KeyState>| copy.is_none_or(|copy| copy.dominated_by(own));
+        let mut copies = join_all(reads).await.into_iter();
+        copies.all(|copy| copy.is_some_and(is_known))
+    }
+
     async fn here(
         &self,
         placement: &Placement,

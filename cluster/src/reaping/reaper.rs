@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_causality::KeyState;
 use annulus_proto::model::{Key, KeyspaceName};
 use annulus_replica::keyspace::{ConflictPolicy, Durability, Keyspace};
 use annulus_replica::mistake::{self, Mistake};
@@ -104,6 +105,8 @@ struct Scan {
     candidates: Vec<Candidate>,
     /// Whether the last finding was added to the candidates.
     gathers: bool,
+    /// The last expired collection that the owners were asked about, and whether it has expired for them all.
+    expired: Option<(KeyState, bool)>,
 }
 
 impl Reaper {
@@ -208,6 +211,7 @@ impl Reaper {
             tally,
             candidates: Vec::new(),
             gathers: false,
+            expired: None,
         };
         self.scan(&mut scan).await;
         let Scan { cursor, tally, .. } = scan;
@@ -326,7 +330,10 @@ impl Reaper {
     }
 
     /// Drops expired values from this node's own replica. Each owner does this for itself.
-    async fn drop_expired(&mut self, scan: &Scan, finding: &Finding) {
+    async fn drop_expired(&mut self, scan: &mut Scan, finding: &Finding) {
+        if finding.member.is_some() && !self.is_cut_sure(scan, finding).await {
+            return;
+        }
         let Some(reclaim) = self.step(scan, finding, ReclaimStep::DropExpired) else {
             return;
         };
@@ -337,6 +344,30 @@ impl Reaper {
             self.metrics.bytes_dropped.inc_by(bytes as u64);
             self.status.dropped(values as u64);
         }
+    }
+
+    /// Returns whether this node's record of a member's key says truly which members are gone. A deletion does. An expiry
+    /// does only if no owner knows of a later one; no repair would bring back members that were dropped by mistake.
+    async fn is_cut_sure(&self, scan: &mut Scan, member: &Finding) -> bool {
+        let Some(key) = self.address(&scan.placement, &member.keyspace, (&member.key, None)) else {
+            return false;
+        };
+        let Ok(Some(own)) = self.parts.replica.read(&key).await else {
+            return false;
+        };
+        if own.ended(self.parts.clock.wall_ms()).is_none() {
+            return true;
+        }
+        if let Some((_, is_sure)) = scan.expired.as_ref().filter(|(asked, _)| *asked == own) {
+            return *is_sure;
+        }
+        let owners = self.owners();
+        let is_sure = scan.blocked.is_none()
+            && owners
+                .know_no_more(&scan.placement, &scan.owners, (&key, &own))
+                .await;
+        scan.expired = Some((own, is_sure));
+        is_sure
     }
 
     /// Removes a key of a deleted keyspace from this node's own replica. Each owner does this for itself.

@@ -44,8 +44,8 @@ pub(super) enum Outcome {
     Done {
         answers: Vec<Answer>,
         changed: Vec<Touched>,
-        /// The unchanged records of the keys of which members were changed.
-        collections: Vec<(KeyAddress, Arc<KeyState>)>,
+        /// The unchanged records that the result relies on.
+        relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
         /// Timestamp of the last change.
         latest: HlcStamp,
     },
@@ -111,7 +111,7 @@ pub(super) fn apply(
     Ok(Outcome::Done {
         answers,
         latest: turn.latest,
-        collections: turn.records.unchanged_collections(),
+        relied_on: turn.records.relied_on(),
         changed: turn.records.into_changed(),
     })
 }
@@ -248,7 +248,13 @@ impl Turn<'_> {
         for (change, member) in changes.iter().zip(&step.members) {
             match self.member(change, member, &collection.cut) {
                 Ok(answer) => {
-                    puts |= answer.done && change.to != MemberWrite::Remove;
+                    let removes = change.to == MemberWrite::Remove;
+                    puts |= answer.done && !removes;
+                    if removes && answer.done && !answer.existed {
+                        // It has a tombstone, or went with its key.
+                        self.records.rely_on(member);
+                        self.records.rely_on(&step.address);
+                    }
                     answers.push(answer);
                 }
                 Err(Stop::Unsure) => {} // the next ones may be, too
@@ -420,6 +426,8 @@ impl Turn<'_> {
                 goes_on: false,
             };
             self.write(address, writing)?;
+        } else {
+            self.records.rely_on(address);
         }
         Ok(answer(found.existed, found.whole))
     }

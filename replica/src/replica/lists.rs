@@ -3,6 +3,7 @@
 //! A list that is used as a queue has tombstones at its ends until they are removed. To avoid reading them again and
 //! again, a scan remembers the first element that still exists, and later scans start there.
 
+use annulus_causality::Cut;
 use bytes::Bytes;
 
 use super::recent::Recent;
@@ -32,6 +33,8 @@ pub(super) struct List {
     span: Option<Span>,
     /// The left and the right end.
     edges: [Edge; 2],
+    /// The cut under which the ends were found.
+    cut: Cut,
 }
 
 /// The remembered lists of one vnode, by their stored keys.
@@ -110,6 +113,19 @@ impl Lists {
         }
     }
 
+    /// Notes the cut of the next scan, and forgets the ends if they were found under one that deleted more. A reader that
+    /// has missed a later expiry takes all elements for deleted.
+    pub(super) fn reads_under(&mut self, list: &Bytes, cut: &Cut) {
+        let list = self.of(list);
+        list.cut.join(cut);
+        if list.cut != *cut {
+            list.cut.clone_from(cut);
+            for edge in &mut list.edges {
+                (edge.first, edge.since) = (None, edge.scans);
+            }
+        }
+    }
+
     /// Begins a scan from an end of the list.
     pub(super) fn begin(&mut self, list: &Bytes, is_back: bool) -> EdgeScan {
         let edge = &mut self.of(list).edges[usize::from(is_back)];
@@ -173,6 +189,17 @@ mod tests {
         lists.came(&list, &element(9));
         lists.came(&list, &element(3));
         assert_eq!(lists.begin(&list, false).first, Some(element(3)));
+    }
+
+    #[test]
+    fn what_only_seemed_to_have_expired_is_not_passed_over() {
+        let (mut lists, list) = (Lists::default(), Bytes::from("list"));
+        lists.reads_under(&list, &Cut::until_ms(1));
+        let [early, late] = [(); 2].map(|()| lists.begin(&list, false));
+        lists.found(&list, false, &early, &element(5));
+        lists.reads_under(&list, &Cut::default());
+        lists.found(&list, false, &late, &element(5));
+        assert_eq!(lists.begin(&list, false).first, None);
     }
 
     #[test]

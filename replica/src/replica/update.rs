@@ -217,9 +217,9 @@ pub enum Applied {
         answers: Vec<Answer>,
         /// The changed records.
         written: Vec<(KeyAddress, Minted)>,
-        /// The unchanged records of the keys of which members were changed. Without them the members belong to
-        /// nothing, and it is not certain that other owners have them.
-        collections: Vec<(KeyAddress, Arc<KeyState>)>,
+        /// The unchanged records that the result relies on: those of the keys of which members were changed, and those
+        /// that removals found removed. It is not certain that other owners have them.
+        relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// The update was refused, and nothing changed.
     Refused {

@@ -171,7 +171,7 @@ impl Committer {
             Outcome::Done {
                 answers,
                 changed,
-                collections,
+                relied_on,
                 latest,
             } => {
                 vnode.crowds.lock().latest = latest;
@@ -180,7 +180,7 @@ impl Committer {
                 Applied::Done {
                     answers,
                     written: changed.filter_map(write).collect(),
-                    collections,
+                    relied_on,
                 }
             }
         }))
@@ -245,6 +245,7 @@ fn write_touched(
         address,
         before,
         after,
+        ..
     } = touched;
     let state = Arc::new(after?);
     let record = Record::of(address.stored(), &state);

@@ -319,11 +319,16 @@ impl MemberChange {
 }
 
 impl Update {
+    /// Returns whether no step can change anything.
+    pub fn only_looks(&self) -> bool {
+        let looks = |step: &Step| matches!(step.change, Change::Look { .. });
+        self.steps.iter().all(looks)
+    }
+
     /// Returns whether the update can be retried after its answer was lost. A retry of other updates might add or
     /// remove twice, or find its own first attempt.
     pub fn may_repeat(&self) -> bool {
-        let looks = |step: &Step| matches!(step.change, Change::Look { .. });
-        if self.steps.iter().all(looks) {
+        if self.only_looks() {
             return true;
         }
         self.steps.iter().all(|step| match &step.change {

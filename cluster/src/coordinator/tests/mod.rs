@@ -20,6 +20,8 @@ mod deletes;
 #[cfg(test)]
 mod forged;
 #[cfg(test)]
+mod half_updates;
+#[cfg(test)]
 mod hints;
 #[cfg(test)]
 mod history;
@@ -31,6 +33,8 @@ mod listing;
 mod lists;
 #[cfg(test)]
 mod long_clocks;
+#[cfg(test)]
+mod missed_expiry;
 #[cfg(test)]
 mod moves;
 #[cfg(test)]

@@ -36,6 +36,8 @@ pub enum Fault {
     Slow,
     /// It answers reads, and merges never reach it.
     RefusesMerges,
+    /// One more merge reaches it. Then it is like [`Self::Refuses`].
+    RefusesAfterOneMerge,
     /// Requests arrive and are carried out, and the connection breaks before the reply.
     LosesReplies,
 }
@@ -81,6 +83,11 @@ impl Network {
                     node: to,
                     why: "merges do not pass",
                 });
+            }
+            Some(Fault::RefusesAfterOneMerge) => {
+                if matches!(call.body, request::Body::Merge(_)) {
+                    self.faults.lock().insert(to, Fault::Refuses);
+                }
             }
             Some(Fault::Holds) => self.hold(to, deadline).await?,
             Some(Fault::Slow) => sleep(SLOW).await,

@@ -21,6 +21,8 @@ pub(in crate::replica) struct Touched {
     pub(in crate::replica) before: Option<Arc<KeyState>>,
     /// The new state; `None`: unchanged.
     pub(in crate::replica) after: Option<KeyState>,
+    /// Whether a step found its work done in this record.
+    is_relied_on: bool,
 }
 
 impl Touched {
@@ -39,6 +41,7 @@ impl Records {
             address: address.clone(),
             before,
             after: None,
+            is_relied_on: false,
         };
         self.0.insert(address.stored_bytes().clone(), touched);
     }
@@ -65,12 +68,21 @@ impl Records {
             .map(|(_, touched)| touched)
     }
 
-    /// Returns the unchanged records of the keys of which members were changed.
-    pub(super) fn unchanged_collections(&self) -> Vec<(KeyAddress, Arc<KeyState>)> {
+    /// Notes that a step leaves a record as it is, because it already says what the step wants.
+    pub(super) fn rely_on(&mut self, address: &KeyAddress) {
+        if let Some(touched) = self.get_mut(address) {
+            touched.is_relied_on = true;
+        }
+    }
+
+    /// Returns the unchanged records that steps rely on, and those of the keys of which members were changed.
+    pub(super) fn relied_on(&self) -> Vec<(KeyAddress, Arc<KeyState>)> {
+        let has_changed_members = |key: &KeyAddress| {
+            key.member().is_none() && self.members_of(key).any(|it| it.after.is_some())
+        };
         let unchanged = self.0.values().filter(|it| it.after.is_none());
         unchanged
-            .filter(|it| it.address.member().is_none())
-            .filter(|it| self.members_of(&it.address).any(|it| it.after.is_some()))
+            .filter(|it| it.is_relied_on || has_changed_members(&it.address))
             .filter_map(|it| Some((it.address.clone(), it.before.clone()?)))
             .collect()
     }

@@ -86,7 +86,7 @@ impl Replica {
             return Ok(Applied::Done {
                 answers: Vec::new(),
                 written: Vec::new(),
-                collections: Vec::new(),
+                relied_on: Vec::new(),
             });
         };
         let partition = first.address.partition();
@@ -95,7 +95,7 @@ impl Replica {
         vnode.serving()?;
         let (apply, mut was_read) = (Arc::new(apply), false);
         let (counts, lists) = (apply.compared().count(), apply.lists().count());
-        let _places = Reserved::new(&vnode.crowds, counts, lists);
+        let _places = (counts + lists > 0).then(|| Reserved::new(&vnode.crowds, counts, lists));
         loop {
             let turn = |reply| {
                 Operation::Types(OfTypes::Apply {
@@ -220,7 +220,11 @@ impl Replica {
         let since = vnode.readable()?;
         let (list, is_back) = (address.stored(), wanted.backwards);
         let from_end = wanted.kind == Kind::List && wanted.after.is_none();
-        let edge = from_end.then(|| vnode.crowds.lock().lists.begin(list, is_back));
+        let edge = from_end.then(|| {
+            let lists = &mut vnode.crowds.lock().lists;
+            lists.reads_under(list, &wanted.cut);
+            lists.begin(list, is_back)
+        });
         let first = edge.as_ref().and_then(|edge| edge.first.as_ref());
         let mut range = range_of(address, &wanted, first);
         let (mut page, mut bytes) = (MembersPage::default(), 0);

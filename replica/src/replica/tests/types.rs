@@ -600,6 +600,20 @@ async fn reap(owner: &Fixture, address: &KeyAddress) -> Reclaimed {
     }
 }
 
+#[tokio::test]
+async fn a_deleted_counter_that_one_owner_has_forgotten_adds_nothing_to_a_new_value() {
+    let (one, other, counter) = two(vec![Change::Add(100), Change::Delete]).await;
+    for owner in [&one, &other] {
+        owner.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
+    }
+    let reaped = reap(&other, &counter).await;
+    assert!(matches!(reaped, Reclaimed::Same { .. }), "{reaped:?}");
+    update(&other, &counter, set(Scalar::Number(5))).await;
+    exchange(&one, &other).await;
+    let shown = show(&one, &counter).await.0;
+    assert_eq!(shown, Some(Whole::One(Scalar::Number(5))));
+}
+
 async fn reclaim(owner: &Fixture, address: &KeyAddress, step: ReclaimStep) -> Reclaimed {
     let reclaim = Reclaim {
         address: address.clone(),

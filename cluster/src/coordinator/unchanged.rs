@@ -1,8 +1,10 @@
-//! Makes sure that a collection's own record is replicated before new members of it are acknowledged.
+//! Makes sure that a write quorum has the records that an update relies on and does not change.
 //!
-//! Members lie in records of their own, and belong to nothing if the collection's record is lost. The request that
-//! created the collection may have failed halfway, so that only one owner has that record. So each change of members
-//! also sends it to all owners, unless this node remembers that a write quorum has it. Most changes send nothing.
+//! The request that wrote such a record may have failed halfway, or may still be under way, so that only one owner has it:
+//! - a collection's own record, without which its members belong to nothing;
+//! - the tombstone that a removal finds in place of what it was to remove.
+//!
+//! So these are sent to all owners, unless this node remembers that a write quorum has them. Most updates send nothing.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -11,8 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use annulus_causality::KeyState;
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::Placement;
-use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
 
+use super::own_update::AT_ONCE;
 use super::update::Placed;
 use super::{Coordinator, RoundError};
 
@@ -58,16 +61,19 @@ impl Replicated {
 }
 
 impl Coordinator {
-    /// Sends collections' own records to all owners, except for those that a write quorum is known to have. Members of
-    /// these collections were changed already, so the outcome of any error is `unknown`.
-    pub(super) async fn replicate_collections(
+    /// Sends records to all owners, except for those that a write quorum is known to have. The update was made already,
+    /// so the outcome of any error is `unknown`.
+    pub(super) async fn replicate_unchanged(
         &self,
         placement: &Arc<Placement>,
         placed: &Placed,
-        collections: Vec<(KeyAddress, Arc<KeyState>)>,
+        mut records: Vec<(KeyAddress, Arc<KeyState>)>,
     ) -> Result<(), RoundError> {
         let write_quorum = placed.write_quorum;
-        let sent = collections.into_iter().filter_map(|(address, state)| {
+        // Owners may be removing old tombstones just now.
+        let rule = self.0.replica.tombstone_rule();
+        records.retain(|(_, state)| !rule.is_due(state, self.0.clock.wall_ms()));
+        let sent = records.into_iter().filter_map(|(address, state)| {
             let holding = Holding::new(&address, &state, write_quorum);
             let replicated = &self.0.replicated;
             (!replicated.knows(holding)).then_some(async move {
@@ -76,6 +82,8 @@ impl Coordinator {
                 given.await.map(|()| replicated.note(holding))
             })
         });
-        join_all(sent).await.into_iter().collect()
+        let sent: Vec<_> = sent.collect();
+        let verdicts: Vec<_> = stream::iter(sent).buffered(AT_ONCE).collect().await;
+        verdicts.into_iter().collect()
     }
 }
