@@ -62,7 +62,12 @@ impl Failure {
         matches!(
             word,
             Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "OOM" | "NOAUTH" | "NOPERM")
-        ) || self.0.starts_with(UNKNOWN)
+        ) || self.is_unknown()
+    }
+
+    /// Whether something may have been changed.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.0.starts_with(UNKNOWN)
     }
 
     /// Whether all commands of a transaction or script end with this one.
@@ -73,12 +78,11 @@ impl Failure {
     /// Converts an error for a command that was partly carried out, so that no client takes it for one that changed
     /// nothing.
     pub(super) fn halfway(self) -> Self {
-        match self.0.split_once(' ') {
-            Some(("TRYAGAIN" | "CLUSTERDOWN" | "LOADING", message)) => Self::new(&format!(
-                "outcome unknown: the command was done at least in part; {message}"
-            )),
-            _ => self,
+        if self.is_unknown() {
+            return self;
         }
+        let (_, message) = self.0.split_once(' ').unwrap_or_default();
+        Self(format!("{UNKNOWN} the command was done at least in part; {message}").into())
     }
 
     /// Creates the error that redirects a client to the node that has the slot's keys.
@@ -132,10 +136,10 @@ mod tests {
     fn what_is_half_done_is_not_said_to_have_never_happened() {
         let halfway = |text| Failure::known(text).halfway();
         let unknown = "ERR outcome unknown: the command was done at least in part; x";
-        for refused in ["TRYAGAIN x", "CLUSTERDOWN x", "LOADING x"] {
+        for refused in ["TRYAGAIN x", "CLUSTERDOWN x", "LOADING x", "OOM x", "ERR x"] {
             assert_eq!(halfway(refused), Failure::known(unknown));
         }
-        assert_eq!(halfway("OOM x"), Failure::known("OOM x"));
+        assert_eq!(halfway(unknown), Failure::known(unknown));
     }
 
     #[test]

@@ -147,7 +147,9 @@ impl Store {
     /// Converts the error of a failed command for its client. Clients retry errors that mean that nothing was changed,
     /// so these are replaced if something may have been.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        if self.has_changed.load(Ordering::Relaxed) {
+        // A command of a transaction may be at fault, whatever the others have changed.
+        let is_its_answer = self.is_in_transaction() && !failure.is_of_node();
+        if self.has_changed.load(Ordering::Relaxed) && !is_its_answer {
             failure.halfway()
         } else {
             failure
@@ -549,7 +551,8 @@ fn members_of(counted: Option<Counted>, kind: Kind) -> Result<usize, Failure> {
     }
 }
 
-/// Runs all futures, some at a time. Returns their results in order.
+/// Runs all futures, some at a time. Returns their results in order. The first failure drops the others, so this is not
+/// for changes that may fail.
 pub(super) async fn at_once<T>(
     asked: Vec<impl Future<Output = Result<T, Failure>>>,
 ) -> Result<Vec<T>, Failure> {

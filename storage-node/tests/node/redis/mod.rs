@@ -4,6 +4,7 @@ mod agreed;
 mod channels;
 mod client;
 mod connections;
+mod half_done;
 mod large_answers;
 mod races;
 mod scripts;

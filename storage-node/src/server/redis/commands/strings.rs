@@ -90,13 +90,17 @@ async fn replace(
     let until = store.patience();
     loop {
         let old = store.text(key).await?;
-        match store
-            .change(key, set_to(value.clone(), only), expiry)
-            .await?
-        {
+        // Without a condition it would be made again after a lost answer, and return its own value.
+        let condition = match (only, &old) {
+            (Only::Always, Some(_)) => Only::Present,
+            (Only::Always, None) => Only::Absent,
+            _ => only,
+        };
+        let set = set_to(value.clone(), condition);
+        match store.change(key, set, expiry).await? {
             Some(answer) => return Ok(Reply::found(answer.value.map(|value| value.to_bytes()))),
             // What was read is the answer only if it is why the write was refused. Otherwise another client came between.
-            None if old.is_some() == (only == Only::Absent) => {
+            None if only != Only::Always && old.is_some() == (only == Only::Absent) => {
                 return Ok(Reply::found(old.map(|old| old.bytes)));
             }
             None => store.check_patience(until)?,
@@ -120,11 +124,11 @@ pub(crate) async fn getdel(call: &Call) -> Answered {
     if call.store.text(&key).await?.is_none() {
         return Ok(Reply::Null);
     }
-    let deleted = call
-        .store
-        .change(&key, Change::Delete, Expiry::Keep)
-        .await?;
-    let value = deleted.and_then(|answer| answer.value);
+    // Without a condition it would be made again after a lost answer, and find no value.
+    let mut steps = Vec::from_iter(call.store.only_if(&key, Only::Present));
+    steps.push(Step::delete(key));
+    let answers = call.store.update(steps).await?;
+    let value = answers.and_then(|mut answers| answers.pop()?.value);
     Ok(Reply::found(value.map(|value| value.to_bytes())))
 }
 

@@ -71,6 +71,10 @@ impl Store {
             let mut changes = make().await?;
             let count = changes.len();
             let rest = changes.split_off(count.min(self.most_at_once()));
+            self.check_ahead(&Change::Members {
+                kind,
+                changes: rest.clone(),
+            })?;
             steps.push(Step::delete(key.clone()));
             if count > 0 {
                 steps.push(Step::new(key.clone(), Change::Members { kind, changes }));

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use annulus_proto::model::Key;
 use annulus_replica::types::check_change;
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use super::{Answer, Change, Kind, MemberAnswer, MemberChange, Step, Store, at_once};
+use super::{AT_ONCE, Answer, Change, Kind, MemberAnswer, MemberChange, Step, Store};
 use crate::server::redis::failure::Failure;
 
 impl Store {
@@ -35,7 +36,7 @@ impl Store {
             let answers = self.in_parts(&steps, <[Step]>::to_vec).await?;
             Ok(places.into_iter().zip(answers))
         });
-        let answers = at_once(updates.collect()).await?;
+        let answers = change_at_once(updates.collect()).await?;
         let mut answers: Vec<_> = answers.into_iter().flatten().collect();
         answers.sort_by_key(|(at, _)| *at);
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
@@ -81,4 +82,25 @@ impl Store {
         }
         Ok(answers)
     }
+}
+
+/// Makes changes, some at a time, and returns their results in any order. After a failure it begins no more, but waits for
+/// those under way: they decide whether the client may be told that nothing was changed.
+async fn change_at_once<T>(
+    changes: Vec<impl Future<Output = Result<T, Failure>>>,
+) -> Result<Vec<T>, Failure> {
+    let mut waiting = changes.into_iter();
+    let mut running: FuturesUnordered<_> = waiting.by_ref().take(AT_ONCE).collect();
+    let (mut made, mut failed) = (Vec::new(), None);
+    while let Some(ended) = running.next().await {
+        match ended {
+            Ok(result) => made.push(result),
+            Err(failure) if failed.is_none() || failure.is_unknown() => failed = Some(failure),
+            Err(_) => {}
+        }
+        if failed.is_none() {
+            running.extend(waiting.next());
+        }
+    }
+    failed.map_or(Ok(made), Err)
 }

@@ -21,7 +21,7 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{Kind, Member, MemberChange, Only, Store};
+use crate::server::redis::store::{Change, Kind, Member, MemberChange, Only, Store};
 
 /// Returns a score in the form in which it is stored.
 fn text(score: f64) -> Bytes {
@@ -164,6 +164,10 @@ pub(crate) async fn zadd(call: &Call) -> Answered {
         return Err(Failure::SYNTAX);
     }
     let scores = if options.order.is_some() {
+        call.store.check_ahead(&Change::Members {
+            kind: Kind::SortedSet,
+            changes: puts(&members, options),
+        })?;
         let mut scores = Vec::new();
         for (name, given) in &members {
             scores.push(add_one(call, &key, options, (name, *given)).await?);
@@ -180,6 +184,13 @@ pub(crate) async fn zadd(call: &Call) -> Answered {
     Ok(Reply::count(scores.iter().filter(counts).count()))
 }
 
+fn puts(members: &[(Bytes, f64)], options: AddOptions) -> Vec<MemberChange> {
+    let put = |(name, given): &(Bytes, f64)| {
+        MemberChange::put(name.clone(), text(*given), options.only())
+    };
+    members.iter().map(put).collect()
+}
+
 /// Changes all members in one request. Returns the old and the new score of each.
 async fn add_all(
     call: &Call,
@@ -187,12 +198,9 @@ async fn add_all(
     options: AddOptions,
     members: &[(Bytes, f64)],
 ) -> Result<Vec<(Option<f64>, Option<f64>)>, Failure> {
-    let puts = members
-        .iter()
-        .map(|(name, given)| MemberChange::put(name.clone(), text(*given), options.only()));
     let answers = call
         .store
-        .change_members(key, Kind::SortedSet, puts.collect());
+        .change_members(key, Kind::SortedSet, puts(members, options));
     let answers = answers.await?;
     let scores = answers.iter().zip(members).map(|(answer, (_, given))| {
         let old = answer.value.as_ref().filter(|_| answer.existed);

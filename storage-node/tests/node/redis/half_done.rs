@@ -1,0 +1,48 @@
+//! Commands of several parts, of which some fail.
+
+use annulus_node::config::EngineKind;
+
+use super::client::command;
+use super::{client, ring};
+use crate::cluster::Cluster;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_says_that_nothing_was_changed_only_if_all_its_parts_say_so() {
+    let mut ring = Cluster::start(4, EngineKind::Memory).await;
+    ring.stop(2).await;
+    ring.stop(3).await;
+    let mut redis = client(&ring, 0).await;
+    let (mut served, mut unserved) = (Vec::new(), Vec::new());
+    for key in 0..60 {
+        let answer = redis.ask(&format!("set {key} old")).await;
+        if answer == "OK" {
+            served.push(key);
+        } else if answer.starts_with("!CLUSTERDOWN") {
+            unserved.push(key);
+        }
+    }
+    assert!(served.len() > 5 && unserved.len() > 5);
+    for (good, bad) in served.iter().zip(&unserved) {
+        let answer = redis.ask(&format!("mset {good} new {bad} new")).await;
+        if !answer.starts_with("!ERR outcome unknown") {
+            // This goes through the owner that would make the other change.
+            let found = redis.ask(&format!("getset {good} newer")).await;
+            assert_eq!(found, "old", "after {answer}");
+        }
+    }
+    let answer = format!("mset {} new {} new", unserved[0], unserved[1]);
+    let answer = redis.ask(&answer).await;
+    assert!(answer.starts_with("!CLUSTERDOWN"), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scores_that_are_compared_one_by_one_are_checked_together() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let large = "v".repeat((1 << 20) + 1);
+    let words = ["zadd", "z", "gt", "1", "a", "2", &large];
+    redis.write(command(&words)).await;
+    let answer = redis.read().await;
+    assert!(answer.starts_with("!ERR value: has"), "{answer:.200}");
+    assert_eq!(redis.ask("zcard z").await, "0");
+}
