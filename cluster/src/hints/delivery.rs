@@ -96,7 +96,7 @@ impl Replayer {
             *cursor = None;
             return Page::End;
         };
-        let mut fates = self.judge(&page);
+        let mut fates = self.judge(&placement, &page);
         let routes = routes(&placement, target, reach, &page, &fates);
         let mut unreached = false;
         for (receiver, places) in routes {
@@ -130,7 +130,8 @@ impl Replayer {
     }
 
     /// Decides what needs no other node: drops hints that are damaged or expired.
-    fn judge(&self, page: &[Stored]) -> Vec<Fate> {
+    fn judge(&self, placement: &Placement, page: &[Stored]) -> Vec<Fate> {
+        let is_member = self.0.parts.placement.own_index(placement).is_some();
         let now_ms = self.0.parts.clock.wall_ms();
         let fate = |stored: &Stored| match &stored.content {
             Err(detail) => {
@@ -141,6 +142,10 @@ impl Replayer {
                 if !hint.sloppy
                     && is_expired(hint.written, now_ms, self.0.parts.hints.0.limits.ttl) =>
             {
+                Fate::Dropped(DropReason::Expired)
+            }
+            // Tombstones have not waited for the hints of a node outside of the ring.
+            Ok((_, hint)) if !is_member && self.0.parts.hints.may_be_forgotten(hint.written) => {
                 Fate::Dropped(DropReason::Expired)
             }
             Ok(_) => Fate::Stays,

@@ -3,7 +3,7 @@
 //! The receiver judges the age of a write, by the write's own timestamp. The sender can't do that reliably, since it
 //! may itself have been down for days.
 
-use annulus_causality::KeyState;
+use annulus_causality::{HlcStamp, KeyState};
 use annulus_proto::model::KeyspaceName;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError};
@@ -59,6 +59,13 @@ impl Hints {
         }
     }
 
+    /// Returns whether a write is so old that the tombstone of a later delete may be due for removal.
+    pub(super) fn may_be_forgotten(&self, written: HlcStamp) -> bool {
+        let rule = self.0.replica.tombstone_rule();
+        let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
+        is_expired(written, self.0.clock.wall_ms(), forgotten_after)
+    }
+
     async fn take_one(
         &self,
         (placement, own): (&Placement, Option<NodeIndex>),
@@ -80,10 +87,7 @@ impl Hints {
         }
         // In a keyspace that no longer allows sloppy hints, tombstones are removed without waiting for such hints. An
         // old one might therefore bring a deleted value back. Its sender keeps it, so that people can look into it.
-        let rule = self.0.replica.tombstone_rule();
-        let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
-        let may_be_forgotten = is_expired(written, self.0.clock.wall_ms(), forgotten_after);
-        if delivered_hint.sloppy && !keyspace.allow_sloppy && may_be_forgotten {
+        if delivered_hint.sloppy && !keyspace.allow_sloppy && self.may_be_forgotten(written) {
             return HintReceipt::Refused;
         }
         let address = KeyAddress::of(placement, keyspace, delivered_hint.key)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_proto::model::ErrorCode;
 use annulus_replica::replica::{Origin, Rebuilding, ReplicaError, UnsoundVnode, owners_needed};
 use annulus_ring::{NodeId, PartitionId, Placement};
 use tokio::time::{Instant, sleep};
@@ -11,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{CopyFetcher, CopyId, Fetched, RebuildMetrics, RebuildOptions};
 use crate::overload::{BackgroundClass, Pacer};
 use crate::parts::NodeParts;
+use crate::peer::PeerFailure;
 
 /// Most vnodes of a lost disk that are without their data at a time. The others serve their undamaged data meanwhile.
 const MOST_GIVEN_UP: usize = 16;
@@ -228,6 +230,23 @@ impl Rebuilder {
         serving
     }
 
+    /// Returns whether enough other owners served while they were read, and don't deny it now. One that was only away
+    /// for a moment is no reason to keep old data.
+    async fn others_suffice(&self, job: &Job, rebuilding: &Rebuilding) -> bool {
+        let (fetcher, mut sound) = (self.fetcher(), 0);
+        for other in job.others.iter().filter(|it| rebuilding.is_proven(**it)) {
+            sound += usize::from(
+                match fetcher.ask_for_page(&job.copy, *other, None, 0).await {
+                    Ok(who) => who.serving,
+                    // An owner that has lost its data since needs this vnode to serve.
+                    Err(PeerFailure::Refused(error)) => error.code != ErrorCode::Unavailable,
+                    Err(_) => true,
+                },
+            );
+        }
+        sound >= owners_needed(job.others.len())
+    }
+
     /// Returns whether every request has ended that may have relied on the lost data.
     fn is_quiet(&mut self, job: &Job, origin: Origin) -> bool {
         if matches!(origin, Origin::New | Origin::Joining) {
@@ -265,6 +284,9 @@ impl Rebuilder {
         }
         if !rebuilding.is_complete(&job.others) {
             return Ok(false);
+        }
+        if rebuilding.origin == Origin::Older && self.others_suffice(job, &rebuilding).await {
+            return Ok(false); // `renew` gives up the old data once they answer together
         }
         let replica = &self.parts.replica;
         replica.serve(copy.partition, copy.incarnation).await?;

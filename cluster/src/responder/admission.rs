@@ -52,6 +52,11 @@ impl Responder {
             session,
         };
         check(&held, stamp)?;
+        // Their sender has to find out first whether it is still a member: tombstones wait only for the hints of members.
+        let is_sloppy = matches!(body, request::Body::DeliverHints(it) if it.hints.iter().any(|hint| hint.sloppy));
+        if is_sloppy && epoch < held_epoch {
+            return Err(stale(epoch, held_epoch));
+        }
         Ok((held.placement.clone(), stamp))
     }
 
@@ -99,9 +104,7 @@ fn check(held: &InUse, stamp: Stamp) -> Result<(), Box<PeerError>> {
     let held_epoch = held.placement.epoch();
     let is_admitted = held.admits(stamp.epoch, stamp.partition);
     if !is_admitted && !mistake::is_made(Mistake::OldEpochsAreServed) {
-        let epoch = stamp.epoch;
-        let message = format!("placement epoch {epoch} is old, this node holds {held_epoch}");
-        return Err(epoch_error(ErrorCode::StaleEpoch, message, held_epoch));
+        return Err(stale(stamp.epoch, held_epoch));
     }
     if let Some(session) = stamp.session {
         let open = held.placement.move_of(session.partition);
@@ -113,6 +116,11 @@ fn check(held: &InUse, stamp: Stamp) -> Result<(), Box<PeerError>> {
         }
     }
     Ok(())
+}
+
+fn stale(epoch: RingEpoch, held: RingEpoch) -> Box<PeerError> {
+    let message = format!("placement epoch {epoch} is old, this node holds {held}");
+    epoch_error(ErrorCode::StaleEpoch, message, held)
 }
 
 fn epoch_error(code: ErrorCode, message: String, held: RingEpoch) -> Box<PeerError> {

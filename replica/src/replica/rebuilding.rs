@@ -117,6 +117,12 @@ impl Rebuilding {
         self.sources.get(&owner).is_some_and(|source| source.done)
     }
 
+    /// Returns whether an owner was read to its end, and served meanwhile.
+    pub fn is_proven(&self, owner: NodeId) -> bool {
+        let source = self.sources.get(&owner);
+        source.is_some_and(|source| source.done && source.serving)
+    }
+
     /// Records a page whose states are merged and on disk, and that began after [`Self::position`]. Returns whether
     /// it counts. If the owner's vnode has changed since the last page, reading it starts again; pages of a vnode
     /// that proves nothing are ignored.
@@ -161,10 +167,7 @@ impl Rebuilding {
     /// owners are older copies, the data that all of them still have together is all that exists.
     pub fn is_complete(&self, others: &[NodeId]) -> bool {
         let read = |owner: &&NodeId| self.is_read(**owner);
-        let proven = |owner: &&NodeId| {
-            let source = self.sources.get(*owner);
-            source.is_some_and(|source| source.done && source.serving)
-        };
+        let proven = |owner: &&NodeId| self.is_proven(**owner);
         let all_read = others.iter().filter(read).count() == others.len();
         others.iter().filter(proven).count() >= owners_needed(others.len())
             || (self.is_content_with_all() && all_read)

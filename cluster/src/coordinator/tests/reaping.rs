@@ -6,6 +6,8 @@ use annulus_ring::PartitionId;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
+use crate::components::Job;
+use crate::placement::examples::placement_of;
 use crate::reaping::Pace;
 
 /// A key that was deleted on all nodes.
@@ -171,4 +173,61 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     .await;
     assert!(keeps_any(&cluster, &many).await, "it had to wait");
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
+}
+
+#[tokio::test]
+async fn an_older_disk_brings_nothing_back_while_the_others_restart_in_turn() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let (ask, older) = (Ask::key("k").w("all"), &cluster.nodes[0]);
+    cluster.nodes[1].put(&ask, "value").await.unwrap();
+    let snapshot = older.copy(&ask).await.unwrap();
+    cluster.nodes[1].delete(&ask).await.unwrap();
+    for node in &cluster.nodes {
+        node.remove_tombstone(&ask).await;
+    }
+    older.merge(&ask, &snapshot).await;
+    let has_read = |source: usize| {
+        let left = older.replica.unsound().into_iter();
+        let mut left = left.filter_map(|vnode| vnode.rebuilding);
+        left.all(|it| it.is_read(cluster.nodes[source].id))
+    };
+    cluster.fail(2, Fault::Down);
+    older.replica.doubt_disk().await.unwrap();
+    until("one is read", async || has_read(1)).await;
+    cluster.heal();
+    cluster.fail(1, Fault::Down);
+    until("the other is read", async || has_read(2)).await;
+    cluster.heal();
+    older.until_whole().await;
+    assert_eq!(older.copy(&ask).await, None);
+}
+
+#[tokio::test]
+async fn a_stand_in_that_was_taken_out_of_the_ring_brings_nothing_back() {
+    let cluster = Cluster::start_forgetful(4).await;
+    let mut asks = (0..1000).map(|number| Ask::key(&format!("k{number}")));
+    let ask = asks.find(|ask| cluster.owners(ask).1 == [3]).unwrap();
+    let (first, stand_in) = (&cluster.nodes[0], &cluster.nodes[3]);
+    cluster.fail(1, Fault::Down);
+    cluster.fail(2, Fault::Down);
+    let put = first.put(&ask.clone().sloppy(), "value").await.unwrap();
+    cluster.heal();
+    cluster.fail(3, Fault::Down);
+    let seen = ask.clone().context(&put.clock).w("all");
+    first.delete(&seen).await.unwrap();
+    for node in &cluster.nodes[..3] {
+        node.placement.install(placement_of(3, 100)).await.unwrap();
+    }
+    cluster.reap();
+    for node in &cluster.nodes[..3] {
+        until("it is reaped", async || node.copy(&ask).await.is_none()).await;
+    }
+    cluster.heal();
+    stand_in.run(Job::HintDelivery);
+    tokio::time::sleep(Duration::from_secs(3)).await; // paced: nothing may arrive
+    assert_eq!(first.values(&ask.r("all")).await, [""; 0]);
+    assert!(
+        stand_in.hints_pending() > 0,
+        "it stays for people to look at"
+    );
 }
