@@ -208,7 +208,10 @@ impl Agreement {
             // nodes are asked first.
             if !matches!(next, Ok(Some(_))) && !has_asked {
                 has_asked = true;
-                self.spread(deadline).await;
+                let heard = 1 + self.spread(deadline).await;
+                if next.is_ok() && 2 * heard <= ring.members.len() {
+                    return Err(failed(too_few(&base, Outcome::Rejected)));
+                }
                 continue;
             }
             let Some(next) = next.map_err(failed)? else {

@@ -62,9 +62,9 @@ impl Agreement {
         self.share_with_all(others, deadline).await;
     }
 
-    /// Sends the document to all nodes that can be reached.
-    pub(super) async fn spread(&self, deadline: Instant) {
-        self.share_with_all(self.others(), deadline).await;
+    /// Sends the document to all nodes that can be reached, and returns how many answered.
+    pub(super) async fn spread(&self, deadline: Instant) -> usize {
+        self.share_with_all(self.others(), deadline).await
     }
 
     /// Exchanges documents with these nodes, and returns how many answered.

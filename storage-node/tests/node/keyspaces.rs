@@ -224,3 +224,16 @@ async fn the_operator_is_told_the_levels_of_keyspaces() {
     let told: Vec<_> = told.map(|levels| [levels.read, levels.write]).collect();
     assert_eq!(told, [["quorum", "quorum"], ["all", "one"]]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_alone_does_not_say_that_the_rules_are_as_wanted() {
+    let mut ring = Cluster::start(3, EngineKind::Memory).await;
+    assert_eq!(make(&ring, 0, json!({"default_ttl": 9})).await, 201);
+    let same = r#"{"default_ttl": 9}"#;
+    ring.stop(1).await;
+    assert_eq!(ring.send(0, "PATCH", ORDERS, same).await.status, 200);
+    ring.stop(2).await;
+    // For all that it knows, the others have changed them.
+    let told = ring.send(0, "PATCH", ORDERS, same).await;
+    assert_eq!(told.status, 503, "{told:?}");
+}
