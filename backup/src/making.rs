@@ -60,7 +60,7 @@ impl Making<'_> {
             ..Manifest::empty(&id, nodes.cluster_id().await)
         };
         let (objects, found) = self.copy(&mut manifest).await?;
-        nodes.cluster.keyspaces().await?; // a restore may have begun meanwhile
+        self.check_source(&manifest).await?;
         manifest.ended_ms = clock::wall_ms();
         if self.verifies {
             let reading = Reading {
@@ -78,6 +78,21 @@ impl Making<'_> {
         store.put(&Manifest::path(&id), manifest.write()?).await?;
         let left_out = found.left_out.into_inner().into_iter().collect();
         Ok(Made { manifest, left_out })
+    }
+
+    /// Fails if what was to be copied has gone meanwhile: the last partitions would lack their keys.
+    async fn check_source(&self, manifest: &Manifest) -> anyhow::Result<()> {
+        let now = self.nodes.cluster.keyspaces().await?; // fails if a restore has begun
+        self.nodes.check_cluster(manifest.cluster).await?;
+        for kept in &manifest.keyspaces {
+            anyhow::ensure!(
+                kept.rules.evict.is_some() || now.iter().any(|it| it.stored == kept.stored),
+                "keyspace {} was deleted while it was copied, so no backup was made; if it is still needed, restore it \
+                 from an earlier one before you run this again",
+                kept.name
+            );
+        }
+        Ok(())
     }
 
     /// Copies all partitions, and enters them into the manifest. Returns their objects with their sizes.

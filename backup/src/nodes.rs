@@ -146,6 +146,20 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
+    /// Fails if nodes of another cluster than this one answer by now.
+    pub(crate) async fn check_cluster(&self, cluster: Uuid) -> anyhow::Result<()> {
+        let held = Held::ask(self.cluster.clone()).await?;
+        let mut ids = held
+            .statuses()
+            .filter_map(|it| it.cluster_id.parse::<Uuid>().ok());
+        if let Some(other) = ids.find(|id| *id != cluster) {
+            anyhow::bail!(
+                "cluster {other} has taken the place of {cluster}, so no backup was made"
+            );
+        }
+        Ok(())
+    }
+
     /// Returns the last known placement and nodes.
     pub(crate) async fn held(&self) -> Arc<Held> {
         self.held.lock().await.clone()

@@ -225,7 +225,7 @@ impl Client {
     }
 
     /// Starts a session, which reads its own writes and never reads an older state than before, at any consistency
-    /// level.
+    /// level. `strong` keyspaces have no contexts: there, a read of one copy may be old.
     pub fn session(&self) -> Session {
         Session::new(self.clone())
     }

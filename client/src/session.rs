@@ -92,6 +92,9 @@ impl Session {
     }
 
     /// Deletes what this session has seen of a key. An explicit context replaces the remembered one.
+    ///
+    /// Without either, it deletes whatever the key holds, like [`Client::delete`]. Reading a key that was never written
+    /// gives no context.
     pub async fn delete(&self, key: &Key, options: &DeleteOptions) -> Result<Removal, ClientError> {
         let mut options = options.clone();
         if options.context.is_none() {

@@ -5,6 +5,7 @@
 )]
 
 mod dev_process;
+mod disturbed_backups;
 mod guarded_backups;
 
 use std::path::{Path, PathBuf};

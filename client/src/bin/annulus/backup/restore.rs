@@ -37,7 +37,7 @@ pub(super) struct Restore {
     chosen: Chosen,
 
     /// Goes on where the same command was interrupted: the cluster is not empty any more.
-    #[arg(long = "continue", conflicts_with = "keyspace")]
+    #[arg(long = "continue", conflicts_with_all = ["keyspace", "target", "prefix", "overwrite"])]
     goes_on: bool,
 
     /// Only this keyspace, into a running cluster.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
-    Client, ClientError, Condition, ErrorCode, GetOptions, Key, KeyspaceName, PutOptions,
-    Reading as Found, TimeToLive,
+    Client, ClientError, Condition, Consistency, ErrorCode, GetOptions, Key, KeyspaceName,
+    PutOptions, Reading as Found, TimeToLive,
 };
 use annulus_proto::admin::v1::KeyRecord;
 use annulus_proto::model::MAX_TTL_SECONDS;
@@ -212,7 +212,12 @@ impl Writing<'_> {
         if is_cut {
             values.drain(..before_last);
         }
-        let read = GetOptions::of(self.target.clone());
+        // A single copy may lack the write that is to be replaced, or kept.
+        let reads_one = matches!(self.rules.rules.read.as_deref(), Some("one" | "1"));
+        let read = GetOptions {
+            consistency: reads_one.then_some(Consistency::Quorum),
+            ..GetOptions::of(self.target.clone())
+        };
         let found = self.client.get(&key, &read).await?;
         let default_ends = self.rules.ends_values();
         let is_right = is_same(&found, &values, now_ms)
