@@ -73,6 +73,17 @@ struct Verdict {
     message: String,
 }
 
+/// Returns whether the object has a say in this cluster. A deleted one has none once it was released, and none in a cluster
+/// that was created after its deletion, perhaps from the old disks.
+fn concerns(keyspace: &KVKeyspace, cluster: &KVCluster) -> bool {
+    let Some(deleted) = &keyspace.metadata.deletion_timestamp else {
+        return true;
+    };
+    let created = cluster.metadata.creation_timestamp.as_ref();
+    let is_held = keyspace.finalizers().iter().any(|it| it == FINALIZER);
+    is_held && created.is_none_or(|created| created.0 < deleted.0)
+}
+
 /// Runs the reconcile loop of one keyspace once.
 pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
     keyspace: Arc<KVKeyspace>,
@@ -85,7 +96,7 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
     let cluster = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
     let founded = cluster.filter(|cluster| {
         let status = cluster.status.as_ref();
-        status.is_some_and(|status| status.ring_epoch.is_some())
+        status.is_some_and(|status| status.ring_epoch.is_some()) && concerns(&keyspace, cluster)
     });
     let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
     let verdict = match &founded {

@@ -5,8 +5,9 @@
 //! restored from a backup. Then most nodes hold the newer one, too. A placement that only a few nodes hold did not come
 //! from an operator: recording it would spread it to all.
 
-use annulus_ring::{Placement, RingEpoch};
+use annulus_ring::{Node, Placement, RingEpoch};
 
+use crate::moving::is_displaced;
 use crate::step::{Blocked, Step};
 use crate::view::{Observed, ObservedNode};
 
@@ -50,7 +51,14 @@ fn unconfirmed(ring: &Placement, ahead: &[(RingEpoch, &String)]) -> String {
 /// Returns an error that names the placement's nodes that the cluster does not have; `None` if it has all. Such a
 /// placement is not recorded in the place of another one.
 pub fn strangers(placement: &Placement, is_known: impl Fn(&str) -> bool) -> Option<Blocked> {
-    let strangers = placement.nodes().iter().map(|node| node.name.as_str());
+    let nodes = placement.nodes();
+    // A member whose disk is being replaced has left its name to the one at its address.
+    let has_successor = |node: &Node| {
+        let succeeds = |next: &Node| next.addresses == node.addresses && is_known(&next.name);
+        is_displaced(node) && nodes.iter().any(succeeds)
+    };
+    let strangers = nodes.iter().filter(|node| !has_successor(node));
+    let strangers = strangers.map(|node| node.name.as_str());
     let strangers: Vec<_> = strangers.filter(|name| !is_known(name)).collect();
     (!strangers.is_empty()).then(|| {
         let epoch = placement.epoch();

@@ -54,6 +54,12 @@ pub(crate) async fn update_status<N: NodeClient>(
     let nodes = update_nodes(cluster, (world, facts), figures_are_due, context).await;
     if old != Some(&new) && is_news {
         let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
+        // A successor of the same name would take this one's ring and accepted spec for its own.
+        let now = clusters.get_opt(&name).await;
+        let now = now.map_err(ReconcileError::WriteStatus)?;
+        if now.is_none_or(|now| now.uid() != cluster.uid()) {
+            return Ok(());
+        }
         let patch = json!({
             "apiVersion": KVCluster::api_version(&()),
             "kind": KVCluster::kind(&()),

@@ -302,3 +302,25 @@ async fn what_the_nodes_refuse_is_said() {
     );
     assert_eq!(condition["message"], "it is managed by another");
 }
+
+#[tokio::test]
+async fn an_earlier_deletion_takes_no_keys_from_a_restored_cluster() {
+    for is_released in [false, true] {
+        let lab = Lab::new();
+        lab.run().await;
+        lab.delete();
+        lab.run().await;
+        if is_released {
+            let mut object = lab.api.get("kvkeyspaces", "sessions").unwrap();
+            object["metadata"]["finalizers"] = json!(["example.com/other"]);
+            lab.api.put("kvkeyspaces", object);
+        } else {
+            let mut cluster = lab.api.get("kvclusters", "orders").unwrap();
+            cluster["metadata"]["creationTimestamp"] = json!("1969-12-31T00:00:02Z");
+            lab.api.put("kvclusters", cluster);
+        }
+        pass(30);
+        lab.run().await;
+        assert_eq!(lab.node.keyspaces.lock().len(), 1, "{is_released}");
+    }
+}

@@ -197,7 +197,25 @@ fn why_kept(
     let written = usize::from(desired.rules.write_min);
     let needed = |owners: usize| (owners + 1).saturating_sub(written).max(1);
     let short = partitions_below(ring, &absent, needed).count();
-    (short > 0).then(|| format!("of {short} partitions the others may lack something"))
+    if short > 0 {
+        return Some(format!(
+            "of {short} partitions the others may lack something"
+        ));
+    }
+    // After a long outage all waiting times are over, and machines return one by one.
+    let is_just_back = |member: &&Node| {
+        let placed = observed
+            .nodes
+            .get(&member.name)
+            .and_then(|node| node.placed_since);
+        let is_recent =
+            placed.is_some_and(|since| elapsed(since, observed) < desired.replace_after);
+        is_recent && !absent.contains(&member.id)
+    };
+    let back = &ring.nodes().iter().find(is_just_back)?.name;
+    Some(format!(
+        "{back} got its machine less than replaceAfter ago, so more may be coming back"
+    ))
 }
 
 fn not_replaced(name: &str, why: &str) -> String {

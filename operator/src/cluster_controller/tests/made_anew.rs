@@ -100,3 +100,13 @@ async fn the_last_pods_of_the_old_cluster_make_the_new_one_neither_ready_nor_pla
     let accepted = lab.cluster().status.unwrap().accepted_spec.unwrap();
     assert_eq!(accepted["tls"]["clients"], "Authenticated");
 }
+
+#[tokio::test]
+async fn a_run_for_the_old_cluster_gives_the_new_one_no_status() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.mending = 1); // so that the run has news
+    let (old, context) = (Arc::new(lab.cluster()), Arc::new(lab.context()));
+    lab.make_anew();
+    let _ = reconcile(old, context).await;
+    assert_eq!(lab.cluster().status, None);
+}

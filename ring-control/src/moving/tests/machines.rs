@@ -115,3 +115,31 @@ fn a_node_counts_in_another_zone_when_it_has_settled_there() {
     let plan = next(&observed, &world.desired);
     assert!(matches!(plan.step, Step::Record(_)));
 }
+
+#[test]
+fn the_last_machine_to_return_from_an_outage_keeps_its_disk() {
+    let mut world = World::new(5, 1);
+    world.strand(1);
+    world.strand(2);
+    world.wait(REPLACE_AFTER * 4);
+    assert!(world.kept(1).is_some());
+    (world.disk(2).up, world.disk(2).without_machine) = (true, None);
+    let mut observed = world.observed(&BTreeSet::new());
+    observed.nodes.get_mut(&name(2)).unwrap().placed_since = Some(world.now);
+    let is_kept =
+        |seen: &Observed| losses(&world.ring, seen, &world.desired).stranded[&name(1)].is_some();
+    assert!(is_kept(&observed), "machines are just coming back");
+    observed.now += REPLACE_AFTER;
+    assert!(!is_kept(&observed));
+}
+
+#[test]
+fn a_member_that_is_being_replaced_is_no_stranger() {
+    let mut world = World::new(5, 1);
+    world.wipe(1);
+    world.wait(REPLACE_AFTER);
+    world.rounds(12);
+    assert!(world.ring.nodes().iter().any(is_displaced));
+    let strangers = crate::strangers(&world.ring, |it| world.disks.contains_key(it));
+    assert_eq!(strangers, None);
+}
