@@ -3,7 +3,8 @@
 //! After an established stream has broken, callers wait for one attempt to reconnect, since the peer may just have been
 //! restarted. If that fails, calls fail at once until a later attempt succeeds. Each attempt resolves the address
 //! again, since a peer that moved has a new one behind the same name. DNS may name the old one for half a minute,
-//! so every other attempt goes to where the peer has lately called from, if it has.
+//! so every other attempt goes to where the peer has lately called from, if it has. If it calls during an
+//! attempt, both addresses are tried side by side: the old one may be silent until the timeout.
 //!
 //! When the node's certificates change, its streams are reconnected one after the other, each at a moment at which no
 //! request is in flight on it, so that no request fails.
@@ -20,7 +21,7 @@ use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::versions;
 use annulus_replica::watched::Watched;
-use annulus_ring::{NodeId, Placement};
+use annulus_ring::{Node, NodeId, Placement};
 use annulus_tls::Held;
 use futures::Stream;
 use parking_lot::Mutex;
@@ -28,7 +29,7 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 
 use super::cluster_name::ClusterName;
 use super::outbox::{MAX_CALL_BYTES, Outbox};
@@ -214,7 +215,11 @@ impl Link {
             cause: innermost(&error),
         };
         let endpoint = endpoint(address).map_err(failed)?;
-        let channel = self.network.connect(&endpoint, node, attempt).await;
+        let channel = tokio::select! {
+            biased;
+            channel = self.network.connect(&endpoint, node, attempt) => channel,
+            Some(channel) = self.call_back(&endpoint, node, attempt) => Ok(channel),
+        };
         let channel = channel.map_err(failed)?;
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -246,6 +251,22 @@ impl Link {
         // There is only one version so far. Later versions decide here what they may send.
         tracing::debug!(peer = %self.peer, version = versions::common(speaks), "spoken with the peer");
         Ok(replies)
+    }
+
+    /// Waits for the peer's next call, and connects to where it came from. `None`: that fails, or `beside` goes there.
+    async fn call_back(
+        &self,
+        endpoint: &Endpoint,
+        node: &Node,
+        beside: Attempt,
+    ) -> Option<Channel> {
+        self.called_after(self.clock.now()).await;
+        let origin = self.origin();
+        if origin == beside.origin {
+            return None;
+        }
+        let attempt = Attempt { origin, ..beside };
+        self.network.connect(endpoint, node, attempt).await.ok()
     }
 
     fn hello(&self, placement: &Placement) -> Hello {

@@ -3,6 +3,7 @@
 mod encrypted;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use annulus_ring::{NodeId, Placement, PlacementDocument, RingEpoch};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::BoxStream;
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -226,6 +228,31 @@ async fn a_node_that_dns_does_not_know_is_found_where_it_calls_from() {
     let ask = Ask::key("key").w("all");
     stayed.node.put(&ask, "value").await.unwrap();
     assert_eq!(moved.node.values(&ask).await, ["value"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_attempt_at_a_silent_old_address_does_not_hold_up_the_new_one() {
+    let (mut document, mut listeners) = listen(2).await;
+    let new = listeners[1].address().unwrap();
+    let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
+    // A socket whose backlog is full does not answer, like the address of a pod that is gone.
+    let silent = TcpSocket::new_v4().unwrap();
+    silent.bind(old).unwrap();
+    let _silent = silent.listen(0).unwrap();
+    let _backlog = TcpSocket::new_v4().unwrap().connect(old).await.unwrap();
+    // This form is left to the system's resolver, like a name.
+    document.nodes[1].addresses.peer = format!("127.2:{}", new.port());
+    let _moved = Server::start(&document, 1, listeners.remove(1)).await;
+    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
+    let peer = document.nodes[1].id;
+    let calls = eventually("the first attempt ends", async || {
+        stayed.transport.called_from(peer, new.ip());
+        false
+    });
+    tokio::select! {
+        is_reached = stayed.transport.reach(peer, soon()) => assert!(is_reached),
+        () = calls => {}
+    }
 }
 
 fn servers_next(turn: usize) -> usize {
