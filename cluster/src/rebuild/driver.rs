@@ -17,6 +17,9 @@ use crate::peer::PeerFailure;
 /// Most vnodes of a lost disk that are without their data at a time. The others serve their undamaged data meanwhile.
 const MOST_GIVEN_UP: usize = 16;
 
+/// Time for which an older vnode waits for an owner that it has read, in longest requests. That owner may be gone for good.
+const PATIENCE: u32 = 30;
+
 /// Rebuilds this node's vnodes.
 #[derive(Debug)]
 pub struct Rebuilder {
@@ -26,6 +29,8 @@ pub struct Rebuilder {
     pace: Pacer,
     /// For each vnode that lost data, its incarnation, and when this run first noticed the loss.
     lost_at: BTreeMap<PartitionId, (u64, Instant)>,
+    /// For each older vnode that has read all others, its incarnation, and since when it waits for them to answer together.
+    waits_since: BTreeMap<PartitionId, (u64, Instant)>,
     /// Vnodes that gave up damaged data in this run and are not complete yet. Those that gave it up in an earlier run
     /// are not included, since they are no sign of new damage.
     given_up: BTreeSet<PartitionId>,
@@ -50,6 +55,7 @@ impl Rebuilder {
                 Duration::ZERO,
             ),
             lost_at: BTreeMap::new(),
+            waits_since: BTreeMap::new(),
             given_up: BTreeSet::new(),
             distrusts_disk: false,
             parts: parts.clone(),
@@ -247,19 +253,24 @@ impl Rebuilder {
         sound >= owners_needed(job.others.len())
     }
 
+    /// Returns whether an older vnode still waits for a silent owner.
+    fn is_patient(&mut self, copy: &CopyId) -> bool {
+        let now = self.parts.clock.now();
+        let since = first_seen(&mut self.waits_since, copy, now);
+        let is_patient = now < since + self.options.longest_request * PATIENCE;
+        if !is_patient {
+            tracing::warn!(partition = %copy.partition, "another owner stays away: the older copy serves, perhaps with deleted keys");
+        }
+        is_patient
+    }
+
     /// Returns whether every request has ended that may have relied on the lost data.
     fn is_quiet(&mut self, job: &Job, origin: Origin) -> bool {
         if matches!(origin, Origin::New | Origin::Joining) {
             return true; // nothing ever counted on it
         }
         let now = self.parts.clock.now();
-        let (partition, incarnation) = (job.copy.partition, job.copy.incarnation);
-        let seen = self.lost_at.entry(partition);
-        let seen = seen.or_insert((incarnation, now));
-        if seen.0 != incarnation {
-            *seen = (incarnation, now);
-        }
-        now >= seen.1 + self.options.longest_request
+        now >= first_seen(&mut self.lost_at, &job.copy, now) + self.options.longest_request
     }
 
     fn fetcher(&self) -> CopyFetcher<'_> {
@@ -285,12 +296,16 @@ impl Rebuilder {
         if !rebuilding.is_complete(&job.others) {
             return Ok(false);
         }
-        if rebuilding.origin == Origin::Older && self.others_suffice(job, &rebuilding).await {
+        if rebuilding.origin == Origin::Older
+            && self.others_suffice(job, &rebuilding).await
+            && self.is_patient(copy)
+        {
             return Ok(false); // `renew` gives up the old data once they answer together
         }
         let replica = &self.parts.replica;
         replica.serve(copy.partition, copy.incarnation).await?;
         self.given_up.remove(&copy.partition);
+        self.waits_since.remove(&copy.partition);
         self.metrics.made_whole.inc();
         Ok(true)
     }
@@ -301,4 +316,19 @@ impl Rebuilder {
         let share = u32::try_from(self.parts.randomness.u64() % 1000).expect("below 1000");
         retry / 2 + retry * share / 1000
     }
+}
+
+/// Returns when this incarnation of a vnode was first entered into `times`, which may be now.
+fn first_seen(
+    times: &mut BTreeMap<PartitionId, (u64, Instant)>,
+    copy: &CopyId,
+    now: Instant,
+) -> Instant {
+    let seen = times
+        .entry(copy.partition)
+        .or_insert((copy.incarnation, now));
+    if seen.0 != copy.incarnation {
+        *seen = (copy.incarnation, now);
+    }
+    seen.1
 }

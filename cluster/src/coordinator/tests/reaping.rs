@@ -175,17 +175,9 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
 }
 
-#[tokio::test]
-async fn an_older_disk_brings_nothing_back_while_the_others_restart_in_turn() {
-    let cluster = Cluster::start_forgetful(3).await;
-    let (ask, older) = (Ask::key("k").w("all"), &cluster.nodes[0]);
-    cluster.nodes[1].put(&ask, "value").await.unwrap();
-    let snapshot = older.copy(&ask).await.unwrap();
-    cluster.nodes[1].delete(&ask).await.unwrap();
-    for node in &cluster.nodes {
-        node.remove_tombstone(&ask).await;
-    }
-    older.merge(&ask, &snapshot).await;
+/// Makes the first node's disk an older one, which reads each other node while the third is away. One stays away.
+async fn read_the_others_in_turn(cluster: &Cluster) {
+    let older = &cluster.nodes[0];
     let has_read = |source: usize| {
         let left = older.replica.unsound().into_iter();
         let mut left = left.filter_map(|vnode| vnode.rebuilding);
@@ -197,6 +189,27 @@ async fn an_older_disk_brings_nothing_back_while_the_others_restart_in_turn() {
     cluster.heal();
     cluster.fail(1, Fault::Down);
     until("the other is read", async || has_read(2)).await;
+}
+
+#[tokio::test]
+async fn an_older_disk_does_not_wait_for_ever_for_an_owner_that_it_has_read() {
+    let cluster = Cluster::start(3).await;
+    read_the_others_in_turn(&cluster).await;
+    cluster.nodes[0].until_whole().await;
+}
+
+#[tokio::test]
+async fn an_older_disk_brings_nothing_back_while_the_others_restart_in_turn() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let (ask, older) = (Ask::key("k").w("all"), &cluster.nodes[0]);
+    cluster.nodes[1].put(&ask, "value").await.unwrap();
+    let snapshot = older.copy(&ask).await.unwrap();
+    cluster.nodes[1].delete(&ask).await.unwrap();
+    for node in &cluster.nodes {
+        node.remove_tombstone(&ask).await;
+    }
+    older.merge(&ask, &snapshot).await;
+    read_the_others_in_turn(&cluster).await;
     cluster.heal();
     older.until_whole().await;
     assert_eq!(older.copy(&ask).await, None);
