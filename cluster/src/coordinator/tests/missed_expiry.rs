@@ -17,7 +17,7 @@ const TTL: Duration = Duration::from_secs(2);
 
 /// Makes `k` with a time to live, which is changed while its first owner is away. Returns the cluster and the owners
 /// once that owner is back, and the first time to live has ended.
-async fn missed(made: Change, then: Expiry) -> (Cluster, Vec<usize>) {
+async fn missed(made: impl IntoIterator<Item = Change>, then: Expiry) -> (Cluster, Vec<usize>) {
     let cluster = Cluster::start_forgetful(3).await;
     let ask = Ask::key("k").typed();
     let (owners, _) = cluster.owners(&ask);
@@ -35,7 +35,9 @@ async fn missed(made: Change, then: Expiry) -> (Cluster, Vec<usize>) {
             deadline: SystemClock.now() + SOON,
         })
     };
-    update(made, Expiry::In(TTL), "all").await.unwrap();
+    for change in made {
+        update(change, Expiry::In(TTL), "all").await.unwrap();
+    }
     cluster.fail(owners[0], Fault::Down);
     update(Change::Expire, then, "quorum").await.unwrap();
     let stale = cluster.nodes[owners[0]].copy(&ask).await.unwrap();
@@ -56,7 +58,7 @@ fn a_set() -> Change {
 
 #[tokio::test]
 async fn it_does_not_drop_the_members() {
-    let (cluster, owners) = missed(a_set(), Expiry::Never).await;
+    let (cluster, owners) = missed([a_set()], Expiry::Never).await;
     let reaper = cluster.reaper(owners[0], settings().reaping);
     let status = reaper.status();
     tokio::spawn(reaper.run());
@@ -75,7 +77,7 @@ async fn it_does_not_drop_the_members() {
 
 #[tokio::test]
 async fn a_set_that_has_expired_for_all_owners_goes() {
-    let (cluster, _) = missed(a_set(), Expiry::Keep).await;
+    let (cluster, _) = missed([a_set()], Expiry::Keep).await;
     cluster.reap();
     until("no owner has a record of it", async || {
         let copies = cluster.copies(&Ask::key("k").typed()).await;
@@ -87,27 +89,28 @@ async fn a_set_that_has_expired_for_all_owners_goes() {
 #[tokio::test]
 async fn it_pops_the_first_element() {
     let values = (0..5).map(|it: u8| it.to_string().into()).collect();
-    let end = End::Right;
-    let (cluster, owners) = missed(Change::Push { end, values }, Expiry::Never).await;
+    let push = Change::Push {
+        end: End::Right,
+        values,
+    };
+    let pop = Change::Pop {
+        end: End::Left,
+        most: 1,
+    };
+    // After a pop, owners remember where the list begins.
+    let (cluster, owners) = missed([push, pop.clone()], Expiry::Never).await;
     cluster.fail(owners[2], Fault::Down); // so that all pages come from the same owners
-    let (end, most) = (End::Left, 1);
-    let popped = change_key(
-        &cluster.nodes[owners[0]],
-        "k",
-        Change::Pop { end, most },
-        SOON,
-    )
-    .await;
+    let popped = change_key(&cluster.nodes[owners[0]], "k", pop, SOON).await;
     let Ok(Updated::Done(answers)) = popped else {
         panic!("{popped:?}");
     };
     let first = answers[0].members[0].value.as_ref();
-    assert_eq!(first.unwrap().to_bytes(), "0");
+    assert_eq!(first.unwrap().to_bytes(), "1");
 }
 
 #[tokio::test]
 async fn it_lets_no_other_type_replace_the_set() {
-    let (cluster, owners) = missed(a_set(), Expiry::Never).await;
+    let (cluster, owners) = missed([a_set()], Expiry::Never).await;
     let added = change_key(&cluster.nodes[owners[0]], "k", Change::Add(1), SOON).await;
     assert!(matches!(added, Ok(Updated::Refused { .. })), "{added:?}");
 }

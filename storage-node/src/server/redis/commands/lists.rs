@@ -92,8 +92,8 @@ pub(super) async fn take(
     while taken.len() < most && bytes < MOST_TAKEN_BYTES && !store.is_after_transaction() {
         let missing = (most - taken.len()).min(store.most_at_once());
         let part = match take_part(store, key, end, missing).await {
-            // Elements that were already popped belong to the client, even if a later request is refused.
-            Err(failure) if !taken.is_empty() && !failure.is_unknown() => break,
+            // Elements that were already popped belong to the client, even if a later request fails.
+            Err(_) if !taken.is_empty() => break,
             part => part?,
         };
         if part.is_empty() {

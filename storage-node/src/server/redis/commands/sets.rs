@@ -240,8 +240,8 @@ async fn pop(store: &Store, key: &Key, count: usize) -> Result<Popped, Failure> 
         match take_some(store, key, count - popped.len()).await {
             Ok(None) => break,
             Ok(Some(taken)) => popped.extend(taken.into_iter().map(|name| (name, 0.0))),
-            // Members that were already removed belong to the client, even if a later request is refused.
-            Err(failure) if !popped.is_empty() && !failure.is_unknown() => break,
+            // Members that were already removed belong to the client, even if a later request fails.
+            Err(_) if !popped.is_empty() => break,
             Err(failure) => return Err(failure),
         }
         if popped.is_empty() {
