@@ -11,6 +11,7 @@
 //! however the owners failed, because the owner that minted it holds the write.
 
 use annulus_ring::NodeIndex;
+use smallvec::SmallVec;
 
 /// Result of a count so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,14 +27,14 @@ pub enum Verdict {
 /// Count of the replies to one write, under one placement, over each set of owners that has to hold it.
 #[derive(Debug, Clone)]
 pub struct Tally {
-    sets: Vec<SetTally>,
+    sets: SmallVec<[SetTally; 1]>,
 }
 
 /// Count of the replies of one set of owners.
 #[derive(Debug, Clone)]
 struct SetTally {
     needed: usize,
-    waiting: Vec<NodeIndex>,
+    waiting: SmallVec<[NodeIndex; 8]>,
     acks: usize,
 }
 
@@ -45,7 +46,7 @@ impl Tally {
         needed: usize,
     ) -> Self {
         let sets = sets.into_iter().map(|owners| {
-            let waiting: Vec<_> = owners.into_iter().collect();
+            let waiting: SmallVec<_> = owners.into_iter().collect();
             let needed = needed.min(waiting.len());
             assert!(needed > 0, "a quorum of nobody among {waiting:?}");
             let acks = 0;

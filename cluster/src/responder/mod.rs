@@ -30,7 +30,7 @@ use annulus_proto::peer::v1::{
 use annulus_replica::clock::{Clock, milliseconds};
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{KeyAddress, Merge as ReplicaMerge, Replica, ReplicaError};
+use annulus_replica::replica::{KeyAddress, Merge as ReplicaMerge, Merged, Replica, ReplicaError};
 use annulus_replica::versions;
 use annulus_ring::{Placement, PlacementError, RingEpoch};
 use bytes::Bytes;
@@ -140,11 +140,13 @@ impl Responder {
         let deadline = self.0.clock.now() + Duration::from_millis(request.deadline_ms.into());
         let epoch = RingEpoch(request.epoch);
         let answer = match request.body {
-            Some(request::Body::InstallPlacement(install)) => self.install(install).await,
+            Some(request::Body::InstallPlacement(install)) => Box::pin(self.install(install)).await,
             Some(request::Body::Gossip(gossip)) => self.gossip(&gossip),
-            Some(request::Body::Reach(reach)) => self.reach(&reach, deadline).await,
-            Some(request::Body::ShareKeyspaces(shared)) => self.share_keyspaces(shared).await,
-            Some(request::Body::VoteKeyspaces(asked)) => self.vote_keyspaces(asked).await,
+            Some(request::Body::Reach(reach)) => Box::pin(self.reach(&reach, deadline)).await,
+            Some(request::Body::ShareKeyspaces(shared)) => {
+                Box::pin(self.share_keyspaces(shared)).await
+            }
+            Some(request::Body::VoteKeyspaces(asked)) => Box::pin(self.vote_keyspaces(asked)).await,
             Some(request::Body::Publish(said)) => self.publish(&said),
             // It lay around somewhere for too long, and its caller has gone on without an answer.
             Some(_) if request.deadline_ms == 0 => Err(too_late()),
@@ -194,38 +196,44 @@ impl Responder {
                 Box::pin(self.keep_sloppy(kept, &placement, deadline)).await
             }
             request::Body::ReadTree(read) => Box::pin(self.read_tree(read, deadline)).await,
-            request::Body::ReadLeaves(read) => self.read_leaves(read, &placement, deadline).await,
+            request::Body::ReadLeaves(read) => {
+                Box::pin(self.read_leaves(read, &placement, deadline)).await
+            }
             request::Body::ScanStates(scan) => {
                 Box::pin(self.scan_states(scan, (session, &placement), deadline)).await
             }
-            request::Body::ScanHeads(scan) => self.scan_heads(scan, deadline).await,
+            request::Body::ScanHeads(scan) => Box::pin(self.scan_heads(scan, deadline)).await,
             request::Body::AskDisk(_) => {
                 Ok(reply::Body::Disk(wire::disk_report(self.0.disks.own())))
             }
-            request::Body::InstallPlacement(install) => return self.install(install).await,
+            request::Body::InstallPlacement(install) => {
+                return Box::pin(self.install(install)).await;
+            }
             request::Body::Gossip(gossip) => return self.gossip(&gossip),
-            request::Body::Reach(reach) => return self.reach(&reach, deadline).await,
-            request::Body::ShareKeyspaces(shared) => return self.share_keyspaces(shared).await,
-            request::Body::VoteKeyspaces(asked) => return self.vote_keyspaces(asked).await,
+            request::Body::Reach(reach) => return Box::pin(self.reach(&reach, deadline)).await,
+            request::Body::ShareKeyspaces(shared) => {
+                return Box::pin(self.share_keyspaces(shared)).await;
+            }
+            request::Body::VoteKeyspaces(asked) => {
+                return Box::pin(self.vote_keyspaces(asked)).await;
+            }
             request::Body::Publish(said) => return self.publish(&said),
             request::Body::ConfirmTombstones(confirm) => {
-                self.confirm_tombstones(confirm, (&placement, epoch), deadline)
-                    .await
+                Box::pin(self.confirm_tombstones(confirm, (&placement, epoch), deadline)).await
             }
             request::Body::RemoveTombstones(remove) => {
-                self.remove_tombstones(remove, (&placement, epoch), deadline)
-                    .await
+                Box::pin(self.remove_tombstones(remove, (&placement, epoch), deadline)).await
             }
             request::Body::CountHints(count) => self.count_hints(count),
-            request::Body::ForgetCaches(forget) => self.forget_caches(forget).await,
+            request::Body::ForgetCaches(forget) => Box::pin(self.forget_caches(forget)).await,
             request::Body::Types(asked) => {
                 Box::pin(self.ask_types(asked, &placement, deadline)).await
             }
             request::Body::Prepare(prepare) => {
-                self.prepare(prepare, (&placement, epoch), deadline).await
+                Box::pin(self.prepare(prepare, (&placement, epoch), deadline)).await
             }
             request::Body::Accept(accept) => {
-                self.accept(accept, (&placement, epoch), deadline).await
+                Box::pin(self.accept(accept, (&placement, epoch), deadline)).await
             }
             request::Body::Propose(propose) => Box::pin(self.propose(propose, deadline)).await,
         };
@@ -313,6 +321,22 @@ impl Responder {
         epoch: RingEpoch,
         deadline: Instant,
     ) -> Result<reply::Body, RequestError> {
+        let merging = self
+            .0
+            .replica
+            .merge(self.check_merge(merge, placement, epoch, deadline)?);
+        let Merged { changed, differs } = merging.await?;
+        Ok(reply::Body::Merge(MergeReply { changed, differs }))
+    }
+
+    /// Decodes a merge, and refuses one that this node can't take.
+    fn check_merge(
+        &self,
+        merge: Merge,
+        placement: &Placement,
+        epoch: RingEpoch,
+        deadline: Instant,
+    ) -> Result<ReplicaMerge, RequestError> {
         let is_background = merge.reason() == MergeReason::AntiEntropy;
         let address = self.address(merge.key, placement)?;
         let state = KeyState::decode(&merge.state)
@@ -325,18 +349,12 @@ impl Responder {
         if can_wait && !self.0.replica.has_room_for_background() {
             return Err(ReplicaError::DiskFull.into());
         }
-        let merge = ReplicaMerge {
+        Ok(ReplicaMerge {
             address,
             state,
             deadline,
             fence: epoch,
-        };
-        let merged = self.0.replica.merge(merge).await?;
-        let reply = MergeReply {
-            changed: merged.changed,
-            differs: merged.differs,
-        };
-        Ok(reply::Body::Merge(reply))
+        })
     }
 
     /// Refuses a client's write whose timestamp comes from a clock that is behind. If it was acknowledged, it might

@@ -318,44 +318,49 @@ impl Replica {
     ///
     /// Dropping the future cancels the write only if the committer has not reached it yet; after that, it is applied
     /// anyway.
-    pub async fn mint(&self, write: Write) -> Result<Minted, ReplicaError> {
-        let partition = write.address.partition();
-        let minted = async {
-            let vnode = self.shared.vnode(partition)?;
-            vnode.check_fence(write.fence, false)?;
-            vnode.serving()?;
-            let write = Arc::new(write);
-            let mint = |was_read, reply| Operation::Mint {
-                write: write.clone(),
-                was_read,
-                vnode: vnode.clone(),
-                reply,
-            };
-            self.over_record(&write.address, mint).await
+    pub fn mint(&self, write: Write) -> impl Future<Output = Result<Minted, ReplicaError>> {
+        // Outside of the future, which would otherwise have room for the write, as would all futures around it.
+        let write = Arc::new(write);
+        async move {
+            let minted = self.try_mint(&write).await;
+            self.shared.metrics.count("mint", &minted);
+            minted
+        }
+    }
+
+    async fn try_mint(&self, write: &Arc<Write>) -> Result<Minted, ReplicaError> {
+        let vnode = self.shared.vnode(write.address.partition())?;
+        vnode.check_fence(write.fence, false)?;
+        vnode.serving()?;
+        let mint = |was_read, reply| Operation::Mint {
+            write: write.clone(),
+            was_read,
+            vnode: vnode.clone(),
+            reply,
         };
-        let minted = minted.await;
-        self.shared.metrics.count("mint", &minted);
-        minted
+        self.over_record(&write.address, mint).await
     }
 
     /// Merges another replica's state of a key. Returns when the result is as durable as the keyspace asks.
-    pub async fn merge(&self, merge: Merge) -> Result<Merged, ReplicaError> {
-        let partition = merge.address.partition();
-        let merged = async {
-            let vnode = self.shared.vnode(partition)?;
-            vnode.check_fence(merge.fence, false)?;
-            let merge = Arc::new(merge);
-            let in_turn = |was_read, reply| Operation::Merge {
-                merge: merge.clone(),
-                was_read,
-                vnode: vnode.clone(),
-                reply,
-            };
-            self.over_record(&merge.address, in_turn).await
+    pub fn merge(&self, merge: Merge) -> impl Future<Output = Result<Merged, ReplicaError>> {
+        let merge = Arc::new(merge); // as in `mint`
+        async move {
+            let merged = self.try_merge(&merge).await;
+            self.shared.metrics.count("merge", &merged);
+            merged
+        }
+    }
+
+    async fn try_merge(&self, merge: &Arc<Merge>) -> Result<Merged, ReplicaError> {
+        let vnode = self.shared.vnode(merge.address.partition())?;
+        vnode.check_fence(merge.fence, false)?;
+        let in_turn = |was_read, reply| Operation::Merge {
+            merge: merge.clone(),
+            was_read,
+            vnode: vnode.clone(),
+            reply,
         };
-        let merged = merged.await;
-        self.shared.metrics.count("merge", &merged);
-        merged
+        self.over_record(&merge.address, in_turn).await
     }
 
     /// Returns whether a committer's queue is at least half full, so that background work should wait.

@@ -1,5 +1,7 @@
 //! What requests cost the nodes' network, whatever the machine: messages, and bytes beside the values.
 
+use annulus_proto::peer::v1::Request;
+
 use super::cluster::{Ask, Cluster};
 
 const VALUE_BYTES: usize = 1024;
@@ -51,4 +53,13 @@ async fn a_read_moves_no_value_but_to_who_has_none() {
             "{bytes} bytes in {messages} messages"
         );
     }
+}
+
+/// A future is as large as its largest branch, and is copied several times. Rare branches belong on the heap.
+#[tokio::test]
+async fn a_request_of_another_node_takes_little_memory() {
+    let cluster = Cluster::start(3).await;
+    let responder = &cluster.nodes[0].components.responder;
+    let bytes = size_of_val(&responder.respond(Request::default()));
+    assert!(bytes <= 3 << 10, "{bytes} bytes");
 }
