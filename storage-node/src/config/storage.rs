@@ -21,7 +21,8 @@ pub struct Storage {
     pub engine: EngineKind,
     /// RocksDB's compaction style. Default `leveled`.
     pub compaction: Compaction,
-    /// Size of RocksDB's write buffer in bytes. Default 64 MiB.
+    /// Size of RocksDB's write buffer in bytes. Default 64 MiB. Each start takes up to a quarter less, so that nodes
+    /// flush at different times.
     pub memtable_bytes: usize,
     /// Size of RocksDB's block cache in bytes. Default 256 MiB.
     pub block_cache_bytes: usize,

@@ -54,6 +54,7 @@ pub(super) async fn open(
         EngineKind::Memory => Store::in_memory(),
         EngineKind::Rocksdb => {
             let (dir, options) = (dir.clone(), config.storage.rocks_options());
+            let options = options.staggered(randomness.u64());
             let now_ms = clock.wall_ms();
             // Replaying a long log takes seconds.
             #[expect(
