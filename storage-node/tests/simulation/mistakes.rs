@@ -67,15 +67,16 @@ const MISTAKES: [(Mistake, Tuned, u64); 46] = [
 
 /// Mistakes that the first seed does not find, with a seed that once did. `make test` tries this seed first, because
 /// seeds that find nothing take longest.
-const FOUND_LATER: [(Mistake, u64); 8] = [
+const FOUND_LATER: [(Mistake, u64); 9] = [
     (Mistake::FenceOnlyBefore, 7),
     (Mistake::DamageReadsAsAbsent, 9),
     (Mistake::TreeInItsOwnBatch, 2),
-    (Mistake::RemoveWhatChanged, 7),
-    (Mistake::RebuildFromOne, 3),
+    (Mistake::RemoveWhatChanged, 3),
+    (Mistake::RebuildFromOne, 6),
     (Mistake::RebuiltUnderOldId, 3),
     (Mistake::SnapshotBeforeBarrier, 2),
-    (Mistake::ReplacedFromOne, 16),
+    (Mistake::ReplacedFromOne, 17),
+    (Mistake::SumsAreTakenOver, 14),
 ];
 
 /// Returns a plan in which nodes lose records but keep their vnodes, while writes reach few other nodes: the situation
@@ -345,7 +346,8 @@ fn replacing(seed: u64) -> Plan {
     Plan {
         nodes: 3,
         spares: 2,
-        keys: 50,
+        keys: 100,
+        updaters: 0,
         operators: 1,
         quorums_only: true,
         faults,
