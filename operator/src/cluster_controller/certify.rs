@@ -201,9 +201,15 @@ fn wanted_rung(cluster: &ValidCluster, authorities: &Authorities, now: Timestamp
 /// Whether nodes may authenticate clients: all nodes that run know the users' rights, or some nodes authenticate
 /// clients already.
 fn know_users(world: &ObservedCluster) -> bool {
-    let asks = |view: &NodeView| view.issue().is_some_and(|it| it.clients == Clients::Known);
+    let asks = |view: &NodeView| last_issue(view).is_some_and(|it| it.clients == Clients::Known);
     let is_told = |view: &NodeView| view.report.as_ref().is_none_or(|it| !it.access.is_empty());
     world.nodes.values().any(asks) || world.nodes.values().all(is_told)
+}
+
+/// Returns what a node was given last. It may use something later than its status says, which is written afterwards.
+fn last_issue(view: &NodeView) -> Option<Issue> {
+    let issues = goes_by(view).into_iter().chain(view.issue());
+    issues.max_by_key(|issue| issue.at)
 }
 
 /// Returns the authorities. Makes them if there are none, and replaces them as far as all nodes have followed.
@@ -329,8 +335,8 @@ impl Issuing {
         } else {
             RENEWED_AFTER
         };
-        let is_due =
-            view.pod.is_none() || !view.issue().is_some_and(|last| self.is_like(&last, lasts));
+        let is_like = |issue: Option<Issue>| issue.is_some_and(|it| self.is_like(&it, lasts));
+        let is_due = view.pod.is_none() || !(is_like(view.issue()) && is_like(last_issue(view)));
         if !is_due && !view.pod.as_deref().is_some_and(waits_for_volumes) {
             return Ok(());
         }

@@ -42,14 +42,14 @@ pub(crate) async fn admit_users<N: NodeClient>(
         // Why there are no certificates is reported already.
         return refer_users((&cluster.name, &cluster.namespace), context).await;
     };
-    let users = match users(cluster, context).await {
+    let mut errors = Vec::new();
+    let users = match users(cluster, context, &mut errors).await {
         Ok(users) => users,
         Err(error) => return vec![error],
     };
     let tokens = Tokens::of(cluster, &users, context).await;
     let access = access(&users, issuing, &tokens);
     let unaware = tell(&access, world, context).await;
-    let mut errors = Vec::new();
     for user in &users {
         let admitted = admit(cluster, (user, issuing), (&unaware, &tokens), context).await;
         errors.extend(admitted.err());
@@ -110,10 +110,12 @@ fn users_of(name: &str, namespace: &str, cache: &Store<KVUser>) -> Vec<Arc<KVUse
     })
 }
 
-/// Returns the users of the cluster, by name. The first user is created if it does not exist.
+/// Returns the users of the cluster, by name. The first user is created if it does not exist. If that fails, it is
+/// added to `errors`: rights must be revoked all the same.
 async fn users<N>(
     cluster: &ValidCluster,
     context: &Context<N>,
+    errors: &mut Vec<WriteError>,
 ) -> Result<Vec<Arc<KVUser>>, WriteError> {
     let cache = &context.cache.users;
     if !matches!(cache.wait_until_ready().now_or_never(), Some(Ok(()))) {
@@ -128,7 +130,7 @@ async fn users<N>(
     if !users.iter().any(|user| user.name_any() == first.name_any()) {
         let api: Api<KVUser> = Api::namespaced(context.client.clone(), &cluster.namespace);
         // The new user arrives through the watch, so a later run handles it.
-        create(&api, &first).await?;
+        errors.extend(create(&api, &first).await.err());
     }
     users.sort_unstable_by_key(|user| user.name_any());
     Ok(users)

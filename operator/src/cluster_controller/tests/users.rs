@@ -305,3 +305,46 @@ async fn a_user_gets_no_secret_while_nodes_speak_no_tls() {
     assert_eq!(lab.environment("checkout"), None);
     assert!(!lab.user("checkout").status.unwrap().ready);
 }
+
+fn all_ask_for_logins(lab: &Lab) -> bool {
+    let nodes = lab.nodes.0.lock();
+    let mut given = nodes.values().map(|node| node.certificates.as_ref());
+    nodes.len() == 3 && given.all(|given| given.unwrap().clients == Clients::Known)
+}
+
+#[tokio::test]
+async fn terms_that_were_never_recorded_are_taken_back() {
+    let lab = Lab::with_users().await;
+    let ask = |clients: &str| {
+        pass(60);
+        lab.edit(|it| it.spec.tls = serde_json::from_value(json!({"clients": clients})).unwrap());
+    };
+    lab.api.refuse("kvnodes/status", 500);
+    ask("Optional");
+    let _ = lab.run().await;
+    assert!(!all_ask_for_logins(&lab));
+    lab.api.refuse_nothing();
+    ask("Authenticated");
+    lab.run_often().await;
+    assert!(all_ask_for_logins(&lab));
+}
+
+#[tokio::test]
+async fn lost_statuses_let_no_stranger_in() {
+    let lab = Lab::encrypted();
+    lab.api.refuse("kvnodes/status", 500);
+    let _ = lab.run().await;
+    lab.api.refuse_nothing();
+    let _ = lab.run().await;
+    assert!(all_ask_for_logins(&lab));
+}
+
+#[tokio::test]
+async fn users_are_revoked_though_the_first_can_not_be_made() {
+    let lab = Lab::with_users().await;
+    let leaked = lab.environment("orders-app").unwrap()["ANNULUS_PASSWORD"].clone();
+    lab.api.refuse("kvusers", 403);
+    assert!(lab.api.remove("kvusers", "orders-app"));
+    let _ = lab.run().await;
+    assert_eq!(lab.know("orders-app", &leaked), 0);
+}
