@@ -50,6 +50,7 @@ mod operator;
 mod outside;
 mod plan;
 mod recording;
+mod replaced;
 mod run;
 mod scenarios;
 mod seeds;

@@ -9,14 +9,14 @@ use annulus_node::config::HintLimits;
 use annulus_node::simulation::Mistake;
 
 use crate::outside::number;
-use crate::plan::{Fault, Plan, usual_hints};
+use crate::plan::{Fault, Plan, no_hints, usual_hints};
 use crate::run::run;
 
 /// Function that returns the plan for a seed, tuned to find a mistake.
 type Tuned = fn(u64) -> Plan;
 
 /// Mistakes, each with the plans for finding it and the largest number of seeds that may take.
-const MISTAKES: [(Mistake, Tuned, u64); 46] = [
+const MISTAKES: [(Mistake, Tuned, u64); 45] = [
     (Mistake::AcknowledgeBeforeSync, Plan::short, 10),
     (Mistake::OneAckTooFew, Plan::short, 10),
     (Mistake::MintOnNonOwner, Plan::short, 10),
@@ -54,7 +54,6 @@ const MISTAKES: [(Mistake, Tuned, u64); 46] = [
     (Mistake::NoBarrier, moving, 20),
     (Mistake::NoDrain, moving, 40),
     (Mistake::CleanupBeforeCommit, moving, 20),
-    (Mistake::ReplacedFromOne, replacing, 40),
     (Mistake::OldEpochsAreServed, left_behind, 20),
     (Mistake::MintsInDoubt, leaping, 20),
     (Mistake::DropsInDoubt, leaping, 40),
@@ -67,7 +66,7 @@ const MISTAKES: [(Mistake, Tuned, u64); 46] = [
 
 /// Mistakes that the first seed does not find, with a seed that once did. `make test` tries this seed first, because
 /// seeds that find nothing take longest.
-const FOUND_LATER: [(Mistake, u64); 9] = [
+const FOUND_LATER: [(Mistake, u64); 8] = [
     (Mistake::FenceOnlyBefore, 7),
     (Mistake::DamageReadsAsAbsent, 9),
     (Mistake::TreeInItsOwnBatch, 2),
@@ -75,7 +74,6 @@ const FOUND_LATER: [(Mistake, u64); 9] = [
     (Mistake::RebuildFromOne, 6),
     (Mistake::RebuiltUnderOldId, 3),
     (Mistake::SnapshotBeforeBarrier, 2),
-    (Mistake::ReplacedFromOne, 17),
     (Mistake::SumsAreTakenOver, 14),
 ];
 
@@ -103,13 +101,6 @@ fn forgetful(seed: u64) -> Plan {
         faults,
         hints: no_hints(),
         ..Plan::of(seed).still()
-    }
-}
-
-fn no_hints() -> HintLimits {
-    HintLimits {
-        max_bytes: 0,
-        ..usual_hints()
     }
 }
 

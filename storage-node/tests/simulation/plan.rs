@@ -317,3 +317,11 @@ fn hint_limits(seed: u64) -> HintLimits {
         ..usual
     }
 }
+
+/// Returns limits under which no hint is kept.
+pub(crate) fn no_hints() -> HintLimits {
+    HintLimits {
+        max_bytes: 0,
+        ..usual_hints()
+    }
+}
