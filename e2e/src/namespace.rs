@@ -7,7 +7,6 @@ use std::{
     future::Future,
     panic::AssertUnwindSafe,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
@@ -19,10 +18,10 @@ use kube::{
 };
 use serde_json::json;
 
-use crate::{artifacts, conditions::await_object};
+use crate::artifacts;
 
-/// Time that the deletion of a namespace may take.
-const DELETION: Duration = Duration::from_secs(120);
+/// Label of a namespace that names its scenario.
+pub const SCENARIO_LABEL: &str = "annulus.dev/e2e";
 
 /// The namespace of a running scenario.
 #[derive(Clone)]
@@ -89,7 +88,7 @@ async fn create(client: Client, scenario: &str) -> Result<TestNamespace> {
         "metadata": {
             "generateName": format!("e2e-{}-", scenario.replace('_', "-")),
             "labels": {
-                "annulus.dev/e2e": scenario,
+                SCENARIO_LABEL: scenario,
                 "pod-security.kubernetes.io/enforce": "restricted",
                 "pod-security.kubernetes.io/enforce-version": "latest",
             },
@@ -112,20 +111,12 @@ async fn create(client: Client, scenario: &str) -> Result<TestNamespace> {
     })
 }
 
+/// Begins the deletion. The scenario `namespaces_end` waits for its end.
 async fn delete(namespace: &TestNamespace) -> Result<()> {
     let api = Api::<Namespace>::all(namespace.client.clone());
     api.delete(&namespace.name, &DeleteParams::default())
         .await
         .with_context(|| format!("delete namespace {}", namespace.name))?;
-    let gone = |found: Option<&Namespace>| found.is_none();
-    await_object(
-        &api,
-        &namespace.name,
-        "the namespace is gone",
-        DELETION,
-        gone,
-    )
-    .await?;
     Ok(())
 }
 

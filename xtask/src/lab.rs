@@ -83,6 +83,9 @@ const MEASURES: &str = "scales_under_load";
 /// Scenario that needs the image of an earlier version, and so runs only when that is asked for.
 const NEEDS_FORMER: &str = "there_and_back";
 
+/// Scenario that waits until the namespaces of all others are gone.
+const LAST: &str = "namespaces_end";
+
 /// Scenarios that stop machines or the operator, which all others need.
 const ALONE: [&str; 7] = [
     "changes_over",
@@ -144,7 +147,7 @@ impl Scenarios {
         let tests = listing.lines().filter_map(|line| line.split_once("::"));
         let mut names: Vec<&str> = tests.map(|(module, _)| module).collect();
         names.dedup();
-        names.retain(|name| ![MEASURES, NEEDS_FORMER].contains(name));
+        names.retain(|name| ![MEASURES, NEEDS_FORMER, LAST].contains(name));
         let (alone, others): (Vec<&str>, _) = names.iter().partition(|name| ALONE.contains(name));
         let (under_load, waiting): (Vec<&str>, _) =
             others.iter().partition(|name| UNDER_LOAD.contains(name));
@@ -159,6 +162,7 @@ impl Scenarios {
             failed
         });
         failed.extend(self.run_all(&alone));
+        failed.extend(self.run_all(&[LAST]));
         ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
         Ok(())
     }
