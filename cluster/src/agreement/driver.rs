@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::sealed;
 use super::storage::{VoteStorage, VoteStorageError};
 use super::tried::Tried;
-use super::vote::{Answer, Ballot, Record, Tally, Vote};
+use super::vote::{Answer, Ballot, Record, Tally, Vote, is_quorum};
 use crate::parts::NodeParts;
 use crate::peer::PeerFailure;
 
@@ -178,12 +178,13 @@ impl Agreement {
                 format!("{MAX_CHANGES} changes of keyspaces are under way here; try again later");
             return Err(RequestError::overloaded(message, VOTE_TIMEOUT));
         };
+        let meant = self.document().and_then(|it| it.deleted_by(change));
         let Ok(_turn) = timeout_at(deadline, self.0.turn.lock()).await else {
             return Err(too_late(Outcome::Rejected));
         };
         let (mut round, mut attempts) = (1, 0);
         let mut tried = Tried::default();
-        let (mut has_asked, mut has_tried) = (false, false);
+        let (mut heard, mut has_tried) = (BTreeSet::new(), false);
         loop {
             let placement = self.0.parts.placement.require()?;
             let ring = Ring::of(&placement);
@@ -203,19 +204,19 @@ impl Agreement {
             if has_tried && began >= deadline {
                 return Err(failed(too_late(Outcome::Rejected)));
             }
+            check_same(meant.as_ref(), &base, change).map_err(failed)?;
             let next = base.after(change, &ring);
             // The change may look unnecessary or impossible only because this node's document is outdated, so other
             // nodes are asked first.
-            if !matches!(next, Ok(Some(_))) && !has_asked {
-                has_asked = true;
-                let heard = 1 + self.spread(deadline).await;
-                if next.is_ok() && 2 * heard <= ring.members.len() {
-                    return Err(failed(too_few(&base, Outcome::Rejected)));
-                }
+            if !matches!(next, Ok(Some(_))) && heard.is_empty() {
+                heard = self.spread(deadline).await;
                 continue;
             }
             let Some(next) = next.map_err(failed)? else {
-                return Ok(());
+                if is_quorum(&heard, &base, &ring.members) {
+                    return Ok(());
+                }
+                return Err(failed(too_few(&base, Outcome::Rejected)));
             };
             let attempt = self.attempt(round, (base.as_ref(), &next), &ring.members, deadline);
             let (end, has_proposed) = attempt.await.map_err(failed)?;
@@ -487,6 +488,25 @@ fn read(secret: &ContextKey, document: &Sealed) -> Result<Document, FieldRefused
     let document: Document = sealed::open(secret, "document", Some(document))?;
     let checked = document.check();
     checked.map_err(|why| FieldRefused::invalid("document", why))
+}
+
+/// Refuses a deletion that would hit another keyspace than the one that had the name when it arrived (`meant`). It does
+/// not count as done, because this node may have been behind then, and the caller may mean the new one.
+fn check_same(
+    meant: Option<&KeyspaceName>,
+    base: &Document,
+    change: &Change,
+) -> Result<(), RequestError> {
+    match meant.zip(base.deleted_by(change)) {
+        Some((meant, present)) if *meant != present => {
+            let message = format!(
+                "keyspace {} was deleted and made again meanwhile; to delete the new one, ask again",
+                present.given()
+            );
+            Err(RequestError::rejected(ErrorCode::Conflict, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the other attempt because of which this one ended, if there is one.

@@ -5,6 +5,7 @@
 //! everywhere. Any other node has no keyspaces, and serves none, until another node has sent it the document, or more
 //! than half of the nodes have said that they have none.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,17 +63,18 @@ impl Agreement {
         self.share_with_all(others, deadline).await;
     }
 
-    /// Sends the document to all nodes that can be reached, and returns how many answered.
-    pub(super) async fn spread(&self, deadline: Instant) -> usize {
+    /// Sends the document to all nodes that can be reached. Returns those that answered, and this node.
+    pub(super) async fn spread(&self, deadline: Instant) -> BTreeSet<NodeId> {
         self.share_with_all(self.others(), deadline).await
     }
 
-    /// Exchanges documents with these nodes, and returns how many answered.
-    async fn share_with_all(&self, nodes: Vec<NodeId>, deadline: Instant) -> usize {
+    /// Exchanges documents with these nodes. Returns those that answered, and this node.
+    async fn share_with_all(&self, nodes: Vec<NodeId>, deadline: Instant) -> BTreeSet<NodeId> {
         let until = deadline.min(self.parts().clock.now() + SHARE_TIMEOUT);
-        let shared = nodes.into_iter().map(|node| self.share_with(node, until));
-        let shared = join_all(shared).await;
-        shared.into_iter().filter(|answered| *answered).count()
+        let share = |node| async move { self.share_with(node, until).await.then_some(node) };
+        let answered = join_all(nodes.into_iter().map(share)).await;
+        let own = self.parts().placement.node();
+        answered.into_iter().flatten().chain([own]).collect()
     }
 
     /// Returns the ring's other nodes that are not down. They start with those after this one, so that not all nodes
@@ -132,7 +134,7 @@ impl Agreement {
         let until = parts.clock.now() + SHARE_TIMEOUT;
         let others: Vec<_> = others(placement, parts.placement.node()).collect();
         let nodes = others.len() + 1;
-        let have_none = self.share_with_all(others, until).await + 1;
+        let have_none = self.share_with_all(others, until).await.len();
         let begins = placement.epoch() == RingEpoch::FIRST;
         if self.document().is_none() && (begins || 2 * have_none > nodes) {
             let voters = Ring::of(placement).staying;

@@ -102,6 +102,16 @@ impl Record {
     }
 }
 
+/// Returns whether these nodes are enough to decide on the successor of `base`.
+pub(super) fn is_quorum(
+    nodes: &BTreeSet<NodeId>,
+    base: &Document,
+    members: &BTreeSet<NodeId>,
+) -> bool {
+    let all = !members.is_empty() && members.is_subset(nodes);
+    all || 2 * base.voters.intersection(nodes).count() > base.voters.len()
+}
+
 /// Counts the answers to one request of a proposer.
 #[derive(Debug)]
 pub(super) struct Tally<'a> {
@@ -148,9 +158,7 @@ impl<'a> Tally<'a> {
 
     /// Returns whether enough nodes have agreed.
     pub(super) fn is_enough(&self) -> bool {
-        let voters = &self.base.voters;
-        let all = !self.members.is_empty() && self.members.is_subset(&self.yes);
-        all || 2 * voters.intersection(&self.yes).count() > voters.len()
+        is_quorum(&self.yes, self.base, self.members)
     }
 
     /// Returns the document to propose: the latest that any of these nodes accepted, or else the one that the proposer

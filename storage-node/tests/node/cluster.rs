@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use annulus_node::config::{Config, EngineKind};
 use annulus_node::{Addresses, Node, StartError};
-use annulus_proto::admin::v1::InstallPlacementRequest;
 use annulus_proto::admin::v1::admin_client::AdminClient;
+use annulus_proto::admin::v1::{GetPlacementRequest, InstallPlacementRequest};
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_ring::{
     Capacity, HashSeed, NodeAddresses, NodeId, NodeState, PartitionCount, Placement,
-    ReplicationFactor, Zone, found,
+    PlacementDocument, ReplicationFactor, Zone, found,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -221,6 +221,26 @@ impl Cluster {
             placement: Some(placement.into()),
         };
         admin.install_placement(request).await.unwrap();
+    }
+
+    /// Returns the placement that follows the first node's, with each member changed according to its number.
+    pub(crate) async fn next_placement(
+        &self,
+        change: impl Fn(usize, &mut annulus_ring::Node),
+    ) -> Placement {
+        let mut admin = self.admin(0).await;
+        let held = admin.get_placement(GetPlacementRequest {}).await.unwrap();
+        let held = Placement::try_from(held.into_inner().placement.unwrap()).unwrap();
+        let mut document = PlacementDocument::from(&held);
+        document.epoch = held.epoch().next().unwrap();
+        document.fingerprint = None;
+        for node in &mut document.nodes {
+            change(
+                node.name.strip_prefix("node-").unwrap().parse().unwrap(),
+                node,
+            );
+        }
+        Placement::try_from(document).unwrap()
     }
 
     pub(crate) async fn admin(&self, node: usize) -> AdminClient<Channel> {

@@ -1,10 +1,10 @@
 //! Rings whose disks are all copies of another ring's, as from volume snapshots.
 
 use annulus_node::config::EngineKind;
-use annulus_proto::admin::v1::{GetPlacementRequest, GetStatusRequest};
+use annulus_proto::admin::v1::GetStatusRequest;
 use annulus_proto::kv::v1::GetRingRequest;
 use annulus_proto::kv::v1::ring_client::RingClient;
-use annulus_ring::{Placement, PlacementDocument, RingEpoch};
+use annulus_ring::Placement;
 use serde_json::Value;
 use tonic::Code;
 
@@ -12,17 +12,10 @@ use crate::cluster::{Cluster, until};
 
 /// Returns the placement of the copy with the current addresses of its nodes.
 async fn relocated(copy: &Cluster) -> Placement {
-    let mut admin = copy.admin(0).await;
-    let held = admin.get_placement(GetPlacementRequest {}).await.unwrap();
-    let held = Placement::try_from(held.into_inner().placement.unwrap()).unwrap();
-    let mut document = PlacementDocument::from(&held);
-    document.epoch = RingEpoch(held.epoch().0 + 1);
-    document.fingerprint = None;
-    for node in &mut document.nodes {
-        let number = node.name.strip_prefix("node-").unwrap().parse().unwrap();
+    copy.next_placement(|number, node| {
         node.addresses = crate::cluster::member(number, node.id, copy.addresses(number)).addresses;
-    }
-    Placement::try_from(document).unwrap()
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

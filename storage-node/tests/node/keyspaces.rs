@@ -7,6 +7,7 @@ use annulus_node::config::{Config, EngineKind};
 use annulus_proto::admin::v1::GetStatusRequest;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::keyspaces_client::KeyspacesClient;
+use annulus_ring::NodeState;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -235,5 +236,25 @@ async fn a_node_alone_does_not_say_that_the_rules_are_as_wanted() {
     ring.stop(2).await;
     // For all that it knows, the others have changed them.
     let told = ring.send(0, "PATCH", ORDERS, same).await;
+    assert_eq!(told.status, 503, "{told:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_leave_do_not_say_that_the_rules_are_as_wanted() {
+    let mut ring = Cluster::start(5, EngineKind::Memory).await;
+    let shrinking = ring.next_placement(|number, node| {
+        if number >= 3 {
+            node.state = NodeState::Draining;
+        }
+    });
+    let shrinking = shrinking.await;
+    for node in 0..5 {
+        ring.install(node, &shrinking).await;
+    }
+    assert_eq!(make(&ring, 2, json!({"default_ttl": 9})).await, 201);
+    // These two are most of the voters now, and can change the rules by themselves.
+    ring.stop(0).await;
+    ring.stop(1).await;
+    let told = ring.send(2, "PATCH", ORDERS, r#"{"default_ttl": 9}"#).await;
     assert_eq!(told.status, 503, "{told:?}");
 }

@@ -34,6 +34,8 @@ mod lists;
 #[cfg(test)]
 mod long_clocks;
 #[cfg(test)]
+mod made_again;
+#[cfg(test)]
 mod missed_expiry;
 #[cfg(test)]
 mod moves;

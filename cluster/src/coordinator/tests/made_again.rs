@@ -1,0 +1,48 @@
+//! Keyspaces that are deleted and made again while other changes wait.
+
+use std::sync::Arc;
+
+use annulus_causality::ContextKey;
+use annulus_proto::model::{ErrorCode, KeyspaceName};
+use annulus_replica::entropy::SystemRandomness;
+use annulus_replica::keyspace::change::Change;
+use annulus_replica::keyspace::examples::first;
+use annulus_replica::keyspace::{KeyspaceRules, Levels};
+use annulus_replica::storage::DataDir;
+use futures::future::join_all;
+
+use super::cluster::Cluster;
+use crate::agreement::{Agreement, AgreementSettings, VoteStorage};
+
+#[tokio::test]
+async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
+    let cluster = Cluster::start(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
+    let settings = AgreementSettings {
+        storage: VoteStorage::DataDir(Arc::new(data_dir)),
+        configured: Vec::new(),
+        levels: Levels::QUORUM,
+        secret: ContextKey::new([7; 32]),
+    };
+    let record = serde_json::json!({"document": first(&["orders"])});
+    let record = serde_json::from_str(&record.to_string()).unwrap();
+    let agreement = Agreement::new(&cluster.nodes[0].parts, settings, record);
+    let name = KeyspaceName::new("orders").unwrap();
+    let delete = Change::Delete {
+        name: name.clone(),
+        manager: String::new(),
+    };
+    let create = Change::Create {
+        name: name.clone(),
+        rules: KeyspaceRules::default(),
+        manager: String::new(),
+    };
+    let deadline = agreement.deadline(None);
+    let changes = [&delete, &create, &delete].map(|it| agreement.change(it, deadline));
+    let ends = join_all(changes).await.into_iter();
+    let codes: Vec<_> = ends.map(|end| end.err().map(|it| it.code)).collect();
+    assert_eq!(codes, [None, None, Some(ErrorCode::Conflict)]);
+    assert!(agreement.listed(&name).is_ok());
+    agreement.change(&delete, deadline).await.unwrap();
+}
