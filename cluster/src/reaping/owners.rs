@@ -214,24 +214,18 @@ impl Owners<'_> {
         address: &KeyAddress,
     ) {
         let deadline = self.deadline();
-        let reads = owners
-            .iter()
-            .map(|owner| self.read_at(placement, *owner, address, deadline));
-        let mut copies = Vec::with_capacity(owners.len());
-        for (owner, copy) in owners.iter().zip(join_all(reads).await) {
-            let Some(copy) = copy else {
-                return; // without one copy the others can't be judged
-            };
-            copies.push((*owner, copy));
-        }
-        let states = copies.iter().map(|(_, copy)| copy.as_ref());
+        let Some(copies) = self.read_all(placement, owners, address, deadline).await else {
+            return; // without one copy the others can't be judged
+        };
+        let states = copies.iter().map(Option::as_ref);
         let policy = address.keyspace().conflict.into();
         let merged = merge_replies(states, policy);
         let Some(merged) = merged.filter(|merged| merged.ended_at_ms().is_some()) else {
             return;
         };
-        let different = copies
+        let different = owners
             .iter()
+            .zip(&copies)
             .filter(|(_, copy)| copy.as_ref() != Some(&merged));
         let merges = different
             .map(|(owner, _)| self.merge_at(placement, *owner, address, &merged, deadline));
@@ -245,13 +239,9 @@ impl Owners<'_> {
         owners: &[NodeId],
         (address, own): (&KeyAddress, &KeyState),
     ) -> bool {
-        let deadline = self.deadline();
-        let reads = owners
-            .iter()
-            .map(|owner| self.read_at(placement, *owner, address, deadline));
-        let is_known = |copy: Option<KeyState>| copy.is_none_or(|copy| copy.dominated_by(own));
-        let mut copies = join_all(reads).await.into_iter();
-        copies.all(|copy| copy.is_some_and(is_known))
+        let copies = self.read_all(placement, owners, address, self.deadline());
+        let copies = copies.await;
+        copies.is_some_and(|all| all.iter().flatten().all(|copy| copy.dominated_by(own)))
     }
 
     async fn here(
@@ -283,22 +273,23 @@ impl Owners<'_> {
         })
     }
 
-    /// Reads an owner's state of a key; `None`: it can't be read. The inner `None` means that there is no record.
-    async fn read_at(
+    /// Reads each owner's record of a key, if it has one; `None`: some owner can't be read.
+    async fn read_all(
         &self,
         placement: &Placement,
-        owner: NodeId,
+        owners: &[NodeId],
         address: &KeyAddress,
         deadline: Instant,
-    ) -> Option<Option<KeyState>> {
-        if owner == self.parts.placement.node() {
-            return self.parts.replica.read(address).await.ok();
-        }
-        let read = self
-            .parts
-            .peers
-            .read(owner, placement.epoch(), address, deadline);
-        read.await.ok()
+    ) -> Option<Vec<Option<KeyState>>> {
+        let (parts, epoch) = (&self.parts, placement.epoch());
+        let read = |owner| async move {
+            if owner == parts.placement.node() {
+                return parts.replica.read(address).await.ok();
+            }
+            parts.peers.read(owner, epoch, address, deadline).await.ok()
+        };
+        let copies = join_all(owners.iter().copied().map(read)).await;
+        copies.into_iter().collect()
     }
 
     /// Merges a state into that of an owner. If that fails, a later scan finds the key again.
