@@ -169,6 +169,11 @@ async fn plain_is_refused(cluster: &KvCluster) -> Result<()> {
 /// Loses a machine during the switch to encrypted connections. Its node may still use plain ones when it returns, so
 /// all others must continue to accept these.
 async fn plain_is_taken_until_all_encrypt(cluster: &KvCluster, random: &mut StdRng) -> Result<()> {
+    // Nodes are given this stage as soon as the last plain pod is gone, before its successor runs.
+    eventually("the last node is back", STEP, || async {
+        cluster.all_endpoints(3).await.map(drop)
+    })
+    .await?;
     let (node, machine) = a_node(cluster).await?;
     let meanwhile = async {
         let alone = format!("waiting for {node}");
