@@ -26,7 +26,7 @@ const MAX_HEARD: usize = 15;
 /// In a smaller ring it is a majority of the ring, itself included.
 const ENOUGH_HEARD: usize = 7;
 
-/// How long an answer counts. A clock that nobody sets drifts by milliseconds in that time.
+/// How long an answer counts beside later ones. A clock that nobody sets drifts by milliseconds in that time.
 const COUNTS_FOR: Duration = Duration::from_secs(600);
 
 /// The reason why a node's wall clock can't be used for timestamps of stored data.
@@ -171,7 +171,9 @@ impl Comparison {
         let own = signed(wall_ms).saturating_sub(signed_ms(now));
         let mut ahead = [0_i64; MAX_HEARD + 1]; // how far each is ahead of the own clock, which is the first
         let mut clocks = 1;
-        let counts = |heard: &&Heard| now.saturating_sub(heard.at) <= COUNTS_FOR;
+        // Only later answers make one too old: a clock that is compared with none would always be right.
+        let latest = self.heard.last().map_or(now, |heard| heard.at);
+        let counts = |heard: &&Heard| latest.saturating_sub(heard.at) <= COUNTS_FOR;
         for lead in self
             .heard
             .iter()

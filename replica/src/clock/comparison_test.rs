@@ -113,6 +113,16 @@ fn a_step_of_the_own_clock_shows_before_anybody_is_heard_again() {
     assert_eq!(standing(0).doubt, None, "and set right again");
 }
 
+#[test]
+fn a_wrong_clock_does_not_become_right_by_hearing_nobody() {
+    let mut comparison = ring_of(3);
+    hear_all(&mut comparison, ms(100), &[0, 0]);
+    let later = 2 * COUNTS_FOR;
+    let doubt = |ahead_ms| comparison.standing(shown(later, ahead_ms), later).doubt;
+    assert!(is_wrong(doubt(3_600_000)));
+    assert_eq!(doubt(0), None, "once it is set right");
+}
+
 /// While a virtual machine is paused, its wall clock and its monotonic clock both stand still.
 #[test]
 fn a_paused_machine_learns_from_the_next_answers_that_it_is_behind() {

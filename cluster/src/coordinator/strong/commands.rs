@@ -14,8 +14,8 @@ use annulus_proto::model::{
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::types::{
-    Content, CountMembers, Counted, Head, MembersFound, ReadMembers, ReadValue, Update, Updated,
-    ValuePage,
+    Content, CountMembers, Counted, Expiry, Head, MembersFound, ReadMembers, ReadValue, Update,
+    Updated, ValuePage,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -61,6 +61,7 @@ impl Coordinator {
                 now_ms: self.0.clock.wall_ms(),
                 usual_ttl: keyspace.default_ttl,
             };
+            self.check_ends(&update)?;
             let made = match carry_out(&update.steps, held.as_ref(), terms) {
                 Ok(made) => made,
                 Err((step, why)) => return Ok(Updated::Refused { step, why }),
@@ -81,6 +82,18 @@ impl Coordinator {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Refuses an update that names a time of day while this node's wall clock may be wrong: if that time only seemed
+    /// to be over, the key would be deleted, or a lock granted and not written.
+    fn check_ends(&self, update: &Update) -> Result<(), RequestError> {
+        let mut ends = update.steps.iter().map(|step| step.expiry);
+        let names_time = ends.any(|end| matches!(end, Expiry::At(_)));
+        let Some(doubt) = self.0.clock.doubt().filter(|_| names_time) else {
+            return Ok(());
+        };
+        let message = format!("this node can't tell whether the given time is over: {doubt}");
+        Err(RequestError::rejected(ErrorCode::Unavailable, message))
     }
 
     /// Reads a string or number; `None`: there is no such key.

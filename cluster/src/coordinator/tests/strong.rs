@@ -6,6 +6,7 @@ use annulus_proto::model::{Condition, ErrorCode, Outcome, TimeToLive};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, Proposal, ProposalStep, Vote, version_of};
+use annulus_replica::types::{Change, Expiry, Only, Scalar, Step, Update};
 use annulus_ring::RingEpoch;
 use futures::future::{join, join_all};
 use tokio::time::{sleep, timeout, timeout_at};
@@ -291,4 +292,32 @@ async fn what_such_keyspaces_lack_is_refused() {
     }
     let error = node.get(&ask.r("all")).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::InvalidArgument);
+}
+
+#[tokio::test]
+async fn a_node_whose_clock_may_be_wrong_grants_no_lock_that_it_does_not_write() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("lock").strong();
+    let take = |name: &'static str| Update {
+        keyspace: strong_keyspace(),
+        steps: vec![Step {
+            key: ask.key.clone(),
+            change: Change::Set {
+                value: Scalar::Text(name.into()),
+                only: Only::Absent,
+            },
+            expiry: Expiry::At(SystemClock.wall_ms() + 60_000),
+        }],
+        read: None,
+        write: None,
+        deadline: SystemClock.now() + ask.timeout,
+    };
+    let (wrong, right) = (&cluster.nodes[0], &cluster.nodes[1]);
+    wrong.set_clock_ahead(Duration::from_secs(3_600));
+    let error = wrong.coordinator.update(take("a")).await.unwrap_err();
+    let said = (error.code, error.outcome);
+    assert_eq!(said, (ErrorCode::Unavailable, Outcome::Rejected));
+    wrong.set_clock_ahead(Duration::ZERO);
+    right.coordinator.update(take("b")).await.unwrap();
+    assert_eq!(wrong.values(&ask).await, ["b"]);
 }
