@@ -514,10 +514,13 @@ impl Membership {
             return;
         }
         let (epoch, now) = (held.epoch(), clock.now());
-        let last = self.0.handed_over.lock().insert(from, (epoch, now));
+        let mut handed_over = self.0.handed_over.lock();
+        let last = handed_over.get(&from).copied();
         if last.is_some_and(|(was, at)| was == epoch && now < at + HAND_OVER_TIMEOUT) {
             return;
         }
+        handed_over.insert(from, (epoch, now));
+        drop(handed_over);
         let membership = self.clone();
         self.0.parts.tasks.spawn(async move {
             let deadline = now + HAND_OVER_TIMEOUT;

@@ -121,7 +121,7 @@ impl Link {
         let mut attempt = Attempt::default();
         let mut turn = None;
         while !stop.is_cancelled() {
-            let began = self.clock.now();
+            let (began, called) = (self.clock.now(), self.called_from.get());
             let stood_long = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -129,7 +129,10 @@ impl Link {
             };
             if stood_long {
                 attempt.failures = 0;
-                attempt.origin = self.origin().filter(|now| attempt.origin == Some(*now));
+                // If the peer has moved since the attempt began, DNS may not know of it yet.
+                let has_moved = |now: IpAddr| called.is_some_and(|(before, _)| before != now);
+                let is_there = |now: &IpAddr| attempt.origin == Some(*now) || has_moved(*now);
+                attempt.origin = self.origin().filter(is_there);
                 continue; // at once, and callers may wait for it
             }
             attempt.failures += 1;

@@ -1,10 +1,13 @@
 use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, Outcome};
+use annulus_proto::peer::v1::Gossip;
 use annulus_ring::{NodeIndex, Placement, RingEpoch};
 use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use super::hints::until;
+use crate::membership::wire;
 
 fn epoch_of(node: &TestNode) -> RingEpoch {
     node.placement.current().unwrap().epoch()
@@ -132,4 +135,28 @@ async fn two_placements_of_one_epoch_are_refused() {
     document.nodes[0].name = "another".into();
     let other = Placement::try_from(document).unwrap();
     assert!(cluster.nodes[0].placement.install(other).await.is_err());
+}
+
+#[tokio::test]
+async fn gossip_hands_a_placement_over_again_after_a_failure() {
+    let cluster = Cluster::start(3).await;
+    let (new, old) = (&cluster.nodes[0], &cluster.nodes[1]);
+    new.placement.install(cluster.placement(2)).await.unwrap();
+    let tell = |from: &TestNode, to: &TestNode, rumors| {
+        let from = wire::node(from.id);
+        let reply = to.components.membership.on_gossip(&Gossip { from, rumors });
+        reply.unwrap().rumors
+    };
+    let said = tell(&cluster.nodes[2], old, Vec::new());
+    cluster.fail(1, Fault::Hangs);
+    tell(old, new, said.clone());
+    cluster.until_stuck(1).await;
+    cluster.heal();
+    tokio::time::pause();
+    for _ in 0..6 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tell(old, new, said.clone());
+    }
+    tokio::time::resume();
+    until("it is handed over", async || epoch_of(old) == RingEpoch(2)).await;
 }

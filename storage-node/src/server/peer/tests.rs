@@ -691,3 +691,51 @@ async fn whoever_asks_an_earlier_node_what_it_does_not_know_goes_on_without_it()
         assert_eq!(servers[1].node.values(&ask).await, ["value"]);
     }
 }
+
+/// A node that ends each stream soon after it has come to count as a success, as new certificates do.
+#[derive(Debug)]
+struct EndsStreams(EarlierNode);
+
+#[tonic::async_trait]
+impl Peer for EndsStreams {
+    type ExchangeStream = BoxStream<'static, Result<ReplyFrame, Status>>;
+
+    async fn exchange(
+        &self,
+        requests: tonic::Request<Streaming<RequestFrame>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        let replies = self.0.exchange(requests).await?.into_inner();
+        let end = sleep(Duration::from_millis(1_300)); // paced: the life of a stream
+        Ok(Response::new(replies.take_until(end).boxed()))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_called_back_is_not_looked_for_at_its_old_address_again() {
+    let (mut document, mut listeners) = listen(2).await;
+    let (peer, listener) = (document.nodes[1].id, listeners.remove(1));
+    let new = listener.address().unwrap();
+    let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
+    let silent = TcpSocket::new_v4().unwrap();
+    silent.bind(old).unwrap();
+    let _silent = silent.listen(0).unwrap();
+    let _backlog = TcpSocket::new_v4().unwrap().connect(old).await.unwrap();
+    document.nodes[1].addresses.peer = format!("127.2:{}", new.port());
+    let router = Routes::new(PeerServer::new(EndsStreams(EarlierNode(peer)))).into_axum_router();
+    let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
+    tokio::spawn(listener.serve(router, Limits::default(), metrics, Stop::default()));
+    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
+    let links = &stayed.transport;
+    let first = links.reach(peer, soon());
+    links.called_from(peer, old.ip());
+    assert!(!first.await);
+    sleep(Duration::from_millis(300)).await; // paced: the next attempt is under way
+    links.called_from(peer, new.ip());
+    eventually("it is reached", async || links.reach(peer, soon()).await).await;
+    let end = soon();
+    eventually("its stream was made anew", async || {
+        assert!(links.reach(peer, soon()).await);
+        SystemClock.now() > end
+    })
+    .await;
+}
