@@ -86,7 +86,7 @@ pub struct Outcome {
     pub failed: usize,
     /// Number of leaves with a key that one side can't read.
     pub unreadable: usize,
-    /// Number of leaves in which more keys differ than are compared at a time.
+    /// Number of leaves in which more keys differ than are compared at a time, or that were not listed.
     pub unfinished: usize,
     /// Number of rounds that found differing leaves.
     pub rounds: usize,
@@ -207,6 +207,7 @@ impl Exchange {
             Asked::Suspects(leaves) => {
                 let listed = leaves.len().min(mine.len()).min(theirs.len());
                 if listed == 0 {
+                    self.outcome.unfinished += leaves.len();
                     return Step::End(self.outcome);
                 }
                 if listed < leaves.len() {
@@ -224,6 +225,9 @@ impl Exchange {
                 Step::Wait(self.confirm_after)
             }
             Asked::Again(mut suspects) => {
+                // If values have grown in the pause, the last leaves may no longer fit into a listing.
+                let listed = mine.len().min(theirs.len());
+                self.outcome.unfinished += suspects.len().saturating_sub(listed);
                 let mut confirmed = Vec::new();
                 for (leaf, mut found) in self.differing(mine, theirs) {
                     let first = suspects.remove(&leaf).unwrap_or_default();

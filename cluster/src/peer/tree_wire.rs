@@ -86,7 +86,8 @@ pub fn read_range(leaf: Leaf, part: pb::LeafPart) -> (PartRange, Sum) {
 /// Writes the answer about part of a leaf to a node whose own sum there is `unless`.
 pub fn part(leaf: Leaf, found: LeafPart, unless: Sum) -> pb::Leaf {
     let number = leaf.number();
-    let same = found.keys.is_some() && found.sum == unless;
+    // If there are more keys than were read, the sum is only that of the first ones.
+    let same = found.keys.is_some() && found.last.is_none() && found.sum == unless;
     let answer = pb::Leaf {
         number,
         same,
@@ -192,7 +193,13 @@ mod tests {
             last: Some("z".into()),
             bytes: 0,
         };
-        assert_eq!(read_part(part(number, found(5), unless)), Ok(None));
+        let all = LeafPart {
+            last: None,
+            ..found(5)
+        };
+        assert_eq!(read_part(part(number, all, unless)), Ok(None));
+        let with_more = read_part(part(number, found(5), unless));
+        assert_ne!(with_more, Ok(None), "only its beginning is the same");
         let other = TheirPart {
             keys: Some(Vec::new()),
             last: Some("z".into()),

@@ -208,6 +208,34 @@ fn a_leaf_that_cannot_be_read_is_left_alone() {
     assert!(!outcome.is_complete());
 }
 
+#[test]
+fn suspects_that_the_second_listing_leaves_out_do_not_count_as_repaired() {
+    let (mut mine, theirs) = (copy(1..2), copy(0..3));
+    let (mut exchange, mut step) = Exchange::begin(RoundLimit::default(), Duration::ZERO);
+    let mut most_leaves = usize::MAX;
+    let outcome = loop {
+        step = match step {
+            Step::Compare(asked) => {
+                exchange.compared(&blocks(&mine, &asked), &blocks(&theirs, &asked))
+            }
+            Step::List(mut leaves) => {
+                leaves.truncate(most_leaves);
+                exchange.listed(list(&mine, &leaves), list(&theirs, &leaves))
+            }
+            Step::Wait(_) => {
+                // The first leaf catches up, and grows so much that it fills a listing.
+                mine.insert(0, 1);
+                most_leaves = 1;
+                exchange.waited()
+            }
+            Step::Move(moves) => panic!("{moves:?}"),
+            Step::End(outcome) => break outcome,
+        };
+    };
+    assert_eq!((outcome.suspects, outcome.keys), (2, 0));
+    assert!(!outcome.is_complete(), "key 2 is still missing");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
