@@ -100,7 +100,8 @@ impl Caches {
             bytes: 1,
         };
         let any = || engine.scan(Space::Cache, &KeyRange::default(), one);
-        if !clean && !any()?.is_empty() {
+        // Caches that can't be read are emptied, too. An error would have the whole database set aside.
+        if !clean && !any().is_ok_and(|found| found.is_empty()) {
             tracing::warn!("caches begin empty, for the node did not stop cleanly");
             batch.delete_range(Space::Cache, Bytes::new(), vec![u8::MAX]);
             engine.write(&batch, Persistence::Synced)?;

@@ -131,7 +131,9 @@ fn page_of(
     for (at, entry) in found.iter().enumerate() {
         page.bytes += entry.key.len() + entry.value.len();
         let Some(mut finding) = finding(entry) else {
-            page.damaged += 1;
+            // A newer program's record is no reason to give up the vnode's data.
+            let read = record::decode(&entry.key, &entry.value);
+            page.damaged += usize::from(!matches!(read, Err(EngineError::Newer { .. })));
             continue;
         };
         let is_wanted = if is_deleted(&finding.keyspace) {
@@ -213,7 +215,7 @@ fn is_of_interest(finding: &Finding, expired_before_ms: u64) -> bool {
     state.ended_at_ms().is_some() || state.siblings().iter().any(has_expired)
 }
 
-/// Decodes a scanned record. `None`: it is damaged, which reads report and repair.
+/// Decodes a scanned record. `None`: it is damaged, or a newer program wrote it.
 fn finding(entry: &Entry) -> Option<Finding> {
     let key = key_encoding::decode(&entry.key)?;
     let state = record::decode(&entry.key, &entry.value).ok()?;

@@ -262,7 +262,7 @@ pub struct ScanPage {
     pub findings: Vec<Finding>,
     /// Keys whose own record has said for long that they have members, although none are left.
     pub emptied: Vec<(KeyspaceName, Key)>,
-    /// Number of unreadable records.
+    /// Number of damaged records.
     pub damaged: usize,
     /// Number of bytes that were read.
     pub bytes: usize,

@@ -111,9 +111,16 @@ impl Replica {
         // This mark is written first: there may be thousands of vnodes, and if the node stops in between, none of
         // them may count as up to date.
         let engine = self.shared.engine.clone();
-        let noted = self.on_disk(move || recovery::note_cut(engine.as_ref()));
-        noted.await??;
+        let noted = self.on_disk(move || {
+            recovery::note_cut(engine.as_ref())?;
+            recovery::had_gaps(engine.as_ref())
+        });
+        let had_gaps = noted.await??;
         for vnode in vnodes {
+            if had_gaps {
+                // A later write replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
+                self.set_scrubbed_at_ms(vnode.partition(), 0).await?;
+            }
             let vnode_id = VnodeId(self.shared.randomness.u64());
             let joins = vnode
                 .rebuilding()

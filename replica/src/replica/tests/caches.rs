@@ -227,3 +227,15 @@ async fn a_late_hint_does_not_bring_back_what_a_cache_has_forgotten() {
     replica.merge(merge(&cached, &new.state)).await.unwrap();
     assert_eq!(fixture.values(&cached).await, ["new"]);
 }
+
+#[tokio::test]
+async fn a_damaged_cache_does_not_cost_the_database_after_a_crash() {
+    let fixture = Fixture::new().await;
+    let (cached, data) = (fixture.at(&cache(Eviction::Lru), "k"), fixture.data("k"));
+    fixture.put(&cached, "cached").await;
+    fixture.put(&data, "data").await;
+    fixture.engine.damage_caches();
+    let fixture = fixture.restart().await;
+    assert!(fixture.values(&cached).await.is_empty());
+    assert_eq!(fixture.values(&data).await, ["data"]);
+}

@@ -16,6 +16,7 @@ pub(super) struct TestEngine {
     inner: MemoryEngine,
     fails: AtomicBool,
     cold: AtomicBool,
+    caches_damaged: AtomicBool,
     /// Number of reads of [`Space::Data`], from memory or disk.
     reads: AtomicUsize,
     reads_held: Mutex<bool>,
@@ -109,6 +110,11 @@ impl TestEngine {
         self.syncs.load(Ordering::SeqCst)
     }
 
+    /// Makes scans of caches meet a damaged file from now on.
+    pub(super) fn damage_caches(&self) {
+        self.caches_damaged.store(true, Ordering::SeqCst);
+    }
+
     /// Flips a bit in the middle of the only record.
     pub(super) fn damage_the_only_record(&self) {
         let limit = ScanLimit {
@@ -185,6 +191,10 @@ impl Engine for TestEngine {
         range: &KeyRange,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
+        if space == Space::Cache && self.caches_damaged.load(Ordering::SeqCst) {
+            let (operation, detail) = ("scan keys", "block checksum mismatch".to_owned());
+            return Err(EngineError::Corruption { operation, detail });
+        }
         self.inner.scan(space, range, limit)
     }
 

@@ -15,7 +15,7 @@ use crate::replica::{
     Applied, Apply, Crowd, KeyAddress, Merge, PlacedStep, Reclaim, ReclaimStep, Reclaimed,
     ReplicaError, Seen, TombstoneFound, Write,
 };
-use crate::storage::ScanLimit;
+use crate::storage::{Batch, Engine as _, Persistence, ScanLimit, Space};
 use crate::types::{
     Change, Expiry, Kind, MemberChange, MemberWrite, Only, Refusal, Scalar, Step, Whole,
     member_named,
@@ -565,4 +565,21 @@ async fn damage_that_the_scan_meets_is_noted() {
         .scan_for_reclaiming(key.partition(), None, ALL, NOW_MS, |_| false);
     assert_eq!(scan.await.unwrap().damaged, 1);
     assert_eq!(fixture.replica.unsound().len(), 1);
+}
+
+#[tokio::test]
+async fn the_scan_does_not_take_a_newer_programs_record_for_damage() {
+    let fixture = Fixture::new().await;
+    let key = fixture.kv("k");
+    let (stored, format) = (key.stored_bytes(), &[2_u8][..]);
+    let checksum = crc32c::crc32c(&[format, &stored[..]].concat()).to_le_bytes();
+    let record = [format, &checksum[..]].concat();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, stored.clone(), record);
+    fixture.engine.write(&batch, Persistence::Synced).unwrap();
+    let scan = fixture
+        .replica
+        .scan_for_reclaiming(key.partition(), None, ALL, NOW_MS, |_| false);
+    assert_eq!(scan.await.unwrap().damaged, 0);
+    assert!(fixture.replica.unsound().is_empty());
 }

@@ -8,7 +8,7 @@ use annulus_ring::PartitionId;
 
 use super::fixture::{Fixture, merge, partitions, write};
 use crate::replica::{KeyAddress, ReplicaError, ReplicaOptions, VnodeIds};
-use crate::storage::{Batch, Engine as _, Persistence, Space};
+use crate::storage::{Batch, Engine as _, Persistence, Space, recovery};
 
 #[tokio::test]
 async fn a_clean_restart_goes_on_under_the_same_epochs() {
@@ -223,4 +223,16 @@ async fn ids_stay_in_question_until_a_run_has_settled_them_also_without_sites() 
     fixture.replica.rename_vnodes().await.unwrap();
     let fixture = fixture.restart().await;
     assert_eq!(fixture.replica.ids_at_start(), VnodeIds::NeedWitness);
+}
+
+#[tokio::test]
+async fn gaps_in_the_log_make_scrubs_due_because_trees_lack_changes() {
+    let (fixture, partition) = (Fixture::new().await, PartitionId(3));
+    let replica = &fixture.replica;
+    replica.set_scrubbed_at_ms(partition, 77).await.unwrap();
+    replica.doubt_disk().await.unwrap();
+    assert_eq!(replica.scrubbed_at_ms(partition).await, Ok(Some(77)));
+    recovery::note_gaps(fixture.engine.as_ref()).unwrap();
+    replica.doubt_disk().await.unwrap();
+    assert_eq!(replica.scrubbed_at_ms(partition).await, Ok(Some(0)));
 }
