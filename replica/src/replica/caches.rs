@@ -55,6 +55,9 @@ const COUNTED_FOR: Duration = Duration::from_secs(600);
 /// Number of reads within `COUNTED_FOR` that makes a key frequently used.
 const OFTEN: u8 = 3;
 
+/// Age in milliseconds above which another owner's state only replaces a record, and creates none.
+const LATE_MS: u64 = 10_000;
+
 /// The number of bytes written to caches, their size limit, and the use of their keys.
 #[derive(Debug)]
 pub(super) struct Caches {
@@ -160,15 +163,14 @@ pub(super) fn forget(batch: &mut Batch, partition: PartitionId) {
     batch.delete_range(Space::Cache, range.start, end);
 }
 
-/// Returns whether a cached state was written before the vnode forgot its caches, like that of a late hint. It must not
-/// come back, because the write that replaced it may be among those that the vnode missed.
+/// Returns whether a cached state is late, like that of a hint, or was written before the vnode forgot its caches. It
+/// must not come back, because the vnode may have missed, evicted or lost the write that replaced it.
 pub(super) fn is_forgotten(vnode: &Vnode, state: &KeyState, now_ms: u64) -> bool {
     let forgot_ms = vnode.forgot_caches_ms.load(Ordering::Relaxed);
     // A time in the future was read from a wrong clock, and would keep the cache empty.
-    forgot_ms <= now_ms
-        && state
-            .max_stamp()
-            .is_some_and(|stamp| stamp.ms() < forgot_ms)
+    let forgot_ms = if forgot_ms <= now_ms { forgot_ms } else { 0 };
+    let since_ms = forgot_ms.max(now_ms.saturating_sub(LATE_MS));
+    state.max_stamp().is_some_and(|stamp| stamp.ms() < since_ms)
 }
 
 /// Decodes what the engine returned for a key. Damage is counted, reported and noted, except in caches, where it is

@@ -6,6 +6,7 @@ use annulus_causality::{
 };
 use annulus_ring::PartitionId;
 
+use super::address::KeyAddress;
 use super::error::ReplicaError;
 use super::operation::{Merge, Write};
 use super::version::{next_stamp, version_at};
@@ -21,6 +22,9 @@ const MOST_SIBLINGS: usize = 1 << 12;
 
 /// Length up to which a merge may let a key's clock grow. Only unclean starts of an owner add an actor.
 const MOST_ACTORS: usize = 1 << 14;
+
+/// Length of a cached key's clock above which the next write starts it anew.
+const MOST_CACHED_ACTORS: usize = 64;
 
 /// The result of a write that became an event.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,6 +45,10 @@ pub(super) fn mint(
 ) -> Result<Transition, ReplicaError> {
     let stamp = next_stamp(now_ms, local.and_then(KeyState::max_stamp));
     let new = new_write(write, stamp, now_ms);
+    let local = local.filter(|local| {
+        let is_retry = |id| local.known_request(id).is_some();
+        !is_overgrown(&write.address, local) || write.request_id.is_some_and(is_retry)
+    });
     let policy = write.address.keyspace().conflict.into();
     let partition = write.address.partition();
     let minted = vnode
@@ -83,12 +91,21 @@ pub(super) fn receive(
     if let Some(stamp) = merge.state.latest_stamp() {
         stamp.check_ahead(now_ms, local.and_then(KeyState::latest_stamp))?;
     }
+    let local = local.filter(|local| {
+        !is_overgrown(&merge.address, local) || merge.state.max_stamp() <= local.max_stamp()
+    });
     let partition = merge.address.partition();
     let policy = merge.address.keyspace().conflict.into();
     let received = vnode.receive(local, incoming(merge), policy);
     let received = received.map_err(|error| ReplicaError::VnodeUnsound { partition, error })?;
     check_size(local, &received.state)?;
     Ok(received)
+}
+
+/// Returns whether a newer write is to treat this state as evicted. Each time an owner has evicted a key, it adds an
+/// actor, so the clock would grow without end at the owners that keep the key.
+fn is_overgrown(address: &KeyAddress, state: &KeyState) -> bool {
+    address.keyspace().is_cache() && state.clock().len() > MOST_CACHED_ACTORS
 }
 
 /// Returns an error if a merge lets a key grow beyond the limits. Accepting such a state would make the key unusable

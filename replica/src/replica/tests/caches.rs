@@ -239,3 +239,52 @@ async fn a_damaged_cache_does_not_cost_the_database_after_a_crash() {
     assert!(fixture.values(&cached).await.is_empty());
     assert_eq!(fixture.values(&data).await, ["data"]);
 }
+
+#[tokio::test]
+async fn a_late_hint_does_not_bring_back_a_value_whose_successor_is_gone() {
+    for crashes in [false, true] {
+        let (mut fixture, other) = (Fixture::new().await, Fixture::new().await);
+        let pages = cache(Eviction::Lru);
+        let cached = fixture.at(&pages, "k");
+        fixture.replica.bound_caches(3_000).await.unwrap();
+        let old = other.replica.mint(write(&cached, "old")).await.unwrap();
+        fixture.clock.set_wall_ms(fixture.clock.wall_ms() + 60_000);
+        fixture.put(&cached, "new").await;
+        if crashes {
+            fixture = fixture.restart().await;
+        } else {
+            push_out(&fixture, &cached).await;
+        }
+        let hint = merge(&cached, &old.state);
+        fixture.replica.merge(hint).await.unwrap();
+        assert!(fixture.values(&cached).await.is_empty(), "{crashes}");
+    }
+}
+
+/// Writes so many other keys that a cache of a few thousand bytes evicts this one.
+async fn push_out(fixture: &Fixture, key: &KeyAddress) {
+    for number in 0..50 {
+        let other = fixture.at(key.keyspace(), &format!("other-{number}"));
+        fixture.put(&other, VALUE).await;
+    }
+    assert!(fixture.values(key).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_key_that_its_writer_loses_again_and_again_keeps_a_short_clock() {
+    let (keeper, writer) = (Fixture::new().await, Fixture::new().await);
+    let cached = keeper.at(&cache(Eviction::Lru), "k");
+    for value in ["a", "b"].repeat(100) {
+        let now_ms = keeper.clock.wall_ms() + 1_000;
+        keeper.clock.set_wall_ms(now_ms);
+        writer.clock.set_wall_ms(now_ms);
+        let partition = cached.partition();
+        writer.replica.forget_caches(partition).await.unwrap();
+        let minted = writer.replica.mint(write(&cached, value)).await.unwrap();
+        let sent = merge(&cached, &minted.state);
+        keeper.replica.merge(sent).await.unwrap();
+        assert_eq!(keeper.values(&cached).await, [value]);
+    }
+    let held = keeper.replica.read(&cached).await.unwrap().unwrap();
+    assert!(held.clock().len() < 100, "{}", held.clock().len());
+}
