@@ -31,7 +31,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::given_up::gives_up;
-use crate::cluster_controller::make_room::{Planned, make_room};
+use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
 use crate::cluster_controller::ownership::is_foreign;
 use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room, waits_for_volumes};
 use crate::cluster_controller::revisions::Revisions;
@@ -93,8 +93,14 @@ pub(crate) async fn apply<N: NodeClient>(
         let other = wanted.get(name).and_then(|id| revisions.get(id));
         if view.pod.is_none() && told.iter().any(refuses_pod) && other != revision {
             // The pod cannot be made from its old revision any more, so there is nothing to lose by trying the new one
-            // at once.
-            told = apply_node(to, name, seat, (view, other), context).await;
+            // at once. If that is refused as well, the node keeps its revision for when the refusals end.
+            match check_instead(cluster, (name.as_str(), seat), view, other, context).await {
+                Ok(()) => told = apply_node(to, name, seat, (view, other), context).await,
+                Err(error) => {
+                    told.retain(|it| !refuses_pod(it));
+                    told.push(error);
+                }
+            }
         }
         errors.extend(told);
     }

@@ -188,6 +188,21 @@ fn eviction(pod: &Pod) -> Eviction {
     }
 }
 
+/// Asks Kubernetes whether it would accept a pod of this revision, if any, for a node that has no pod.
+pub(super) async fn check_instead<N>(
+    cluster: &ValidCluster,
+    node: (&str, &NodeSeat),
+    view: &NodeView,
+    revision: Option<&Revision>,
+    context: &Context<N>,
+) -> Result<(), WriteError> {
+    let Some(next) = revision.and_then(|it| next_pod(cluster, node, view, it)) else {
+        return Ok(());
+    };
+    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    would_be_taken(&pods, None, &next).await
+}
+
 /// Asks Kubernetes whether it would accept `next` if `pod`, which has the same name, did not exist.
 async fn would_be_taken(pods: &Api<Pod>, pod: Option<&Pod>, next: &Pod) -> Result<(), WriteError> {
     let params = PostParams {

@@ -65,7 +65,8 @@ pub(crate) fn rollout(world: &ObservedCluster, rules: &Rules<'_>) -> Rollout {
     behind.sort_by_key(|name| (nodes.zone(name), *name));
     let founded = world.ring.placement().is_some();
     for name in &behind {
-        if !founded || (nodes.is_stuck(name) && nodes.may_try(name, &revisions)) {
+        let is_due = nodes.is_stuck(name) && !nodes.is_held(name);
+        if !founded || (is_due && nodes.may_try(name, &revisions)) {
             revisions.insert((*name).clone(), rules.wanted[*name].clone());
         }
     }
@@ -138,14 +139,20 @@ impl<'a> Nodes<'a> {
         pod.is_some_and(|pod| is_idle(pod) && problem(pod).is_some())
     }
 
+    /// Whether a pause keeps the node on its pod's revision, because it has served with that.
+    fn is_held(&self, name: &str) -> bool {
+        let served = self.view(name).and_then(NodeView::served_revision);
+        self.rules.paused && served == self.runs(name)
+    }
+
     /// Whether the wanted revision runs on another node, or has not been tried yet. A pod that no machine takes is not
-    /// a test of its revision.
+    /// a test of its revision, and a process that neither serves nor answers may hang, or be about to end.
     fn may_try(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let wanted = &self.rules.wanted[name];
         let others = || revisions.iter().filter(|(other, _)| *other != name);
         let runs = others().any(|(other, _)| {
-            let pod = self.pod(other);
-            pod.is_some_and(|pod| revision(pod) == Some(wanted.as_str()) && !is_idle(pod))
+            let answers = self.view(other).is_some_and(|view| view.report.is_some());
+            self.runs(other) == Some(wanted.as_str()) && (answers || self.serves(other))
         });
         let is_tried = others()
             .any(|(other, has)| has == wanted && !self.pod(other).is_some_and(is_unscheduled));

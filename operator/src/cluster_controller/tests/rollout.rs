@@ -543,3 +543,44 @@ async fn a_node_that_waits_for_the_copies_of_its_lost_disk_halts_no_rollout() {
     assert_eq!(lab.condition("Degraded").1, "NodeReplaced");
     assert_eq!(lab.condition("Stalled").0, "False");
 }
+
+#[tokio::test]
+async fn a_moment_in_which_all_pods_are_refused_breaks_no_second_node() {
+    let lab = Lab::halted().await;
+    let pods = lab.live_pods();
+    let well = pods.iter().find(|pod| image(pod) == "node:1").unwrap();
+    lab.api.remove("pods", &well.name_any());
+    lab.api.refuse("pods", 403);
+    let _ = lab.run().await;
+    lab.api.refuse_nothing();
+    lab.run().await.unwrap();
+    let well = lab.api.get("pods", &well.name_any()).unwrap();
+    assert_eq!(well["spec"]["containers"][0]["image"], "node:1");
+}
+
+#[tokio::test]
+async fn a_pod_that_waits_for_a_machine_follows_no_node_that_hangs() {
+    let lab = Lab::ready(3).await;
+    let first = lab.first_with_another_image().await;
+    let mut pod = lab.api.get("pods", &first).unwrap();
+    pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}]);
+    lab.api.put("pods", pod);
+    lab.every_node(|node| node.is_silent = node.name == first);
+    let other = lab.pods().into_iter().find(|it| *it != first).unwrap();
+    lab.unschedule(&other);
+    lab.run().await.unwrap();
+    let other = lab.api.get("kvnodes", &other).unwrap();
+    assert_eq!(other["spec"]["image"], "node:1");
+}
+
+#[tokio::test]
+async fn a_pod_that_waits_for_a_machine_while_paused_stays_as_it_is() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.rollout.paused = true);
+    lab.set_image("node:2");
+    lab.unschedule("orders-default-1");
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.images(), ["node:1"; 3]);
+}
