@@ -20,13 +20,13 @@ use super::rules::{Right, Rules};
 /// File with the document, as it was received.
 const FILE: &str = "access.bin";
 
-/// Why new rules were not installed. The previous ones stay in force.
+/// Why new rules were not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// The rules are invalid.
+    /// The rules are invalid. The previous ones stay in force.
     #[error(transparent)]
     Refused(#[from] FieldRefused),
-    /// The rules could not be written to disk.
+    /// The rules could not be written to disk. They are in force all the same.
     #[error("write {}: {error}", path.display())]
     File {
         /// Path of the file.
@@ -48,6 +48,8 @@ struct Inner {
     installing: Mutex<()>,
     /// Whether rules were received since this process started.
     was_told: AtomicBool,
+    /// Whether this process has written the rules in force to disk.
+    is_stored: AtomicBool,
     audit: Audit,
 }
 
@@ -65,6 +67,7 @@ impl AccessStore {
             rules: ArcSwapOption::new(rules.map(Arc::new)),
             installing: Mutex::new(()),
             was_told: AtomicBool::new(false),
+            is_stored: AtomicBool::new(false),
             audit: Audit::default(),
         }))
     }
@@ -93,14 +96,15 @@ impl AccessStore {
             .map(str::to_owned)
     }
 
-    /// Returns the name of the rules that were received since the start; empty: there are none. So a node is told again
-    /// after each start: an earlier program may have stored the rules without the parts that it did not know.
+    /// Returns the name of the rules in force if they were stored since the start; otherwise it is empty. So a node is told again
+    /// after a failed write, and after each start: an earlier program may have stored the rules without the parts that it did not know.
     pub fn issue(&self) -> String {
-        let rules = self.rules().filter(|_| self.was_told());
+        let rules = self.rules();
+        let rules = rules.filter(|_| self.0.is_stored.load(Ordering::SeqCst));
         rules.map_or_else(String::new, |rules| rules.issue().to_owned())
     }
 
-    /// Stores new rules on disk, then puts them in force. If they name no issuer of tokens, the former one stays: an
+    /// Puts new rules in force, then stores them on disk. If they name no issuer of tokens, the former one stays: an
     /// operator that can't read its keys at the moment still revokes users, and locks nobody out.
     pub async fn install(&self, mut document: pb::Access) -> Result<(), AccessError> {
         let _one_at_a_time = self.0.installing.lock().await;
@@ -108,12 +112,14 @@ impl AccessStore {
         document.token_issuer = document.token_issuer.or_else(former);
         let content = document.encode_to_vec();
         let rules = Rules::read(document)?;
+        self.0.is_stored.store(false, Ordering::SeqCst);
+        self.0.rules.store(Some(Arc::new(rules)));
+        self.0.was_told.store(true, Ordering::Relaxed);
         if let Some(path) = self.0.file.clone() {
             let written = write(path.clone(), content).await;
             written.map_err(|error| AccessError::File { path, error })?;
         }
-        self.0.rules.store(Some(Arc::new(rules)));
-        self.0.was_told.store(true, Ordering::Relaxed);
+        self.0.is_stored.store(true, Ordering::SeqCst);
         Ok(())
     }
 }
@@ -169,6 +175,33 @@ mod tests {
         assert_eq!((issue(), store.issue()), ("1".to_owned(), "1".to_owned()));
         std::fs::write(directory.path().join(FILE), b"\xff").unwrap();
         assert_eq!(issue(), "", "the operator hands it over again");
+    }
+
+    #[tokio::test]
+    async fn a_user_is_revoked_even_if_the_disk_takes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = AccessStore::open(directory.path());
+        let only = |name: &str| pb::Access {
+            issue: name.to_owned(),
+            users: vec![pb::User {
+                name: name.to_owned(),
+                passwords: vec![blake3::hash(b"secret").as_bytes().to_vec().into()],
+                ..pb::User::default()
+            }],
+            token_issuer: None,
+        };
+        let knows = |name: &str| {
+            let login = Login::new(name.to_owned(), b"secret");
+            store.rules().unwrap().judge(Some(&login), None, 0).is_ok()
+        };
+        store.install(only("former")).await.unwrap();
+        std::fs::remove_dir_all(directory.path()).unwrap();
+        store.install(only("next")).await.unwrap_err();
+        assert!(!knows("former") && knows("next"));
+        assert_eq!(store.issue(), "", "it is to be told again");
+        std::fs::create_dir(directory.path()).unwrap();
+        store.install(only("next")).await.unwrap();
+        assert_eq!(store.issue(), "next");
     }
 
     #[tokio::test]

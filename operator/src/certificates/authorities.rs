@@ -130,6 +130,11 @@ impl Authorities {
         (self.all.len() > 1).then_some(RUNGS * self.first + 1)
     }
 
+    /// Returns the highest step (rung) that there is with these authorities.
+    pub(crate) fn last_step(&self) -> u32 {
+        RUNGS * (self.first + u32::from(self.all.len() > 1))
+    }
+
     /// Whether the newest authority was made for another wish than this one, so that it is going to be replaced, too.
     pub(crate) fn is_overtaken(&self, wish: Option<&str>) -> bool {
         self.all.last().is_some_and(|last| last.is_unwanted(wish))

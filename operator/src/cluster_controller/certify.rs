@@ -14,9 +14,9 @@ use kube::api::Api;
 use kube::{Resource, ResourceExt};
 
 use crate::certificates::{Authorities, Issue, Place, next};
-use crate::cluster_controller::apply::{Created, create, described, post_params};
-use crate::cluster_controller::build::{NodeSource, certificate, has_certificates};
-use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::apply::{Created, create, described, next_pod, post_params, seats};
+use crate::cluster_controller::build::{NodeSource, Revision, certificate, has_certificates};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster, belongs};
 use crate::cluster_controller::encryption_progress::{
     goes_by, of_authority, of_clients, of_stages, presumably_goes_by, refused,
 };
@@ -143,8 +143,9 @@ pub(crate) async fn certify<N>(
         Encryption::Optional => 2,
         Encryption::Required => 3,
     };
-    let presumed = stages(world, presumably_goes_by);
-    let stages = stages(world, goes_by);
+    let plain = come_back_plain(cluster, world, context);
+    let presumed = stages(world, &plain, presumably_goes_by);
+    let stages = stages(world, &plain, goes_by);
     let places: Vec<Place> = stages.values().copied().collect();
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
@@ -158,6 +159,8 @@ pub(crate) async fn certify<N>(
     let rungs = rungs(&world.nodes, &kept.authorities);
     let now = (context.now)();
     let rung = next(&rungs, wanted_rung(cluster, &kept.authorities, now));
+    // Whatever a node reports, none is given a step that would make the authorities look outdated.
+    let rung = rung.min(kept.authorities.last_step());
     let clients = match cluster.tls.clients {
         ClientEncryption::Disabled | ClientEncryption::Optional => Clients::Accept,
         ClientEncryption::Required => Clients::Require,
@@ -212,7 +215,18 @@ fn last_issue(view: &NodeView) -> Option<Issue> {
     issues.max_by_key(|issue| issue.at)
 }
 
-/// Returns the authorities. Makes them if there are none, and replaces them as far as all nodes have followed.
+/// Whether nodes were given certificates of an authority that has replaced these, as when an old Secret is restored.
+fn are_outdated(world: &ObservedCluster, authorities: &Authorities, wish: Option<&str>) -> bool {
+    let given = || world.nodes.values().filter_map(NodeView::issue);
+    let own = given().filter(|issue| issue.lineage == authorities.lineage());
+    match own.map(|issue| Authorities::signer(issue.rung)).max() {
+        Some(signer) => signer > Authorities::signer(authorities.last_step()),
+        None => given().next().is_some() && authorities.is_overtaken(wish),
+    }
+}
+
+/// Returns the authorities. Makes them if there are none or only outdated ones, and replaces them as far as all nodes
+/// have followed.
 async fn authorities<N>(
     cluster: &ValidCluster,
     world: &mut ObservedCluster,
@@ -220,7 +234,7 @@ async fn authorities<N>(
     events: &mut Vec<(Reason, String)>,
 ) -> Result<Kept, WriteError> {
     let (safe, client, uid) = (&context.safe, &context.client, &cluster.uid);
-    let kept = match std::mem::take(&mut world.authorities) {
+    let mut stored = match std::mem::take(&mut world.authorities) {
         AuthoritiesView::Unasked => safe.read(client, uid).await?,
         AuthoritiesView::Read(kept) => kept,
         AuthoritiesView::Failed(error) => return Err(error),
@@ -230,7 +244,7 @@ async fn authorities<N>(
         object: format!("Secret {}", names::authorities_secret(uid)),
         message: error.to_string(),
     };
-    let Some(kept) = kept else {
+    let Some(kept) = stored.take_if(|it| !are_outdated(world, &it.authorities, wish)) else {
         let [first, second, ..] = (context.random)();
         let lineage = format!("{:x}{first:02x}{second:02x}", now.as_second());
         let first = Authorities::found(lineage, wish, now).map_err(failed)?;
@@ -239,7 +253,10 @@ async fn authorities<N>(
             let event = (Reason::AuthorityReplaced, text.to_owned());
             events.push(event);
         }
-        return safe.create(client, uid, &first).await;
+        return match stored {
+            Some(outdated) => safe.replace(client, uid, (&outdated, &first)).await,
+            None => safe.create(client, uid, &first).await,
+        };
     };
     let present = &kept.authorities;
     let target = wanted_rung(cluster, present, now);
@@ -258,20 +275,42 @@ async fn authorities<N>(
     }
 }
 
-/// Returns how far each node is on the way from plain to encrypted connections: 0 without a certificate, then one step
-/// for each stage. `uses` says which terms a node uses.
-fn stages(
+/// Returns the names of the nodes whose pod is gone or has ended, and whose next pod has no certificate.
+fn come_back_plain<N>(
+    cluster: &ValidCluster,
     world: &ObservedCluster,
+    context: &Context<N>,
+) -> Vec<String> {
+    let maps = &context.cache.config_maps;
+    let maps = maps.state_filter(|map| belongs(map, &cluster.name, &cluster.namespace));
+    let all = seats(cluster, world).into_iter();
+    let plain = all.filter_map(|(name, seat)| {
+        let view = world.nodes.get(&name);
+        let view = view.filter(|view| view.pod.as_deref().is_none_or(is_over))?;
+        let id = view.node.as_deref()?.spec.revision.as_deref()?;
+        let mut revisions = maps.iter().filter_map(|map| Revision::read(map));
+        let revision = revisions.find(|it| it.id == id)?;
+        let pod = next_pod(cluster, (name.as_str(), &seat), view, &revision)?;
+        (!has_certificates(&pod)).then_some(name)
+    });
+    plain.collect()
+}
+
+/// Returns how far each node is on the way from plain to encrypted connections: 0 without a certificate, then one step
+/// for each stage. `uses` says which terms a node uses. Of the nodes without a pod, only those in `plain` count.
+fn stages<'a>(
+    world: &'a ObservedCluster,
+    plain: &[String],
     uses: fn(&NodeView) -> Option<Issue>,
-) -> BTreeMap<&String, Place> {
+) -> BTreeMap<&'a String, Place> {
     let rung = |issue: Issue| match issue.stage {
         Stage::Accept => 1,
         Stage::Speak => 2,
         Stage::Require => 3,
     };
-    let pods = world.nodes.iter().filter(|(_, view)| {
+    let pods = world.nodes.iter().filter(|(name, view)| {
         let pod = view.pod.as_deref();
-        pod.is_some_and(|pod| !is_over(pod))
+        pod.is_some_and(|pod| !is_over(pod)) || plain.contains(name)
     });
     let place = |view: &NodeView| {
         if !view.is_certified() {

@@ -363,3 +363,58 @@ async fn certificates_also_do_for_pods_that_still_name_sites() {
         .filter(|it| it["data"]["sites.crt"].is_string());
     assert_eq!(whole.count(), 3);
 }
+
+#[tokio::test]
+async fn a_restored_secret_brings_no_replaced_authority_back() {
+    for was_lost in [false, true] {
+        let lab = Lab::new(3);
+        lab.encrypt(Encryption::Required, None);
+        lab.run_until("Ready").await;
+        let published = || {
+            let map = lab.api.get("configmaps", "orders-authority").unwrap();
+            map["data"]["ca.crt"].as_str().unwrap().to_owned()
+        };
+        let name = names::authorities_secret(&lab.cluster().uid().unwrap());
+        let (backup, leaked) = (lab.api.get("secrets", &name).unwrap(), published());
+        lab.encrypt(Encryption::Required, Some("another"));
+        if was_lost {
+            lab.api.remove("secrets", &name);
+        }
+        pass(60);
+        for _ in 0..6 {
+            lab.run().await.unwrap();
+        }
+        assert!(!published().contains(&leaked));
+        lab.api.put("secrets", backup);
+        lab.api.take_events();
+        pass(60);
+        for _ in 0..3 {
+            lab.run().await.unwrap();
+            assert!(!published().contains(&leaked), "lost: {was_lost}");
+        }
+        let told = lab.api.take_events();
+        let replaced = told.iter().filter(|it| it.starts_with("AuthorityReplaced"));
+        assert_eq!(replaced.count(), 1, "{told:?}");
+        assert_eq!(lab.condition("Encrypted").1, "ConnectionsEncrypted");
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_will_come_back_without_a_certificate_is_waited_for() {
+    let lab = Lab::ready(3).await;
+    lab.encrypt(Encryption::Required, None);
+    while lab.issues().iter().flatten().count() < 2 {
+        lab.run().await.unwrap();
+    }
+    lab.edit(|cluster| cluster.spec.rollout.paused = true);
+    lab.run().await.unwrap();
+    let pods: Vec<Pod> = lab.api.all("pods");
+    let plain = pods.iter().find(|pod| lab.papers(pod) == Ok(None));
+    lab.api.remove("pods", &plain.unwrap().name_any());
+    lab.run().await.unwrap();
+    let issues = lab.issues().into_iter().flatten();
+    let stages: Vec<Stage> = issues.map(|issue| issue.stage).collect();
+    assert_eq!(stages, [Stage::Accept; 2]);
+    lab.edit(|cluster| cluster.spec.rollout.paused = false);
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+}
