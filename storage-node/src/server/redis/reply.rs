@@ -82,6 +82,23 @@ impl Reply {
         Self::Bytes(Bytes::from_static(text.as_bytes()))
     }
 
+    /// Returns about how many bytes of memory the answer takes.
+    pub(super) fn weight(&self) -> usize {
+        let content: usize = match self {
+            Self::Status(_) | Self::Integer(_) | Self::Float(_) | Self::Null | Self::NullList => 0,
+            Self::Word(text) | Self::Error(text) | Self::Text(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
+            Self::List(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
+                items.iter().map(Self::weight).sum()
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) => pairs
+                .iter()
+                .map(|(one, other)| one.weight() + other.weight())
+                .sum(),
+        };
+        size_of::<Self>() + content
+    }
+
     /// Whether the answer is about subscriptions.
     pub(super) fn is_push(&self) -> bool {
         match self {

@@ -139,3 +139,19 @@ async fn a_collection_that_is_watched_and_read_counts_once() {
         assert!(answer.ends_with("v v]"), "{answer:.200}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_scripts_make_up_takes_memory_of_answers() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    let script = "eval_ro return(('x'):rep(8e6)) 1 a";
+    redis.talk(&[("multi", "OK"), ("set a 1", "QUEUED")]).await;
+    redis.talk(&[(script, "QUEUED"); 9]).await;
+    let answer = redis.ask("exec").await;
+    assert!(answer.starts_with("!TRYAGAIN "), "{answer:.200}");
+    assert_eq!(redis.ask("get a").await, "nil");
+    assert_eq!(redis.ask(script).await.len(), 8_000_000);
+}

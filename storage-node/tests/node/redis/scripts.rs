@@ -434,3 +434,16 @@ async fn an_expression_as_deep_as_a_script_is_long_leaves_the_node_alive() {
     assert!(answer == "0" || answer.contains("ERR"), "{answer}");
     assert_eq!(redis.ask("ping").await, "PONG");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_a_transaction_share_their_time() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis.ask("multi").await;
+    for script in ["while true do end", "return redis.call('set', KEYS[1], 1)"] {
+        assert_eq!(eval(&mut redis, script, &["k"], &[]).await, "QUEUED");
+    }
+    let answer = redis.ask("exec").await;
+    assert_eq!(answer.matches("took too long").count(), 2, "{answer}");
+    assert_eq!(redis.ask("exists k").await, "0");
+}

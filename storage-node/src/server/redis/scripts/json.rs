@@ -1,6 +1,9 @@
-//! JSON texts of Lua values, as the library `cjson` of Redis writes them.
+//! JSON texts of Lua values, as the library `cjson` of Redis reads and writes them.
 
-use mlua::Value;
+use std::fmt;
+
+use mlua::{Lua, Value};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use crate::server::redis::numbers::write_float;
 
@@ -12,6 +15,75 @@ const DEEPEST: usize = 128;
 
 /// Tables up to this length may be as sparse as they like.
 const SHORT: usize = 10;
+
+/// Returns the value of a JSON text.
+pub(super) fn decode(lua: &Lua, text: &[u8]) -> serde_json::Result<Value> {
+    let mut text = serde_json::Deserializer::from_slice(text);
+    let value = InLua(lua).deserialize(&mut text)?;
+    text.end()?;
+    Ok(value)
+}
+
+/// Builds values in a script's memory, which is limited. A tree outside of it could take 100 times as much as its text.
+#[derive(Clone, Copy)]
+struct InLua<'lua>(&'lua Lua);
+
+impl<'de> DeserializeSeed<'de> for InLua<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, text: D) -> Result<Value, D::Error> {
+        text.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for InLua<'_> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        Ok(Value::NULL)
+    }
+
+    fn visit_bool<E: Error>(self, is_so: bool) -> Result<Value, E> {
+        Ok(Value::Boolean(is_so))
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::Number(number))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
+        let text = self.0.create_string(text).map_err(E::custom)?;
+        Ok(Value::String(text))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let table = self.0.create_table().map_err(A::Error::custom)?;
+        while let Some(item) = items.next_element_seed(self)? {
+            table.raw_push(item).map_err(A::Error::custom)?;
+        }
+        Ok(Value::Table(table))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Value, A::Error> {
+        let table = self.0.create_table().map_err(A::Error::custom)?;
+        while let Some((name, item)) = pairs.next_entry_seed(self, self)? {
+            table.raw_set(name, item).map_err(A::Error::custom)?;
+        }
+        Ok(Value::Table(table))
+    }
+}
 
 /// Returns a value as JSON. Bytes that are no UTF-8 stay as they are. `is_over` says when to give up.
 pub(super) fn encode(value: &Value, is_over: &dyn Fn() -> bool) -> Result<Vec<u8>, String> {
@@ -147,8 +219,6 @@ fn write_table(
 
 #[cfg(test)]
 mod tests {
-    use mlua::Lua;
-
     use super::*;
 
     #[test]

@@ -1,6 +1,6 @@
 //! The Lua interpreter that runs clients' scripts. A script can do nothing but compute, and send commands.
 //!
-//! The interpreter is Luau, made for programs of strangers: a run can be interrupted anywhere, even in a pattern match.
+//! The interpreter is Luau, made for programs of strangers: a run can be interrupted at each call and in each loop.
 //! Each run has an interpreter of its own, so scripts can't leave anything behind. A run blocks its thread until the
 //! script ends, or until its caller says that it is over.
 
@@ -8,11 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::serde::SerializeOptions;
-use mlua::{
-    Error, Function, Lua, LuaOptions, LuaSerdeExt as _, LuaString, StdLib, Table, Value, Variadic,
-    VmState,
-};
+use mlua::{Error, Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic, VmState};
 
 use super::json;
 use super::name_of;
@@ -58,12 +54,15 @@ pub(super) fn run(
 ) -> Reply {
     let given_up = is_over.clone();
     match try_run(script, ask, is_over) {
-        _ if given_up() => {
-            Reply::Error("ERR the script took too long; nothing was changed".to_owned())
-        }
+        _ if given_up() => took_too_long(),
         Ok(reply) => reply,
         Err(error) => Reply::Error(format!("ERR {}", first_line(&error))),
     }
+}
+
+/// Returns the answer of a script whose time is over.
+pub(super) fn took_too_long() -> Reply {
+    error("the script took too long; nothing was changed")
 }
 
 /// Returns an error without the places in the interpreter where it came from.
@@ -114,9 +113,7 @@ fn try_run(
         if text.len() > json::LONGEST {
             return Err(Error::runtime("the JSON text is too long"));
         }
-        let value = serde_json::from_slice::<serde_json::Value>(&text);
-        let value = value.map_err(|error| Error::runtime(error.to_string()))?;
-        lua.to_value_with(&value, SerializeOptions::new().set_array_metatable(false))
+        json::decode(lua, &text).map_err(Error::runtime)
     })?;
     let body = lua.load(&script.text[..]).set_name("@user_script");
     let body = body.set_mode(ChunkMode::Text).into_function();
@@ -317,6 +314,23 @@ mod tests {
     }
 
     #[test]
+    fn functions_of_the_libraries_do_not_go_on_for_hours() {
+        for (text, part) in [
+            ("table.sort(table.create(999, 'a'))", "took too long"),
+            ("table.sort(table.create(999, 1), select)", "took too long"),
+            ("table.move({}, 1, 1e6, 3)", "attempt to call a nil"),
+            ("local s = ('a'):rep(1e5) s:match(s)", "to search"),
+            ("local s = ('a'):rep(1e5) s:gmatch(s)", "to search"),
+            ("local s = ('a'):rep(1e5) s:gsub(s, '')", "to search"),
+        ] {
+            let answer = format!("{:?}", answer(text));
+            assert!(answer.contains(part), "{text}: {answer}");
+        }
+        let sorted = answer("local t = {2, 3, 1} table.sort(t) return table.concat(t)");
+        assert_eq!(sorted, Reply::word("123"));
+    }
+
+    #[test]
     fn a_script_gets_at_nothing_and_ends() {
         for (text, part) in [
             ("x = 1", "create global variable 'x'"),
@@ -379,6 +393,11 @@ mod tests {
                 "too long to search",
             ),
             ("return cjson.decode('x')", "expected value"),
+            (
+                // The memory is used up before the mistake at the end is seen.
+                r#"return cjson.decode('[' .. ('{"":0},'):rep(59e4) .. 'x')"#,
+                "not enough memory",
+            ),
             ("return redis.call({})", "must be strings or integers"),
             ("return redis.call()", "at least one argument"),
         ] {

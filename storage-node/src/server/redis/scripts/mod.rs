@@ -18,7 +18,7 @@ use annulus_ring::slot_of;
 use bytes::Bytes;
 use parking_lot::Mutex as Lock;
 use sha1::{Digest as _, Sha1};
-use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use self::lua::Script;
@@ -53,11 +53,14 @@ const LONGEST_RUN: Duration = Duration::from_secs(5);
 /// would make each other run again.
 const TURNS: usize = 64;
 
+/// One of [`MOST_RUNNING`] places. A script's thread holds it, too, because that may outlast its command.
+type Place = Arc<OwnedSemaphorePermit>;
+
 /// The scripts of a Redis port.
 pub(super) struct Scripts {
     known: Lock<Known>,
     turns: Vec<Mutex<()>>,
-    running: Semaphore,
+    running: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -89,7 +92,7 @@ impl Default for Scripts {
         Self {
             known: Lock::default(),
             turns: (0..TURNS).map(|_| Mutex::default()).collect(),
-            running: Semaphore::new(MOST_RUNNING),
+            running: Arc::new(Semaphore::new(MOST_RUNNING)),
         }
     }
 }
@@ -147,9 +150,9 @@ impl Scripts {
     }
 
     /// Waits until this node may run one more script.
-    async fn place(&self, until: Instant) -> Result<SemaphorePermit<'_>, Failure> {
-        let place = timeout_at(until, self.running.acquire()).await;
-        let place = place.ok().and_then(Result::ok);
+    async fn place(&self, until: Instant) -> Result<Place, Failure> {
+        let place = timeout_at(until, self.running.clone().acquire_owned()).await;
+        let place = place.ok().and_then(Result::ok).map(Arc::new);
         place.ok_or(Failure::known(
             "TRYAGAIN this node runs as many scripts as it can",
         ))
@@ -220,9 +223,10 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
     let ends_at = door.clock.now() + LONGEST_RUN;
     if let Some(draft) = call.store.draft() {
         // The transaction writes the script's changes, too.
+        let ends_at = *draft.scripts_end.get_or_init(|| ends_at);
         let before = draft.state().await;
-        let _place = door.scripts.place(until).await?;
-        let reply = attempt(call, script, draft, ends_at).await?;
+        let place = door.scripts.place(until).await?;
+        let reply = attempt(call, script, draft, (place, ends_at)).await?;
         if matches!(reply, Reply::Error(_)) {
             draft.go_back(before).await;
         }
@@ -230,11 +234,11 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
     }
     let first = keys.first().and_then(|key| Key::new(key.clone()).ok());
     let _turn = door.scripts.turn(first.as_ref(), until).await?;
-    let _place = door.scripts.place(until).await?;
+    let place = door.scripts.place(until).await?;
     let until = call.store.patience();
     loop {
         let draft = Arc::new(Draft::default());
-        let reply = attempt(call, script.clone(), &draft, ends_at).await?;
+        let reply = attempt(call, script.clone(), &draft, (place.clone(), ends_at)).await?;
         if matches!(reply, Reply::Error(_)) {
             // It changes nothing, but may have failed because of others' changes.
             draft.undo().await;
@@ -250,7 +254,12 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
 type Asked = (Vec<Bytes>, oneshot::Sender<Reply>);
 
 /// Runs a script once. It changes nothing but the draft.
-async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Instant) -> Answered {
+async fn attempt(
+    call: &Call,
+    script: Script,
+    draft: &Arc<Draft>,
+    (place, ends_at): (Place, Instant),
+) -> Answered {
     let (sender, mut line) = mpsc::unbounded_channel::<Asked>();
     let (clock, is_left) = (
         call.store.door.clock.clone(),
@@ -258,6 +267,7 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
     );
     let (left, only_reads) = (is_left.clone(), script.only_reads);
     let running = on_own_thread(move || {
+        let _place = place;
         let is_over = move || left.load(Ordering::Relaxed) || clock.now() >= ends_at;
         let ask = move |words| {
             let (reply, answered) = oneshot::channel();
@@ -269,7 +279,7 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
     })?;
     let _ends = EndsWith(is_left);
     let mut first = None;
-    while let Some((words, reply)) = line.recv().await {
+    while let Ok(Some((words, reply))) = timeout_at(ends_at, line.recv()).await {
         if call.store.door.clock.now() >= ends_at {
             break; // the script is told so
         }
@@ -283,7 +293,12 @@ async fn attempt(call: &Call, script: Script, draft: &Arc<Draft>, ends_at: Insta
         call.store.drop_rooms();
     }
     drop(line); // a script that still asks is told that it has ended
-    running.await.map_err(|error| Failure::new(&error))
+    let Ok(reply) = timeout_at(ends_at, running).await else {
+        return Ok(lua::took_too_long());
+    };
+    let reply = reply.map_err(|error| Failure::new(&error))?;
+    call.store.reserve(reply.weight())?;
+    Ok(reply)
 }
 
 /// Runs a script on a new thread with a large stack. Returns where its answer arrives.

@@ -9,7 +9,7 @@ local function ask(...)
 end
 
 -- These searches can't be interrupted, and may compare the whole pattern at each place of the text.
-for _, name in ipairs({'find', 'split'}) do
+for _, name in ipairs({'find', 'gmatch', 'gsub', 'match', 'split'}) do
   local search = string[name]
   string[name] = function(text, pattern, ...)
     if type(text) == 'string' and type(pattern) == 'string' and #text * #pattern > 2 ^ 32 then
@@ -18,6 +18,16 @@ for _, name in ipairs({'find', 'split'}) do
     return search(text, pattern, ...)
   end
 end
+
+-- Sorting can be interrupted only in a comparison that is written in Lua.
+local sort = table.sort
+function table.sort(items, isLess)
+  sort(items, function(one, other)
+    if isLess then return isLess(one, other) end
+    return one < other
+  end)
+end
+table.move = nil -- it can't be interrupted, and Lua 5.1 does not have it
 
 redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,

@@ -3,14 +3,15 @@
 //! they had read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::{iter, mem};
 
 use annulus_proto::model::Key;
 use annulus_replica::types::{Content, Counted, Head, Refusal, id_of, member_named};
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::held::as_counted;
 use super::key_draft::{KeyDraft, Known};
@@ -25,12 +26,15 @@ pub(in crate::server::redis) struct Draft {
     state: Mutex<State>,
     /// Whether its reads ask all owners; not any more once one of them was silent.
     pub(super) sees_all: Arc<AtomicBool>,
+    /// End of the time that all scripts of a transaction share; the first one sets it.
+    pub(in crate::server::redis) scripts_end: OnceLock<Instant>,
 }
 
 impl Default for Draft {
     fn default() -> Self {
         Self {
             state: Mutex::default(),
+            scripts_end: OnceLock::new(),
             sees_all: Arc::new(AtomicBool::new(true)),
         }
     }
