@@ -125,12 +125,17 @@ pub struct Counted {
     pub members_version: u64,
 }
 
+/// Bytes that a member counts for beside its name and value, so that limits on bytes limit the number of tiny ones.
+const MEMBER_BYTES: usize = 32;
+
 impl ValuePage {
-    /// Returns the size of the names and values in the page, in bytes.
+    /// Returns the size of the page in an answer, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.content {
             Content::One(scalar) => scalar.len(),
-            Content::Members { members, .. } => members.iter().map(Member::bytes).sum(),
+            Content::Members { members, .. } => {
+                members.iter().map(|it| MEMBER_BYTES + it.bytes()).sum()
+            }
         }
     }
 }

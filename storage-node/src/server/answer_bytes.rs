@@ -77,6 +77,14 @@ impl AnswerBytes {
         })
     }
 
+    /// Reserves memory for an answer that can't be refused, or else all that large answers may still take.
+    pub(crate) fn take_up_to(&self, bytes: usize) -> Option<AnswerRoom> {
+        self.try_take(bytes).or_else(|| {
+            let free = self.free.available_permits();
+            self.try_take(bytes.min(free.saturating_sub(self.limit / LEFT_TO_SMALL)))
+        })
+    }
+
     /// Reserves memory; `None` if there is too little. That counts as no refusal: the caller has another way.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<AnswerRoom> {
         let wanted = u32::try_from(bytes).unwrap_or(u32::MAX);

@@ -359,3 +359,84 @@ async fn strangers_leave_only_so_many_answers_untaken_and_keep_no_probe_out() {
     }
     assert_eq!(streams.len(), 64);
 }
+
+/// A short update can have a long answer: the values that its steps came upon.
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_whose_answers_are_not_taken_hold_only_so_many_bytes() {
+    let ring = with_a_large_value().await;
+    let set = json!({"string": {"set": "x".repeat(1 << 20)}}).to_string();
+    assert_eq!(ring.send(0, "POST", "/v1/types/x", set).await.status, 200);
+    let look = pb::Step {
+        key: "x".into(),
+        change: Some(pb::step::Change::Look(pb::LookAtKey::default())),
+        ..Default::default()
+    };
+    let request = pb::UpdateRequest {
+        steps: vec![look; 8],
+        ..Default::default()
+    };
+    let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
+    let message = [&[0][..], &length, &request.encode_to_vec()].concat();
+    let address = ring.addresses(0).grpc;
+    let url = format!("http://{address}/annulus.kv.v1.Types/Update");
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build_http::<Body>();
+    let mut untaken = Vec::new();
+    let refused = loop {
+        let call = http::Request::post(&url).header("content-type", "application/grpc");
+        let call = call.body(Body::from(message.clone())).unwrap();
+        let answer = client.request(call).await.unwrap();
+        if let Some(status) = tonic::Status::from_header_map(answer.headers()) {
+            break annulus_proto::read_status(&status);
+        }
+        untaken.push(answer);
+        assert!(untaken.len() <= 8, "no end");
+    };
+    assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
+    assert_eq!(refused.outcome, Outcome::Rejected);
+    let pop = json!({"list": {"pop_left": 1}}).to_string();
+    assert_eq!(ring.send(0, "POST", "/v1/types/l", pop).await.status, 429);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_has_popped_is_answered_and_holds_the_room_that_is_left() {
+    use pb::step::Change;
+    let ring = with_a_large_value().await;
+    let set = json!({"string": {"set": "x".repeat(1 << 20)}}).to_string();
+    assert_eq!(ring.send(0, "POST", "/v1/types/x", set).await.status, 200);
+    let step = |key: &'static str, change| pb::Step {
+        key: key.into(),
+        change: Some(change),
+        ..Default::default()
+    };
+    let looks = |count| vec![step("x", Change::Look(pb::LookAtKey::default())); count];
+    let (left, values) = (true, vec!["job".into()]);
+    let push = step("{x}l", Change::Push(pb::PushElements { left, values }));
+    let pop = step("{x}l", Change::Pop(pb::PopElements { left, most: 1 }));
+    let address = ring.addresses(0).grpc;
+    let url = format!("http://{address}/annulus.kv.v1.Types/Update");
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build_http::<Body>();
+    let mut untaken = Vec::new();
+    for steps in [vec![push], looks(32), [vec![pop], looks(20)].concat()] {
+        let request = pb::UpdateRequest {
+            steps,
+            ..Default::default()
+        };
+        let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
+        let message = [&[0][..], &length, &request.encode_to_vec()].concat();
+        let call = http::Request::post(&url).header("content-type", "application/grpc");
+        let call = call.body(Body::from(message)).unwrap();
+        let answer = client.request(call).await.unwrap();
+        let refused = tonic::Status::from_header_map(answer.headers());
+        assert!(refused.is_none(), "{refused:?}");
+        untaken.push(answer);
+    }
+    let pop = json!({"list": {"pop_left": 1}}).to_string();
+    assert_eq!(ring.send(0, "POST", "/v1/types/l", pop).await.status, 429);
+    drop(untaken);
+}

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::Seen;
-use annulus_proto::model::{Consistency, ErrorCode, Key, RequestError};
+use annulus_proto::model::{Consistency, ErrorCode, Key, Outcome, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::types::{
-    CountMembers, Counted, Expiry, MOST_MEMBERS, Member, MembersFound, ReadMembers, ReadValue,
-    Refusal, Update, Updated, ValuePage,
+    Change, CountMembers, Counted, Expiry, MOST_MEMBERS, Member, MembersFound, ReadMembers,
+    ReadValue, Refusal, Update, Updated, ValuePage,
 };
 use tokio::time::Instant;
 
@@ -24,6 +24,12 @@ const USUAL_PAGE: usize = 1_000;
 
 /// Most members in a page.
 const LARGEST_PAGE: usize = 10_000;
+
+/// Room that must be free before elements are taken off a list, in bytes: about the most that one request takes.
+const POPPED_BYTES: usize = 8 << 20;
+
+/// Most bytes of former values that the answer to an update may hold without room.
+const NEGLIGIBLE_BYTES: usize = 16 << 10;
 
 /// Returns the number of members in a page for the limit `asked`; 0 means that the request sets none.
 pub(crate) fn page_limit(asked: u32) -> usize {
@@ -83,6 +89,48 @@ impl ClientEdge {
         };
         self.observe(&admitted, Operation::Update, keyspace, level, outcome);
         updated
+    }
+
+    /// Updates a typed value as [`Self::update`] does. The returned room must be kept until the client has the answer.
+    /// `tells_former`: beside popped elements, the answer holds the values that other steps came upon.
+    ///
+    /// Popped elements are nowhere else. So pops are refused beforehand while there is no room, and not afterwards.
+    pub(crate) async fn update_with_room(
+        &self,
+        admitted: Admitted,
+        keyspace: &Keyspace,
+        update: Update,
+        tells_former: bool,
+    ) -> Result<(Updated, Option<AnswerRoom>), RequestError> {
+        let changes = update.steps.iter().map(|step| &step.change);
+        let pops: Vec<_> = changes.map(|it| matches!(it, Change::Pop { .. })).collect();
+        if pops.contains(&true) {
+            self.room(POPPED_BYTES)?;
+        }
+        let outcome = if update.only_looks() {
+            Outcome::Rejected
+        } else {
+            Outcome::Unknown
+        };
+        let updated = self.update(admitted, keyspace, update).await?;
+        let Updated::Done(answers) = &updated else {
+            return Ok((updated, None));
+        };
+        let (mut popped, mut former, mut has_popped) = (0, 0, false);
+        for (answer, is_pop) in answers.iter().zip(pops) {
+            if is_pop {
+                popped += answer.bytes();
+                has_popped |= !answer.members.is_empty();
+            } else if tells_former {
+                former += answer.bytes();
+            }
+        }
+        if has_popped || former <= NEGLIGIBLE_BYTES {
+            return Ok((updated, self.0.answer_bytes.take_up_to(popped + former)));
+        }
+        let room = self.room(popped + former);
+        let room = room.map_err(|error| RequestError { outcome, ..error })?;
+        Ok((updated, Some(room)))
     }
 
     /// Reads a string or number, or a page of members. The returned room must be kept until the client has the answer.

@@ -45,9 +45,7 @@ impl Types for TypesService {
     ) -> Result<Response<pb::UpdateResponse>, Status> {
         let timeout = timeout(call.metadata()).map_err(refused)?;
         let answer = update(&self.edge(&call), call.into_inner(), timeout).await;
-        answer
-            .map(Response::new)
-            .map_err(|error| write_status(&error))
+        answer.map(held).map_err(|error| write_status(&error))
     }
 
     async fn read(
@@ -56,13 +54,17 @@ impl Types for TypesService {
     ) -> Result<Response<pb::ReadResponse>, Status> {
         let timeout = timeout(call.metadata()).map_err(refused)?;
         let answer = read(&self.edge(&call), call.into_inner(), timeout).await;
-        let (answer, room) = answer.map_err(|error| write_status(&error))?;
-        let mut response = Response::new(answer);
-        if let Some(room) = room {
-            response.extensions_mut().insert(room);
-        }
-        Ok(response)
+        answer.map(held).map_err(|error| write_status(&error))
     }
+}
+
+/// Attaches the reserved memory to an answer, until the client has it.
+fn held<T>((answer, room): (T, Option<AnswerRoom>)) -> Response<T> {
+    let mut response = Response::new(answer);
+    if let Some(room) = room {
+        response.extensions_mut().insert(room);
+    }
+    response
 }
 
 fn refused(refused: FieldRefused) -> Status {
@@ -73,14 +75,16 @@ async fn update(
     edge: &ClientEdge,
     message: pb::UpdateRequest,
     timeout: Option<Duration>,
-) -> Result<pb::UpdateResponse, RequestError> {
+) -> Result<(pb::UpdateResponse, Option<AnswerRoom>), RequestError> {
     let admitted = edge.admit()?;
     let deadline = edge.deadline(&admitted, timeout);
     let keyspace = read_keyspace(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let update = read_update(keyspace.name.clone(), message, deadline)?;
-    match edge.update(admitted, &keyspace, update).await? {
-        Updated::Done(answers) => Ok(write_answers(&answers)),
+    let updating = edge.update_with_room(admitted, &keyspace, update, true);
+    let (updated, room) = updating.await?;
+    match updated {
+        Updated::Done(answers) => Ok((write_answers(&answers), room)),
         Updated::Refused { step, why } => Err(update_refused(step, why)),
     }
 }

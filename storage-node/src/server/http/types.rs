@@ -28,6 +28,7 @@ use super::error::{HttpError, unknown_method};
 use super::json::JsonLine;
 use super::path::Target;
 use super::{body, held, query};
+use crate::server::answer_bytes::AnswerRoom;
 use crate::server::client_edge::{
     Admitted, ClientEdge, not_found, page_limit, update_refused, usual_expiry,
 };
@@ -81,7 +82,7 @@ impl Call {
         })
     }
 
-    async fn update(self, steps: Vec<Step>) -> Result<Updated, RequestError> {
+    async fn update(self, steps: Vec<Step>) -> Result<(Updated, Option<AnswerRoom>), RequestError> {
         let update = Update {
             keyspace: self.keyspace.name.clone(),
             steps,
@@ -90,7 +91,7 @@ impl Call {
             deadline: self.edge.deadline(&self.admitted, self.parameters.timeout),
         };
         self.edge
-            .update(self.admitted, &self.keyspace, update)
+            .update_with_room(self.admitted, &self.keyspace, update, false)
             .await
     }
 }
@@ -130,10 +131,11 @@ async fn change(
     let body = body::read(content, limit, deadline).await?;
     let asked = change::parse(&call.key, &body, usual_expiry(&call.keyspace))?;
     let wanted = asked.wanted;
-    match call.update(asked.steps).await? {
+    let (updated, room) = call.update(asked.steps).await?;
+    match updated {
         Updated::Done(answers) => {
             let body = shown::changed(asked.kind, &wanted, &answers);
-            Ok(JsonLine(body).into_response())
+            Ok(room.into_iter().fold(JsonLine(body).into_response(), held))
         }
         Updated::Refused { why, .. } => Err(update_refused(0, why)),
     }
@@ -151,7 +153,7 @@ async fn delete(
         .body_deadline(&call.admitted, call.parameters.timeout);
     body::refuse_any(content, deadline).await?;
     let step = Step::delete(call.key.clone());
-    match call.update(vec![step]).await? {
+    match call.update(vec![step]).await?.0 {
         Updated::Done(_) => Ok(StatusCode::NO_CONTENT.into_response()),
         Updated::Refused { why, .. } => Err(update_refused(0, why)),
     }

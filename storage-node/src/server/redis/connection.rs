@@ -440,8 +440,15 @@ impl Talk {
     }
 
     fn answer_at_once(&mut self, answered: Answered) {
-        let reply = answered.unwrap_or_else(Reply::from);
-        let rooms = Vec::new();
+        let (mut reply, mut rooms) = (answered.unwrap_or_else(Reply::from), Vec::new());
+        let bytes = reply.weight();
+        // Subscriptions have changed by now, so their answers can't be refused. They repeat what the client has sent.
+        if bytes > UNTAKEN_BYTES && !reply.is_push() {
+            match self.session.edge.room(bytes) {
+                Ok(room) => rooms.push(room),
+                Err(error) => reply = Failure::from(error).into(),
+            }
+        }
         self.answers.push_back(Some(Answer { reply, rooms }));
         self.write_answers();
     }

@@ -13,6 +13,9 @@ use super::session::Session;
 use super::table::{self, Command};
 use super::{Door, VERSION};
 
+/// Most commands that a client may ask about at once. A description takes far more memory than a name.
+const MOST_NAMES: usize = 1_000;
+
 /// `INFO [section ...]`: only the fields that clients depend on. Statistics are in the node's metrics.
 pub(super) fn info(session: &mut Session, words: &Arguments) -> Answered {
     let door = &session.door;
@@ -110,6 +113,10 @@ pub(super) fn command(_: &mut Session, words: &Arguments) -> Answered {
         [_] if words.is(1, "LIST") => Ok(Reply::List(
             table::all().map(|it| Reply::word(it.name)).collect(),
         )),
+        _ if names.len() > MOST_NAMES && !words.is(1, "GETKEYS") => {
+            let message = format!("ask about {MOST_NAMES} commands at most");
+            Err(Failure::new(&message))
+        }
         [_, ..] if words.is(1, "INFO") && names.is_empty() => {
             Ok(Reply::List(table::all().map(describe).collect()))
         }

@@ -155,3 +155,54 @@ async fn what_scripts_make_up_takes_memory_of_answers() {
     assert_eq!(redis.ask("get a").await, "nil");
     assert_eq!(redis.ask(script).await.len(), 8_000_000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_node_tells_of_its_clients_takes_memory_of_answers() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let (mut listeners, rest) = (Vec::new(), "x".repeat(1_000));
+    for listener in 0..5 {
+        let mut redis = client(&ring, 0).await;
+        let names = (0..10_000).map(|number| format!("{listener}-{number}{rest}"));
+        let names = names.collect::<Vec<_>>().join(" ");
+        redis.ask(&format!("subscribe {names}")).await;
+        listeners.push(redis);
+    }
+    let mut redis = client(&ring, 0).await;
+    let answer = redis.ask("pubsub channels").await;
+    assert!(answer.starts_with("!TRYAGAIN "), "{answer:.200}");
+    let answer = redis.ask("pubsub channels 0-99*").await;
+    assert!(answer.starts_with("[0-99"), "{answer:.200}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limited_number_of_commands_is_described_at_once() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    for what in ["info", "docs"] {
+        for (names, begins) in [(1_000, "["), (1_001, "!ERR ")] {
+            let line = format!("command {what}{}", " set".repeat(names));
+            let answer = redis.ask(&line).await;
+            assert!(answer.starts_with(begins), "{answer:.200}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tiny_members_take_memory_of_answers() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+        config.limits.default_request_timeout = std::time::Duration::from_secs(20);
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    let members: Vec<_> = (0..1_000).map(|it| format!("{it:032}")).collect();
+    redis.ask(&format!("sadd s {}", members.join(" "))).await;
+    assert_eq!(redis.ask("sintercard 2 s s").await, "1000");
+    let answer = redis
+        .ask(&format!("sintercard 900{}", " s".repeat(900)))
+        .await;
+    assert!(answer.contains("yet to take answers"), "{answer}");
+}
