@@ -12,13 +12,19 @@ use crate::model::{ErrorCode, Outcome, RequestError};
 
 const DOMAIN: &str = "annulus.dev";
 
+/// Longest context in a status, in bytes. It takes almost three times as many in the headers, of which many clients
+/// accept 8 KiB.
+const MAX_CONTEXT_BYTES: usize = 2 << 10;
+
 /// Converts the error to a `google.rpc.Status` with `ErrorInfo`, and with `RetryInfo` if there is advice.
 pub fn write_status(error: &RequestError) -> Status {
     let mut metadata = HashMap::from([
         ("outcome".to_owned(), error.outcome.as_str().to_owned()),
         ("retryable".to_owned(), error.is_retryable().to_string()),
     ]);
-    if let Some(context) = &error.context {
+    if let Some(context) = &error.context
+        && context.len() <= MAX_CONTEXT_BYTES
+    {
         metadata.insert("context".to_owned(), hex::encode(context));
     }
     if let Some(current) = error.current {
@@ -154,6 +160,18 @@ mod tests {
             };
             assert_eq!(read_status(&write_status(&error)), error);
             assert_eq!(RequestError::from(BatchError::from(error.clone())), error);
+        }
+    }
+
+    #[test]
+    fn a_status_fits_the_headers_that_clients_take() {
+        for bytes in (1..12_000).step_by(500) {
+            let error = RequestError {
+                context: Some(vec![7_u8; bytes].into()),
+                ..RequestError::rejected(ErrorCode::NotFound, "there is no such key")
+            };
+            let in_base64 = write_status(&error).details().len() / 3 * 4;
+            assert!(in_base64 < (7 << 10), "{bytes}: {in_base64}");
         }
     }
 

@@ -5,8 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use annulus_node::config::EngineKind;
 use serde_json::json;
+use tonic::transport::Channel;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SOON};
 
 /// Writes one key after another through a node until it refuses. Returns the acknowledged keys.
 async fn write_until_refused(
@@ -52,4 +55,17 @@ async fn what_was_acknowledged_before_and_during_a_drain_is_on_the_other_nodes()
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_watches_the_health_is_not_waited_for() {
+    let mut ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.drain_timeout = SOON;
+    })
+    .await;
+    let node = Channel::from_shared(format!("http://{}", ring.addresses(0).grpc)).unwrap();
+    let mut client = HealthClient::new(node.connect().await.unwrap());
+    let _watching = client.watch(HealthCheckRequest::default()).await.unwrap();
+    let stopped = tokio::time::timeout(SOON / 2, ring.stop(0)).await;
+    stopped.expect("the node stops before its timeout");
 }

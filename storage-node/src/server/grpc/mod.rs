@@ -9,6 +9,7 @@
 mod batch;
 mod cluster;
 mod decode;
+mod health;
 mod key_value;
 mod keyspaces;
 mod ring;
@@ -30,6 +31,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
 
 use self::cluster::ClusterService;
+use self::health::UntilDrain;
 use self::key_value::KeyValueService;
 pub(super) use self::keyspaces::KeyspacesService;
 use self::ring::RingService;
@@ -74,6 +76,7 @@ pub(crate) fn router(
     let keyspaces = KeyspacesServer::new(KeyspacesService::for_clients(edge.clone()));
     let cluster = ClusterServer::new(ClusterService::new(edge.clone(), overview));
     let ring = RingService::new(edge.clone(), coordinator, brought);
+    let health = UntilDrain(health, drain.clone());
     let key_value = KeyValueServer::new(KeyValueService::new(edge, drain))
         .max_decoding_message_size(2 * MAX_VALUE_BYTES + BESIDE_VALUE_BYTES)
         .max_encoding_message_size(usize::MAX);
