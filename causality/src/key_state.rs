@@ -23,7 +23,9 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 use crate::dot::Dot;
 use crate::hlc::{HlcStamp, MAX_SKEW_MS};
 use crate::minting::ConflictPolicy;
-use crate::recent_requests::{RECENT_REQUESTS_MAX, RecentRequest, RecentRequests};
+use crate::recent_requests::{
+    RECENT_REQUESTS_MAX, RECENT_REQUESTS_WINDOW_MS, RecentRequest, RecentRequests,
+};
 use crate::sibling::{Content, RequestId, Sibling};
 use crate::version_vector::VersionVector;
 
@@ -126,11 +128,14 @@ impl KeyState {
     /// Whether a request that was first tried at `since_ms` may have written the key, and been forgotten since.
     pub fn may_have_forgotten(&self, id: RequestId, since_ms: u64) -> bool {
         let remembered = self.recent.as_slice();
-        self.known_request(id).is_none()
-            && remembered.len() == RECENT_REQUESTS_MAX
+        let by_number = remembered.len() == RECENT_REQUESTS_MAX
             && remembered
                 .last()
-                .is_some_and(|oldest| oldest.stamp.ms() + MAX_SKEW_MS >= since_ms)
+                .is_some_and(|oldest| oldest.stamp.ms() + MAX_SKEW_MS >= since_ms);
+        let by_age = remembered.first().is_some_and(|newest| {
+            (newest.stamp.ms() + MAX_SKEW_MS).saturating_sub(since_ms) > RECENT_REQUESTS_WINDOW_MS
+        });
+        self.known_request(id).is_none() && (by_number || by_age)
     }
 
     /// Merges another replica's state into this one. The result knows every event that either knew.

@@ -28,7 +28,7 @@
 use thiserror::Error;
 
 use crate::dot::{Actor, Dot, KeyEpoch, VnodeId};
-use crate::hlc::HlcStamp;
+use crate::hlc::{HlcStamp, MAX_SKEW_MS};
 use crate::key_state::KeyState;
 use crate::sibling::{Content, RequestId, Sibling};
 use crate::version_vector::VersionVector;
@@ -174,6 +174,9 @@ impl VnodeClock {
             }
             ConflictPolicy::Lww => state.siblings.clear(),
             ConflictPolicy::Strong => return Err(MintError::NeedsBallot),
+        }
+        if policy == ConflictPolicy::Siblings && check_limits(&state, local, &write).is_err() {
+            make_room(&mut state, write.stamp);
         }
         check_limits(&state, local, &write)?;
         let dot = self.next_dot(local, context, &state)?;
@@ -364,6 +367,19 @@ fn check_stamp(state: &KeyState, write: &NewWrite) -> Result<(), MintError> {
         }),
         _ => Ok(()),
     }
+}
+
+/// Lets a write with this stamp replace the siblings that no reader sees: tombstones and expired values. The clock still
+/// covers them, and all that they replaced.
+fn make_room(state: &mut KeyState, stamp: HlcStamp) {
+    // The stamp may be ahead of this node's clock, and that may be ahead of a reader's.
+    let past_ms = stamp.ms().saturating_sub(2 * MAX_SKEW_MS);
+    let siblings = &mut state.siblings;
+    siblings.retain(|sibling| match sibling.expires_at_ms {
+        // If it ends before its own stamp, all clocks were set back, and the key's stamps don't tell the time.
+        Some(at) if at > sibling.stamp.ms() => at > past_ms,
+        _ => !sibling.content.is_tombstone(),
+    });
 }
 
 /// Checks the limits on siblings. `rest` is the state that the write is added to. Writes that make a key smaller are

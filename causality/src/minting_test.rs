@@ -484,3 +484,62 @@ fn last_writer_replaces_all_its_vnode_knows_and_the_larger_stamp_wins() {
             .is_ok()
     );
 }
+
+#[test]
+fn deleted_and_expired_values_do_not_fill_a_key() {
+    for expires in [false, true] {
+        let (mut me, mut state) = (vnode(ME), KeyState::new());
+        let nothing = VersionVector::new();
+        state = blind(&mut me, Some(&state), 1).state;
+        for minute in 1..=3 * SIBLINGS_MAX as u64 {
+            let now_ms = minute * 60_000;
+            let put = NewWrite {
+                expires_at_ms: expires.then_some(now_ms + 1_000),
+                ..write(HlcStamp::at_ms(now_ms).0)
+            };
+            let put = mint(&mut me, Some(&state), &nothing, put);
+            let seen = told_to_writer(&nothing, &put);
+            state = put.state;
+            assert_eq!(state.live(now_ms).count(), 2, "the first one stays");
+            if !expires {
+                let delete = NewWrite {
+                    content: Content::Tombstone,
+                    ..write(HlcStamp::at_ms(now_ms + 1).0)
+                };
+                state = mint(&mut me, Some(&state), &seen, delete).state;
+            }
+        }
+        assert!(state.siblings().len() <= SIBLINGS_MAX);
+    }
+}
+
+#[test]
+fn a_request_may_be_forgotten_by_its_age_alone() {
+    let mut me = vnode(ME);
+    let at = |minute: u64| HlcStamp::at_ms(minute * 60_000);
+    let first = request(at(1).0, 1);
+    let id = first.request_id.unwrap();
+    let old = mint(&mut me, None, &VersionVector::new(), first).state;
+    let new = mint(&mut me, Some(&old), &old.context(), request(at(12).0, 2)).state;
+    assert_eq!(new.known_request(id), None);
+    assert!(new.may_have_forgotten(id, at(1).ms()));
+    assert!(!new.may_have_forgotten(id, at(3).ms()), "it would be known");
+}
+
+#[test]
+fn a_stamp_from_the_future_takes_no_live_value_for_an_expired_one() {
+    // All clocks were set back by an hour. The key's stamps go on from where they were.
+    let (now_ms, ahead) = (60_000, HlcStamp::at_ms(3_660_000).0);
+    let (mut me, nothing) = (vnode(ME), VersionVector::new());
+    let mut state = blind(&mut me, None, ahead).state;
+    for number in 1..SIBLINGS_MAX as u64 {
+        let put = NewWrite {
+            expires_at_ms: Some(now_ms + 600_000),
+            ..write(ahead + number)
+        };
+        state = mint(&mut me, Some(&state), &nothing, put).state;
+    }
+    let more = write(ahead + 100);
+    let more = me.mint(Some(&state), &nothing, more, ConflictPolicy::Siblings);
+    assert!(matches!(more, Err(MintError::SiblingLimit { .. })));
+}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use annulus_causality::{KeyState, VersionVector};
+use annulus_replica::keyspace::ConflictPolicy;
 use annulus_replica::replica::KeyAddress;
 use annulus_ring::Placement;
 use tokio::time::Instant;
@@ -39,7 +40,13 @@ impl Coordinator {
     ) -> Result<DeleteTarget, RoundError> {
         let context = &write.context;
         if !context.is_empty() {
-            let local = self.0.replica.read(address).await;
+            let mut local = self.0.replica.read(address).await;
+            let is_behind = !matches!(&local, Ok(Some(local)) if local.clock().descends(context));
+            if is_behind && local.is_ok() && address.keyspace().conflict == ConflictPolicy::Lww {
+                // The tombstone would replace all that this copy catches up with, whether the client saw it or not.
+                Box::pin(self.catch_up(placement, address, write, deadline)).await?;
+                local = self.0.replica.read(address).await;
+            }
             let local = local.map_err(|error| OwnerFailure::of_own(error, placement))?;
             if sees_victim(local.as_ref(), write, self.0.clock.wall_ms()) {
                 return Ok(DeleteTarget::Something {
@@ -64,9 +71,11 @@ impl Coordinator {
 }
 
 /// Returns whether the local copy shows something that the context covers, or lacks part of what the context covers.
+/// A copy that has caught up with a reaped key holds only a clock. It needs a tombstone, or it would never be reaped.
 fn sees_victim(local: Option<&KeyState>, write: &QuorumWrite, now_ms: u64) -> bool {
     local.is_none_or(|local| {
         local.known_request(write.request_id).is_some()
+            || local.siblings().is_empty()
             || !local.clock().descends(&write.context)
             || local
                 .live(now_ms)

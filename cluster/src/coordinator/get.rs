@@ -307,7 +307,7 @@ impl Coordinator {
     }
 }
 
-fn context_not_reached() -> RequestError {
+pub(super) fn context_not_reached() -> RequestError {
     let message = "context not reached: no replica that answered has seen all that the context \
                    covers; try again when more replicas are up";
     RequestError::rejected(ErrorCode::QuorumUnavailable, message)

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::delete_target::DeleteTarget;
-use super::get::Read;
+use super::get::{Read, context_not_reached};
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::{Coordinator, RoundError};
 use crate::peer::{QuorumWrite, Reachability, Written};
@@ -100,7 +100,7 @@ impl Coordinator {
         let first = self.0.replica.mint(job.to_mint(placement)).await;
         let minted = match first {
             Err(ReplicaError::NotMinted(MintError::ContextAhead)) => {
-                Box::pin(self.catch_up(placement, job)).await?;
+                Box::pin(self.catch_up(placement, &job.address, &job.write, job.deadline)).await?;
                 self.0.replica.mint(job.to_mint(placement)).await
             }
             first => first,
@@ -113,22 +113,38 @@ impl Coordinator {
     }
 
     /// Reads a state that covers the write's context, and merges it into this node's copy.
-    async fn catch_up(&self, placement: &Arc<Placement>, job: &OwnWrite) -> Result<(), RoundError> {
-        let read = Read {
-            address: job.address.clone(),
-            needed: job.write.read_quorum,
-            min_context: Some(job.write.context.clone()),
-            deadline: job.deadline,
+    pub(super) async fn catch_up(
+        &self,
+        placement: &Arc<Placement>,
+        address: &KeyAddress,
+        write: &QuorumWrite,
+        deadline: Instant,
+    ) -> Result<(), RoundError> {
+        let mut read = Read {
+            address: address.clone(),
+            needed: write.read_quorum,
+            min_context: Some(write.context.clone()),
+            deadline,
         };
-        let state = self.read_round(placement, &read).await?;
-        // None: what the client saw has been reaped, and no owner holds anything that the write could lose to.
-        let state = state.unwrap_or_else(|| {
-            let mut seen = KeyState::new();
-            seen.discard(&job.write.context);
-            seen
-        });
-        self.learn(placement, &job.address, state, job.deadline)
-            .await
+        let state = match self.read_round(placement, &read).await {
+            // The key may have been reaped and written again. Only all owners together can tell.
+            Err(RoundError::Failed(error)) if error == context_not_reached() => {
+                read.needed = usize::from(placement.replication_factor().get());
+                read.min_context = None;
+                self.read_round(placement, &read).await?
+            }
+            state => state?,
+        };
+        let mut state = state.unwrap_or_default();
+        if !state.clock().descends(&write.context) {
+            let mut siblings = state.siblings().iter();
+            if siblings.any(|sibling| write.context.covers(sibling.dot)) {
+                return Err(context_not_reached().into());
+            }
+            // What the client saw has been reaped, and no owner holds any of it that the write could lose to.
+            state.discard(&write.context);
+        }
+        self.learn(placement, address, state, deadline).await
     }
 
     /// Merges the state that a read has returned into this node's copy.

@@ -126,8 +126,8 @@ impl Coordinator {
         if !found.state.may_have_forgotten(id, since_ms) {
             return Ok(found.state.known_request(id));
         }
-        let message = "the key was written so often since the first try of this request that nobody knows whether that \
-                       one was made; read the key, and decide again";
+        let message = "the key was written so often since the first try of this request, or so much later, that nobody \
+                       knows whether that one was made; read the key, and decide again";
         Err(RequestError::unknown(ErrorCode::Conflict, message))
     }
 

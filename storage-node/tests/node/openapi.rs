@@ -209,12 +209,12 @@ fn cases(kv: &'static str, data: &'static str) -> Vec<Case> {
             });
         }
     }
-    // A key accepts 64 concurrent writes; the delete is one of them.
+    // A key accepts 64 concurrent writes; the last one takes the place of the delete.
     let blind = || Case {
         body: small("eA==".into()),
         ..case("PUT", kv, "201")
     };
-    all.extend((0..63).map(|_| blind()));
+    all.extend((0..64).map(|_| blind()));
     all.push(Case {
         status: "409",
         ..blind()

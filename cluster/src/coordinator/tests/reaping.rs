@@ -244,3 +244,39 @@ async fn a_stand_in_that_was_taken_out_of_the_ring_brings_nothing_back() {
         "it stays for people to look at"
     );
 }
+
+#[tokio::test]
+async fn contexts_of_a_reaped_key_are_still_good_after_it_was_written_again() {
+    let cluster = Cluster::start_forgetful(3).await;
+    for (key, deletes) in [("a", false), ("b", true)] {
+        let ask = Ask::key(key).lww().w("all");
+        let seen = deleted(&cluster, &ask).await;
+        for node in &cluster.nodes {
+            node.remove_tombstone(&ask).await;
+        }
+        cluster.nodes[0].put(&ask, "unseen").await.unwrap();
+        let later = ask.clone().context(&seen);
+        if deletes {
+            assert!(!cluster.nodes[1].delete(&later).await.unwrap().existed);
+            assert_eq!(cluster.nodes[2].values(&ask).await, ["unseen"]);
+        } else {
+            cluster.nodes[1].put(&later, "last").await.unwrap();
+            assert_eq!(cluster.nodes[2].values(&later).await, ["last"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_delete_with_the_context_of_a_reaped_key_leaves_nothing_for_ever() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let ask = Ask::key("k").lww().w("all");
+    let seen = deleted(&cluster, &ask).await;
+    for node in &cluster.nodes {
+        node.remove_tombstone(&ask).await;
+    }
+    let later = ask.clone().context(&seen);
+    cluster.nodes[1].delete(&later).await.unwrap();
+    for copy in cluster.copies(&ask).await.into_iter().flatten() {
+        assert!(copy.ended_at_ms().is_some(), "never reaped: {copy:?}");
+    }
+}
