@@ -23,7 +23,7 @@ const SHORTEST_PATIENCE: Duration = Duration::from_millis(2);
 
 /// Longest wait for an owner's answer. Then another owner that is usually quicker is asked too, even if the budget of
 /// such extra reads is spent.
-const LONGEST_PATIENCE: Duration = Duration::from_millis(100);
+pub(super) const LONGEST_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A read of one key under one placement.
 #[derive(Debug, Clone)]

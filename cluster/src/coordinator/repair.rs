@@ -14,7 +14,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
-use super::get::Read;
+use super::get::{LONGEST_PATIENCE, Read};
 use super::metrics::{RepairKind, RepairLabels};
 use super::owners::{OwnerFailure, SharedState, too_few};
 use super::quorum::Tally;
@@ -116,7 +116,7 @@ impl Coordinator {
             state: Arc::new(merged),
             stamped: None,
         };
-        // Owners that the read did not ask are used only if a stale one fails.
+        // Owners that the read did not ask are used only if a stale one fails or is slow.
         let stale = finding.stale.iter().map(|place| candidates[*place]);
         let spare = (0..candidates.len())
             .filter(|place| !finding.holders.contains(place) && !finding.stale.contains(place))
@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// Merges a state into all `targets`. With a tally, waits until that is reached, and uses a spare owner for each
-    /// one that fails; without a tally, does not wait.
+    /// one that fails or is slow; without a tally, does not wait.
     async fn merge_until(
         &self,
         placement: &Arc<Placement>,
@@ -141,28 +141,36 @@ impl Coordinator {
         (targets, mut spare): (Vec<NodeIndex>, Vec<NodeIndex>),
         tally: Option<Tally>,
     ) -> Result<(), RoundError> {
-        let mut results = self.merge_in_background(placement, read, state.clone(), targets);
+        let mut waiting = targets.len();
+        let (sender, mut results) = mpsc::channel((waiting + spare.len()).max(1));
+        self.merge_in_background(placement, read, state.clone(), targets, sender.clone());
         let Some(mut tally) = tally else {
             return Ok(());
         };
         let mut last = None;
         while tally.missing() > 0 {
-            let result = timeout_at(read.deadline, results.recv()).await;
-            match result.map_err(|_| late(read))? {
-                Some((owner, Ok(()))) => {
-                    tally.ack(owner);
+            let until = read.deadline.min(self.0.clock.now() + LONGEST_PATIENCE);
+            if waiting > 0
+                && let Ok(Some((owner, result))) = timeout_at(until, results.recv()).await
+            {
+                waiting -= 1;
+                match result {
+                    Ok(()) => {
+                        tally.ack(owner);
+                    }
+                    Err(OwnerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
+                    Err(OwnerFailure::Failed(error)) => last = Some(error),
                 }
-                Some((_, Err(OwnerFailure::Stale(epoch)))) => return Err(RoundError::Stale(epoch)),
-                Some((_, Err(OwnerFailure::Failed(error)))) => last = Some(error),
-                None => {
-                    let Some(next) = spare.pop() else {
-                        let what = "hold what the read repairs";
-                        let (held, needed) = tally.progress();
-                        let error = too_few(what, held, needed, last.as_ref(), Outcome::Rejected);
-                        return Err(error.into());
-                    };
-                    results = self.merge_in_background(placement, read, state.clone(), vec![next]);
-                }
+            } else if waiting > 0 && until == read.deadline {
+                return Err(late(read));
+            } else if let Some(next) = spare.pop() {
+                waiting += 1;
+                let (state, sender) = (state.clone(), sender.clone());
+                self.merge_in_background(placement, read, state, vec![next], sender);
+            } else if waiting == 0 {
+                let what = "hold what the read repairs";
+                let (held, needed) = tally.progress();
+                return Err(too_few(what, held, needed, last.as_ref(), Outcome::Rejected).into());
             }
         }
         Ok(())
@@ -175,8 +183,8 @@ impl Coordinator {
         read: &Read,
         state: SharedState,
         targets: Vec<NodeIndex>,
-    ) -> mpsc::Receiver<(NodeIndex, Result<(), OwnerFailure>)> {
-        let (sender, results) = mpsc::channel(targets.len().max(1));
+        sender: mpsc::Sender<(NodeIndex, Result<(), OwnerFailure>)>,
+    ) {
         let (coordinator, placement, read) = (self.clone(), placement.clone(), read.clone());
         self.0.tasks.spawn(async move {
             let mut merges: FuturesUnordered<_> = targets
@@ -193,7 +201,6 @@ impl Coordinator {
                 let _ = sender.try_send(result); // there is room for all; nobody may be waiting
             }
         });
-        results
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Fault {
     Slow,
     /// It answers reads, and merges never reach it.
     RefusesMerges,
+    /// It answers reads, and merges wait as with [`Self::Hangs`]: its disk writes nothing.
+    HangsOnMerges,
     /// One more merge reaches it. Then it is like [`Self::Refuses`].
     RefusesAfterOneMerge,
     /// Requests arrive and are carried out, and the connection breaks before the reply.
@@ -70,7 +72,8 @@ impl Network {
                     why: "it is down",
                 });
             }
-            Some(Fault::Hangs) => {
+            Some(Fault::HangsOnMerges) if !matches!(call.body, request::Body::Merge(_)) => {}
+            Some(Fault::Hangs | Fault::HangsOnMerges) => {
                 *self.stuck.lock() += 1;
                 sleep_until(deadline).await;
                 return Err(PeerCallError::Lost {

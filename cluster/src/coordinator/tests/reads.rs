@@ -299,3 +299,13 @@ async fn a_delete_reaches_who_kept_what_others_let_go() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_owner_that_was_not_asked_takes_the_repair_when_the_stale_one_hangs() {
+    let ask = Ask::key("k");
+    for stale in [0, 2] {
+        let cluster = value_on_one(1, &ask).await;
+        cluster.fail(stale, Fault::HangsOnMerges);
+        assert_eq!(cluster.nodes[1].values(&ask).await, ["value"]);
+    }
+}
