@@ -78,6 +78,7 @@ impl Attempts {
         let mut reached = false;
         // Start of the first attempt that may have had an effect.
         let mut doubtful_since = None;
+        let mut unable = Vec::new();
         loop {
             attempts += 1;
             let address = &route[at % route.len()];
@@ -98,9 +99,13 @@ impl Attempts {
                 ..error
             });
             let failed = match attempt? {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => {
+                    self.avoid_others(&unable, address);
+                    return Ok(answer);
+                }
                 Err(failed) => failed,
             };
+            unable.extend(failed.failure.is_unable().then_some(address));
             debug!(%address, attempts, error = %failed.error, "attempt failed");
             reached |= failed.failure != Failure::Unreached;
             if failed.error.outcome == Outcome::Unknown {
@@ -157,6 +162,13 @@ impl Attempts {
         }
     }
 
+    /// Avoids nodes that could not do what another one has done. The budget has no retry for each of their requests.
+    fn avoid_others(&self, unable: &[&Address], able: &Address) {
+        for address in unable.iter().filter(|it| **it != able) {
+            self.pool.avoid(address, clock::now());
+        }
+    }
+
     /// Makes one attempt. The outer error is one that no further attempt can solve.
     async fn attempt<O: Operation>(
         &self,
@@ -180,6 +192,7 @@ impl Attempts {
             connection.batching.answered(bytes, clock::now());
         }
         match result.as_ref().map_err(|failed| failed.failure) {
+            Err(failure) if failure.is_unable() => {}
             Ok(_) | Err(Failure::Answered { .. }) => self.pool.welcome(address),
             Err(_) => self.pool.avoid(address, clock::now()),
         }

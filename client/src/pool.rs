@@ -81,6 +81,8 @@ impl Pool {
             .get_mut(address)
             .expect("inserted above if it was missing");
         node.last_used = now;
+        // This request finds out whether the node is back. If all did, a node that hangs would use up the retry budget.
+        node.avoid_until = node.avoid_until.map(|_| now + AVOID_FOR);
         node.turn = (node.turn + 1) % node.connections.len();
         Ok(node.connections[node.turn].clone())
     }
@@ -181,6 +183,19 @@ mod tests {
         assert!(!pool.is_avoided(&node, now + AVOID_FOR));
         pool.welcome(&node);
         assert!(!pool.is_avoided(&node, now));
+    }
+
+    #[tokio::test]
+    async fn one_request_finds_out_whether_an_avoided_node_is_back() {
+        let (pool, node, now) = (pool(), Address::from("host:1"), clock::now());
+        pool.connection(&node, now).unwrap();
+        pool.avoid(&node, now);
+        let later = now + AVOID_FOR;
+        pool.connection(&node, later).unwrap();
+        assert!(pool.is_avoided(&node, later), "the others go elsewhere");
+        pool.welcome(&node);
+        pool.connection(&node, later).unwrap();
+        assert!(!pool.is_avoided(&node, later));
     }
 
     #[tokio::test]

@@ -2,8 +2,8 @@
 //!
 //! Reads may always be repeated. So may writes, because all attempts of a write carry the same request id. Changes of
 //! typed values (counters, sets, maps, lists) are repeated only if doing them twice does no harm. A write is retried
-//! on the same node, which may already have minted its dot and knows the request id best, unless that node is silent or
-//! has run out of time: it may be cut off from the other owners.
+//! on the same node, which may already have minted its dot and knows the request id best, unless that node is silent,
+//! has run out of time or lacks a quorum: it may be cut off from the other owners.
 
 use std::time::Duration;
 
@@ -49,6 +49,14 @@ pub(crate) enum Failure {
         /// Shortest time to wait before a retry, as the node advises.
         retry_after: Option<Duration>,
     },
+}
+
+impl Failure {
+    /// Returns whether the node has answered that it can't serve. The cause may be the node, or the whole cluster.
+    pub(crate) fn is_unable(self) -> bool {
+        let codes = [ErrorCode::QuorumUnavailable, ErrorCode::Unavailable];
+        matches!(self, Self::Answered { code, .. } if codes.contains(&code))
+    }
 }
 
 /// State of a request after a failed attempt.
@@ -120,6 +128,7 @@ fn node_after(code: ErrorCode) -> Node {
     match code {
         ErrorCode::Overloaded
         | ErrorCode::Unavailable
+        | ErrorCode::QuorumUnavailable
         | ErrorCode::DiskFull
         | ErrorCode::Timeout => Node::Next,
         _ => Node::Same,
@@ -214,13 +223,6 @@ mod tests {
                 ..
             }
         ));
-        assert!(matches!(
-            decide_fresh(answered(ErrorCode::QuorumUnavailable)),
-            Verdict::Retry {
-                node: Node::Same,
-                ..
-            }
-        ));
     }
 
     #[test]
@@ -228,6 +230,7 @@ mod tests {
         for failure in [
             Failure::Silent,
             answered(ErrorCode::Timeout),
+            answered(ErrorCode::QuorumUnavailable),
             answered(ErrorCode::Overloaded),
         ] {
             assert!(matches!(

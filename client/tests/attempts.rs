@@ -530,3 +530,16 @@ async fn a_session_forgets_a_context_that_the_cluster_refuses() {
         (&b"written"[..], &b""[..])
     );
 }
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
+    for code in [ErrorCode::QuorumUnavailable, ErrorCode::Unavailable] {
+        let cut_off = Node::start((0..9).map(|_| rejected(code))).await;
+        let other = Node::start([]).await;
+        let client = client(&[&cut_off.address, &other.address]).await;
+        for _ in 0..4 {
+            put(&client).await.unwrap();
+        }
+        assert_eq!(cut_off.node.puts.lock().len(), 1, "{code}");
+    }
+}
