@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use annulus_proto::model::{ErrorCode, Key, KeyspaceName};
+use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -59,10 +59,7 @@ impl Session {
         }
         let reading = match self.client.get(key, &options).await {
             Err(error) if is_recalled && refuses_context(&error) => {
-                self.seen
-                    .lock()
-                    .contexts
-                    .remove(&(options.keyspace.clone(), key.clone()));
+                self.forget(&options.keyspace, key);
                 options.min_context = None;
                 self.client.get(key, &options).await?
             }
@@ -76,6 +73,7 @@ impl Session {
     }
 
     /// Writes a key, replacing what this session has seen of it. An explicit context replaces the remembered one.
+    /// A remembered context that the cluster refuses is forgotten, as by [`Self::get`].
     pub async fn put(
         &self,
         key: &Key,
@@ -83,10 +81,19 @@ impl Session {
         options: &PutOptions,
     ) -> Result<Writing, ClientError> {
         let mut options = options.clone();
-        if options.context.is_none() {
+        let is_recalled = options.context.is_none();
+        if is_recalled {
             options.context = self.recall(&options.keyspace, key);
         }
-        let writing = self.client.put(key, value, &options).await?;
+        let value: Bytes = value.into();
+        let writing = match self.client.put(key, value.clone(), &options).await {
+            Err(error) if is_recalled && refuses_context(&error) => {
+                self.forget(&options.keyspace, key);
+                options.context = None;
+                self.client.put(key, value, &options).await?
+            }
+            writing => writing?,
+        };
         self.remember(&options.keyspace, key, writing.context.as_ref());
         Ok(writing)
     }
@@ -105,6 +112,11 @@ impl Session {
         Ok(removal)
     }
 
+    fn forget(&self, keyspace: &KeyspaceName, key: &Key) {
+        let key = (keyspace.clone(), key.clone());
+        self.seen.lock().contexts.remove(&key);
+    }
+
     fn recall(&self, keyspace: &KeyspaceName, key: &Key) -> Option<Context> {
         self.seen.lock().recall(&(keyspace.clone(), key.clone()))
     }
@@ -118,9 +130,11 @@ impl Session {
     }
 }
 
-/// Returns whether a read failed because this cluster has not given out its context.
+/// Returns whether a request had no effect because this cluster has not given out its context.
 fn refuses_context(error: &ClientError) -> bool {
-    error.code == ErrorCode::InvalidArgument && error.message.starts_with("min_context: ")
+    let field = error.message.split_once(": ").map(|(field, _)| field);
+    (error.code, error.outcome) == (ErrorCode::InvalidArgument, Outcome::Rejected)
+        && matches!(field, Some("min_context" | "context"))
 }
 
 impl Seen {

@@ -543,3 +543,15 @@ async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
         assert_eq!(cut_off.node.puts.lock().len(), 1, "{code}");
     }
 }
+
+#[tokio::test]
+async fn a_session_that_only_writes_forgets_a_refused_context_too() {
+    let refused = RequestError::rejected(ErrorCode::InvalidArgument, "context: not given out");
+    let running = Node::start([Reply::Succeed, Reply::Fail(refused)]).await;
+    let session = client(&[&running.address]).await.session();
+    let options = PutOptions::default();
+    for value in ["v", "w"] {
+        session.put(&key(), value, &options).await.unwrap();
+    }
+    assert!(running.node.puts.lock()[2].context.is_empty());
+}
