@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use nix::sys::statvfs::statvfs;
 use tokio::time::sleep;
 
-use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout};
+use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal};
 use super::wanted::{self, Request, Wanted};
 use super::{data_dir, files, lock};
 use crate::clock;
@@ -30,7 +30,10 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     let now = wanted::read(&layout.wanted_file())?.unwrap_or_else(|| Wanted::of(&ring));
     let reached = wanted::read(&layout.reached_file())?;
     let copies = usize::from(ring.replication_factor().get());
-    let (next, told) = now.clone().after(request, reached, copies)?;
+    let members = Wanted::of(&ring).nodes.into_iter();
+    let has_ended = |node: &NodeOrdinal| !layout.pid_file(*node).exists();
+    let ended: Vec<_> = members.filter(has_ended).collect();
+    let (next, told) = now.clone().after(request, reached, copies, &ended)?;
     if next == now && Wanted::of(&ring) == now && ring.moves().is_empty() {
         say("nothing changes: the ring is so already");
         return Ok(Exit::Done);
@@ -99,4 +102,22 @@ fn ring_of(layout: &Layout) -> anyhow::Result<Placement> {
 fn has_begun(ring: &Placement, before: RingEpoch, wanted: &Wanted) -> bool {
     let moves = ring.epoch() > before && !ring.moves().is_empty();
     moves || Wanted::of(ring) == *wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dev::fixtures::founded;
+
+    #[tokio::test]
+    async fn a_node_that_has_ended_and_is_leaving_is_not_the_one_that_is_added() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path(), 9600, 4).unwrap();
+        files::write_ring(&layout.ring_file(), &founded(4)).unwrap();
+        for request in [Request::Remove("node-2".into()), Request::Add] {
+            ask(Some(dir.path().to_owned()), &request).await.unwrap();
+        }
+        let wanted = wanted::read(&layout.wanted_file()).unwrap().unwrap();
+        assert_eq!(wanted.nodes, [0, 2, 3, 4].into());
+    }
 }

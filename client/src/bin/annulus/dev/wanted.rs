@@ -49,16 +49,19 @@ impl Wanted {
         }
     }
 
-    /// Returns the wanted state after `request`, with a message for people.
+    /// Returns the wanted state after `request`, with a message for people. `ended`: members without a process. One of
+    /// them that is leaving can't be the node that is added, since nobody would start it.
     pub(crate) fn after(
         mut self,
         request: &Request,
         reached: Option<Self>,
         copies: usize,
+        ended: &[NodeOrdinal],
     ) -> Result<(Self, String), UsageError> {
         let told = match request {
             Request::Add => {
-                let free = (0..MAX_NODES).find(|node| !self.nodes.contains(node));
+                let free =
+                    (0..MAX_NODES).find(|it| !self.nodes.contains(it) && !ended.contains(it));
                 let free = free.ok_or_else(|| {
                     UsageError(format!("a local ring has at most {MAX_NODES} nodes"))
                 })?;
@@ -123,7 +126,7 @@ mod tests {
 
     fn asked(wanted: &Wanted, request: &Request) -> Wanted {
         let reached = Some(Wanted::of(&founded(4)));
-        wanted.clone().after(request, reached, 3).unwrap().0
+        wanted.clone().after(request, reached, 3, &[]).unwrap().0
     }
 
     #[test]
@@ -153,7 +156,7 @@ mod tests {
             Request::Remove("orders-0".into()),
         ] {
             assert!(
-                three.clone().after(&request, None, 3).is_err(),
+                three.clone().after(&request, None, 3, &[]).is_err(),
                 "{request:?}"
             );
         }
