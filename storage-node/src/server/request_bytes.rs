@@ -117,6 +117,11 @@ impl RequestBytes {
         })
     }
 
+    /// Whether memory can be spared for requests that can't be worked on yet.
+    pub(super) fn is_half_free(&self) -> bool {
+        self.0.free.available_permits() > self.0.limit / 2
+    }
+
     /// Adjusts a reservation to this many bytes; up to `free` bytes need none. Returns false if there is not enough.
     pub(super) fn hold(&self, room: &mut Option<Room>, bytes: usize, free: usize) -> bool {
         if bytes <= free {

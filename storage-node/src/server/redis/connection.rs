@@ -46,6 +46,9 @@ const FREE_BYTES: usize = 2 * READ_BYTES;
 /// Longest interval at which a connection is checked while it waits for the node, or listens to channels.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
+/// Interval at which a pipeline that is not read on looks for memory that other clients have released.
+const ROOM_EVERY: Duration = Duration::from_millis(250);
+
 /// How long a client has to read the last answer before its connection is closed.
 const FAREWELL: Duration = Duration::from_secs(1);
 
@@ -99,6 +102,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
         let inbox = talk.session.ears.inbox();
         let listens = talk.listens();
         let reads = talk.reads();
+        let is_stalled = !reads && talk.out.len() >= UNTAKEN_BYTES;
         if reads {
             talk.read.reserve(READ_BYTES);
         }
@@ -132,6 +136,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
                 }
                 later => look.as_mut().reset(later.unwrap_or(now + LOOK_EVERY)),
             },
+            () = async { sleep(ROOM_EVERY).await }, if is_stalled => {}
             message = inbox.next(), if listens => {
                 let Ok(message) = message else {
                     tracing::debug!("a connection is cut that takes less than it listens to");
@@ -304,10 +309,11 @@ impl Talk {
         self.turns.begin_or_join(&next.keys, is_repeated)
     }
 
-    /// Whether another command may be read.
+    /// Whether another command may be read. Not behind a blocking one: what it takes might never reach the client.
     fn has_place(&self) -> bool {
         let most = self.session.door.edge.limits().max_batch_requests_in_flight;
-        !self.session.is_over && self.answers.len() < most && self.out.len() < UNTAKEN_BYTES
+        let goes_on = !self.session.is_over && self.blocking.is_empty();
+        goes_on && self.answers.len() < most && self.out.len() < UNTAKEN_BYTES
     }
 
     /// Parses the next command; `None` if it is not complete yet.
@@ -458,7 +464,8 @@ impl Talk {
         for done in done {
             self.turns.end(&done.keys);
             self.held -= done.bytes;
-            self.blocking.remove(&done.number);
+            // What a client has sent behind a blocking command is dropped if it has left.
+            self.session.is_over |= self.blocking.remove(&done.number) && self.has_ended;
             self.answers[done.number - self.first] = Some(done.answer);
         }
         self.write_answers();
@@ -499,7 +506,8 @@ impl Talk {
         {
             self.rooms.pop_front();
         }
-        if self.out.is_empty() && self.out.capacity() > UNTAKEN_BYTES {
+        // `capacity` would leave out the bytes that were taken from the buffer.
+        if self.out.is_empty() && self.out.try_reclaim(UNTAKEN_BYTES + 1) {
             self.out = BytesMut::new();
         }
         self.write_answers();
@@ -517,25 +525,29 @@ impl Talk {
             return false;
         }
         let waits = self.next.is_some() || !self.has_place();
-        let most = if self.blocking.is_empty() {
+        // Many clients take no answer before they have sent their whole pipeline.
+        let is_untaken = self.out.len() >= UNTAKEN_BYTES;
+        let requests = self.session.door.edge.request_bytes();
+        let most = if is_untaken && requests.is_half_free() {
+            MAX_COMMAND_BYTES
+        } else if self.blocking.is_empty() {
             READ_BYTES
         } else {
             BEHIND_BLOCKING_BYTES
         };
-        if waits && (self.running.is_empty() || self.read.len() >= most) {
+        if waits && ((self.running.is_empty() && !is_untaken) || self.read.len() >= most) {
             return false;
         }
-        if self.read.is_empty() && self.read.capacity() > FREE_BYTES {
+        if self.read.is_empty() && self.read.try_reclaim(FREE_BYTES + 1) {
             self.read = BytesMut::new();
         }
         let next = self.next.as_ref().map_or(0, |next| next.bytes);
         let queued = self.session.queue.bytes();
         let bytes = self.read.len() + self.decoder.held() + next + self.held + queued;
-        let requests = self.session.door.edge.request_bytes();
         // Whoever has to log in takes no memory of others before.
         let is_stranger = bytes > FREE_BYTES && !self.session.edge.is_known();
         let has_room = !is_stranger && requests.hold(&mut self.room, bytes, FREE_BYTES);
-        if has_room || !self.running.is_empty() {
+        if has_room || is_untaken || !self.running.is_empty() {
             return has_room;
         }
         // No running command could release memory, so the current command or transaction is refused.

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
@@ -74,6 +74,9 @@ pub(super) struct Part {
     keys: Vec<Key>,
     /// Whether the command changes nothing.
     only_reads: bool,
+    /// Whether all of its reads wait for the update. None may begin before: a command that waits is not polled, and would
+    /// keep its places in the node's line.
+    is_late: OnceLock<bool>,
     line: mpsc::UnboundedSender<Handed>,
 }
 
@@ -123,12 +126,19 @@ impl Part {
     /// Returns whether a key is read for the first time; `None` if it may only be read once the update is done.
     fn read_now(&self, key: &Key) -> Result<Option<bool>, Failure> {
         let mut known = self.joint.known.lock();
+        let is_late = self.is_late.get_or_init(|| {
+            let is_changed = |key: &Key| known.changed.contains(key);
+            let is_late = self.only_reads && self.keys.iter().any(is_changed);
+            if is_late {
+                known.late.extend(self.keys.iter().cloned());
+            }
+            is_late
+        });
+        if *is_late {
+            return Ok(None);
+        }
         if !known.changed.contains(key) {
             return Ok(Some(!known.read.contains_key(key)));
-        }
-        if self.only_reads {
-            known.late.extend(self.keys.iter().cloned());
-            return Ok(None);
         }
         Err(known.refuse())
     }
@@ -245,6 +255,7 @@ async fn make_ready(call: &Call, joint: &Arc<Joint>, queued: &Queued) -> Result<
         joint: joint.clone(),
         keys: queued.keys()?,
         only_reads: command.right() == Right::Read,
+        is_late: OnceLock::new(),
         line: sender,
     };
     let store = call.store.of_part(command.right(), part).await?;

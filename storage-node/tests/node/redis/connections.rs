@@ -314,3 +314,35 @@ async fn clients_that_vanish_cost_others_nothing() {
     });
     join(vanishing, join_all(others)).await;
 }
+
+/// Many libraries read no answer before they have sent the whole pipeline.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_may_be_larger_than_the_buffers_of_its_connection() {
+    const COMMANDS: usize = 400;
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let word = "x".repeat(64 << 10);
+    let sending = redis.write(command(&["echo", &word]).repeat(COMMANDS));
+    let sent = tokio::time::timeout(Duration::from_secs(10), sending).await;
+    sent.expect("the node goes on reading");
+    for _ in 0..COMMANDS {
+        assert_eq!(redis.read().await.len(), word.len());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelines_whose_answers_are_not_taken_leave_memory_to_others() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_request_bytes = 64 << 20;
+    })
+    .await;
+    let pipeline = command(&["echo", &"x".repeat(64 << 10)]).repeat(800);
+    let mut greedy = join_all((0..4).map(|_| client(&ring, 0))).await;
+    let sending = join_all(greedy.iter_mut().map(|redis| redis.write(&pipeline)));
+    // The node stops reading at some point.
+    let _ = tokio::time::timeout(Duration::from_secs(1), sending).await;
+    let (mut redis, word) = (client(&ring, 0).await, "x".repeat(12 << 20));
+    redis.write(command(&["echo", &word])).await;
+    let answer = redis.read().await;
+    assert_eq!(answer.len(), word.len(), "{answer:.200}");
+}

@@ -141,14 +141,16 @@ async fn pops_find_an_element_that_was_just_inserted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_popped_for_a_client_that_has_left_behind_a_long_pipeline() {
-    let (_ring, mut one, mut other) = two_clients().await;
+    let ring = super::ring().await;
+    let (mut one, mut other) = (client(&ring, 0).await, client(&ring, 0).await);
     let set = command(&["set", "x", &"v".repeat(100_000)]);
     one.write(command(&["blpop", "q", "0"]) + &command(&["ping"]) + &set)
         .await;
+    until(async || other.ask("info").await.contains("blocked_clients:1")).await;
     drop(one);
-    // The commands behind the pop run once it has ended.
-    until(async || other.ask("exists x").await == "1").await;
+    until(async || other.ask("info").await.contains("connected_clients:1")).await;
     other.talk(&[("rpush q job", "1"), ("lpop q", "job")]).await;
+    assert_eq!(other.ask("exists x").await, "0", "as in Redis");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -195,3 +195,19 @@ async fn transactions_that_read_and_write_take_turns() {
     let mut redis = client(&ring, 0).await;
     redis.talk(&[("strlen a", all), ("get {a}n", all)]).await;
 }
+
+/// Reads that had begun would keep their place in the node's line, where all others give up after 2 s.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_waits_for_its_transaction_holds_nobody_up() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let others: Vec<String> = (0..250).map(|number| format!("{{q}}{number}")).collect();
+    for name in ["mget", "sunion", "exists"].repeat(3) {
+        let read = format!("{name} {{q}}a {}", others.join(" "));
+        let lines = ["del {q}a", read.as_str()];
+        let most = std::time::Duration::from_millis(1_900);
+        let done = tokio::time::timeout(most, transact(&mut redis, &lines)).await;
+        let done = done.expect("it does not wait for itself");
+        assert!(done.starts_with("[0 ") && !done.contains('!'), "{done}");
+    }
+}

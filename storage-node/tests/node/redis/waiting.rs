@@ -132,3 +132,20 @@ async fn owners_that_hang_are_not_asked_again_and_again() {
     });
     join_all(asked).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pops_behind_one_that_waits_take_nothing() {
+    let ring = ring().await;
+    let (mut redis, mut waiting) = (client(&ring, 0).await, client(&ring, 0).await);
+    assert_eq!(redis.ask("rpush jobs a b").await, "2");
+    let sent = "blpop none 0\r\nblpop jobs 0\r\nlpop jobs\r\n";
+    waiting.write(sent).await;
+    until(async || {
+        let info = redis.ask("info clients").await;
+        info.contains("blocked_clients:1\r\n")
+    })
+    .await;
+    drop(waiting);
+    until(async || redis.ask("client list").await.lines().count() == 1).await;
+    assert_eq!(redis.ask("lrange jobs 0 -1").await, "[a b]");
+}
