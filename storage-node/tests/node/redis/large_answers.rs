@@ -206,3 +206,24 @@ async fn tiny_members_take_memory_of_answers() {
         .await;
     assert!(answer.contains("yet to take answers"), "{answer}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elements_that_are_skipped_take_no_memory_of_answers() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    let value = "v".repeat(1 << 20);
+    for length in 1..=56 {
+        redis.write(command(&["rpush", "l", &value])).await;
+        assert_eq!(redis.read().await, length.to_string());
+    }
+    let rows = [
+        ("rpush l a b", "58"),
+        ("lrange l 56 57", "[a b]"),
+        ("ltrim l 0 56", "OK"),
+        ("lindex l -1", "a"),
+    ];
+    redis.talk(&rows).await;
+}

@@ -145,3 +145,18 @@ async fn cluster_clients_learn_who_has_a_slot() {
     }
     assert!(served > 30 && moved > 5, "{served} {moved}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_random_key_is_found_among_many_emptied_ones() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    for key in 0..400 {
+        assert_eq!(redis.ask(&format!("sadd {key} x")).await, "1");
+        assert_eq!(redis.ask(&format!("srem {key} x")).await, "1");
+    }
+    for key in 'a'..='j' {
+        assert_eq!(redis.ask(&format!("set {key} x")).await, "OK");
+        assert_eq!(redis.ask("randomkey").await, key.to_string());
+        assert_eq!(redis.ask(&format!("del {key}")).await, "1");
+    }
+}

@@ -464,3 +464,14 @@ async fn new_values_expire_when_their_keyspace_says_so() {
         ])
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_that_need_no_elements_still_need_a_list() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    assert_eq!(redis.ask("set k v").await, "OK");
+    for line in ["lrange k 2 0", "lrange k -1 -2", "ltrim k 0 -1"] {
+        let answer = redis.ask(line).await;
+        assert!(answer.starts_with("!WRONGTYPE"), "{line}: {answer}");
+    }
+}

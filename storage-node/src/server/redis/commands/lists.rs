@@ -166,6 +166,9 @@ async fn from_end(
         let passed = skipped.min(page.members.len());
         skipped -= passed;
         found.extend(page.members.into_iter().skip(passed).take(missing));
+        if found.is_empty() {
+            store.drop_rooms(); // the answer has none of the skipped elements
+        }
         Store::check_size(found.len())?;
         if page.next.is_none() {
             break;
@@ -178,9 +181,18 @@ async fn from_end(
     Ok(found)
 }
 
+/// Returns no elements, but fails if the key has another type.
+async fn no_elements(store: &Store, key: &Key) -> Result<Vec<Member>, Failure> {
+    from_end(store, key, false, 0, 1).await?;
+    Ok(Vec::new())
+}
+
 /// Reads the elements from the first to the last position; negative ones count from the right end.
 async fn elements(store: &Store, key: &Key, first: i64, last: i64) -> Result<Vec<Member>, Failure> {
     let count = |from: i64, to: i64| usize::try_from(to.saturating_sub(from)).ok();
+    if first > last && (first < 0) == (last < 0) {
+        return no_elements(store, key).await;
+    }
     if first >= 0 && last >= 0 {
         let wanted = count(first, last).map_or(0, |count| count.saturating_add(1));
         let skipped = usize::try_from(first).unwrap_or(usize::MAX);
@@ -309,6 +321,7 @@ async fn outside(
         (true, true) | (false, false) if first > last => ((false, 0), (false, 0)),
         (true, true) => ((false, first), (false, last.saturating_add(1))),
         (false, false) => ((true, -(last + 1)), (true, first.saturating_neg())),
+        (true, false) if (first, last) == (0, -1) => return no_elements(store, key).await,
         (true, false) => {
             let mut outside = from_end(store, key, false, 0, size(first)).await?;
             outside.extend(from_end(store, key, true, 0, size(-(last + 1))).await?);

@@ -179,16 +179,23 @@ pub(crate) async fn dbsize(call: &Call) -> Answered {
 /// may still be listed.
 pub(crate) async fn randomkey(call: &Call) -> Answered {
     let store = &call.store;
-    let random = Some(Token(store.door.randomness.u64()));
-    for after in [random, None] {
-        let keys = store.keys(Bytes::new(), after, LEAST).await?.keys;
-        for key in keys {
+    let until = store.door.clock.now() + PATIENCE;
+    let random = Token(store.door.randomness.u64());
+    let (mut after, mut has_wrapped) = (Some(random), false);
+    while store.door.clock.now() <= until {
+        let listed = store.keys(Bytes::new(), after, LEAST).await?;
+        for key in listed.keys {
             if store.door.cluster.shows(&key) && store.count(&key).await?.is_some() {
                 return Ok(Reply::Bytes(key.to_bytes()));
             }
         }
+        after = listed.next;
+        if has_wrapped && after.is_none_or(|after| after >= random) {
+            return Ok(Reply::Null);
+        }
+        has_wrapped |= after.is_none();
     }
-    Ok(Reply::Null)
+    Err(Failure::known("ERR no key was found in time: use SCAN"))
 }
 
 /// `FLUSHDB`, and `FLUSHALL` for one database: deletes each key individually.
