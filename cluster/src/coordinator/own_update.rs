@@ -12,9 +12,7 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::{
     Applied, Apply, Crowd, KeyAddress, Minted, PlacedStep, Seen, Unsure,
 };
-use annulus_replica::types::{
-    Change, End, Kind, MemberWrite, Only, Updated, between, id_of, member_at,
-};
+use annulus_replica::types::{Change, End, Kind, Only, Updated, between, id_of, member_at};
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::future::{TryFutureExt as _, join, join_all, try_join_all};
@@ -337,9 +335,11 @@ fn surely_unsure(steps: &[PlacedStep]) -> Vec<Unsure> {
             Change::Delete | Change::Look { .. } | Change::Expire => all.push(record(address)),
             Change::Set { only, .. } if *only != Only::Always => all.push(record(address)),
             Change::Members { changes, .. } => {
-                let asks = changes.iter().zip(members).filter(|(change, _)| {
-                    change.only != Only::Always || change.to == MemberWrite::Remove
-                });
+                let asks = changes.iter().zip(members);
+                let mut asks = asks.filter(|(change, _)| change.reads_first()).peekable();
+                if asks.peek().is_some() {
+                    all.push(record(address));
+                }
                 all.extend(asks.map(|(_, member)| record(member)));
             }
             Change::Pop { end, most } => {

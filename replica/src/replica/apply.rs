@@ -33,8 +33,8 @@ use super::update::{PlacedStep, Seen, Unsure};
 use super::version::next_stamp;
 use crate::mistake::{self, Mistake};
 use crate::types::{
-    Answer, Change, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal, Scalar,
-    Span, Whole, kind_of,
+    Answer, Change, Expiry, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal,
+    Scalar, Span, Whole, kind_of,
 };
 
 /// The result of applying an update.
@@ -187,6 +187,10 @@ impl Turn<'_> {
     }
 
     fn set(&mut self, step: &PlacedStep, value: &Scalar, only: Only) -> Result<Answer, Stop> {
+        // The expiry is written again. If this copy lacked a newer one, that would be lost.
+        if step.expiry == Expiry::Keep && !self.is_seen(&step.address) {
+            return Err(Stop::Unsure);
+        }
         let found = self.find(&step.address)?;
         if !self.allows(&step.address, only, found.existed)? {
             return Err(Stop::Refused(Refusal::NotMet));
@@ -243,6 +247,10 @@ impl Turn<'_> {
         kind: Kind,
         changes: &[MemberChange],
     ) -> Result<Answer, Stop> {
+        // Only the key's record shows that a member was deleted with its key.
+        if changes.iter().any(MemberChange::reads_first) && !self.is_seen(&step.address) {
+            return Err(Stop::Unsure);
+        }
         let collection = self.collection(step, kind)?;
         let (mut answers, mut puts) = (Vec::with_capacity(changes.len()), false);
         for (change, member) in changes.iter().zip(&step.members) {
@@ -258,6 +266,7 @@ impl Turn<'_> {
                     answers.push(answer);
                 }
                 Err(Stop::Unsure) => {} // the next ones may be, too
+                Err(Stop::Refused(why)) => return Err(self.refused(&step.address, why)),
                 Err(stop) => return Err(stop),
             }
         }

@@ -308,6 +308,11 @@ impl MemberChange {
         Self { name, to, only }
     }
 
+    /// Returns whether the change always rests on what a read quorum knows of the member and of its key.
+    pub fn reads_first(&self) -> bool {
+        self.only != Only::Always || self.to == MemberWrite::Remove
+    }
+
     /// Returns the size of the name and the value, in bytes.
     pub fn bytes(&self) -> usize {
         let value = match &self.to {

@@ -685,3 +685,43 @@ async fn what_a_queue_leaves_behind_goes_at_once() {
     assert_eq!(step(remove).await, Ok(confirmed));
     assert_eq!(step(remove).await, Ok(Reclaimed::Absent { vnode }));
 }
+
+/// The owner may have missed that the whole key was deleted, which the member's record does not show.
+#[tokio::test]
+async fn what_depends_on_a_member_asks_for_the_record_of_its_key() {
+    let (one, _, map) = two(vec![members(Kind::Map, [put("f")])]).await;
+    let if_absent = MemberChange::put("f".into(), "new".into(), Only::Absent);
+    for change in [if_absent, remove("f"), change("f", MemberWrite::Add(1))] {
+        let step = step(&map, members(Kind::Map, [change]));
+        let mut seen = Seen::default();
+        seen.record(&step.members[0]);
+        let apply = Apply {
+            steps: vec![step].into(),
+            seen,
+            deadline: soon(),
+            fence: EPOCH,
+        };
+        let applied = one.replica.apply(apply).await.unwrap();
+        let Applied::Unsure(unsure) = applied else {
+            panic!("{applied:?}");
+        };
+        assert!(matches!(&unsure[..], [Unsure::Record(it)] if it.member().is_none()));
+    }
+}
+
+/// The owner may have missed a change of the expiry, and would write the old one again.
+#[tokio::test]
+async fn a_value_that_keeps_its_expiry_asks_for_it() {
+    let (one, _, key) = two(vec![set(text("old"))]).await;
+    for (expiry, asks) in [(Expiry::Keep, true), (Expiry::Never, false)] {
+        let step = step(&key, set(text("new")));
+        let apply = Apply {
+            steps: vec![PlacedStep { expiry, ..step }].into(),
+            seen: Seen::default(),
+            deadline: soon(),
+            fence: EPOCH,
+        };
+        let applied = one.replica.apply(apply).await.unwrap();
+        assert_eq!(matches!(applied, Applied::Unsure(_)), asks, "{expiry:?}");
+    }
+}
