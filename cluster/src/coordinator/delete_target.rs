@@ -119,6 +119,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::peer::Quorum;
 
     fn id(sequence: u64) -> RequestId {
         RequestId {
@@ -155,8 +156,8 @@ mod tests {
             value: None,
             context: VersionVector::new(),
             ttl: None,
-            write_quorum: 2,
-            read_quorum: 2,
+            write_quorum: Quorum::exactly(2),
+            read_quorum: Quorum::exactly(2),
             request_id,
             sloppy: false,
         }

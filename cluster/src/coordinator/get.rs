@@ -17,6 +17,7 @@ use super::request::{Found, Get};
 use super::strong::may_be_old;
 use super::waiting_values::Room;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
+use crate::peer::Quorum;
 
 /// Shortest time after which a read counts as slow. Less is usual variation, and no sign of trouble.
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(2);
@@ -30,7 +31,7 @@ pub(super) const LONGEST_PATIENCE: Duration = Duration::from_millis(100);
 pub(super) struct Read {
     pub(super) address: KeyAddress,
     /// Number of owners that must answer.
-    pub(super) needed: usize,
+    pub(super) needed: Quorum,
     /// Version vector that the answer must cover; `None`: no requirement.
     pub(super) min_context: Option<VersionVector>,
     pub(super) deadline: Instant,
@@ -89,14 +90,14 @@ impl Coordinator {
         let candidates = self.up(placement, owners);
         let needed = self
             .needed(placement, &read.address, read.needed)
-            .min(count);
+            .among(count);
         if candidates.len() < needed {
             let (up, what) = (candidates.len(), are_up(count - candidates.len(), count));
             return Err(too_few(&what, up, needed, None, Outcome::Rejected).into());
         }
         // A partition may have fewer owners than were asked for.
-        let fewer = (needed != read.needed).then(|| Read {
-            needed,
+        let fewer = (needed != read.needed.count).then(|| Read {
+            needed: Quorum::exactly(needed),
             ..read.clone()
         });
         let read = fewer.as_ref().unwrap_or(read);
@@ -167,7 +168,13 @@ impl Coordinator {
         let policy = read.address.keyspace().conflict.into();
         let min_context = read.min_context.clone();
         let now_ms = self.0.clock.wall_ms();
-        let mut plan = ReadPlan::new(candidates.len(), read.needed, policy, min_context, now_ms);
+        let mut plan = ReadPlan::new(
+            candidates.len(),
+            read.needed.count,
+            policy,
+            min_context,
+            now_ms,
+        );
         let mut answers = FuturesUnordered::new();
         let mut last_failure = None;
         self.0.speculation.lock().earn();
@@ -294,13 +301,13 @@ impl Coordinator {
         last: Option<&RequestError>,
     ) -> RequestError {
         if self.0.clock.now() >= read.deadline {
-            let message = format!("fewer than {} replicas answered in time", read.needed);
+            let message = format!("fewer than {} replicas answered in time", read.needed.count);
             return RequestError::rejected(ErrorCode::Timeout, message);
         }
         too_few(
             "answered the read",
             answered,
-            read.needed,
+            read.needed.count,
             last,
             Outcome::Rejected,
         )

@@ -103,7 +103,7 @@ use self::waiting_values::WaitingValues;
 use crate::hints::Hints;
 use crate::membership::MembershipView;
 use crate::parts::NodeParts;
-use crate::peer::Peers;
+use crate::peer::{Peers, Quorum};
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
 use crate::slow_disk::DiskStanding;
@@ -271,7 +271,7 @@ fn quorum_of(
     asked: Option<Consistency>,
     of_keyspace: Consistency,
     placement: &Placement,
-) -> Result<usize, RequestError> {
+) -> Result<Quorum, RequestError> {
     let level = asked.unwrap_or(of_keyspace);
     if parameter == "r" && level == Consistency::EachQuorum {
         let message = "r: reads only ask this site; write with each_quorum, then a quorum read at any site sees the write";
@@ -279,12 +279,14 @@ fn quorum_of(
     }
     let owners = usize::from(placement.replication_factor().get());
     let all = asked.is_none().then_some(owners);
-    level.resolve(owners).or(all).ok_or_else(|| {
+    let count = level.resolve(owners).or(all).ok_or_else(|| {
         RequestError::rejected(
             ErrorCode::InvalidArgument,
             format!("{parameter}: {level} replicas are asked for, each key has {owners}"),
         )
-    })
+    })?;
+    let is_majority = level.is_majority();
+    Ok(Quorum { count, is_majority })
 }
 
 fn placement_keeps_changing() -> RequestError {

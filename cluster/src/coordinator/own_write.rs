@@ -20,7 +20,7 @@ use super::delete_target::DeleteTarget;
 use super::get::{Read, context_not_reached};
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::{Coordinator, RoundError};
-use crate::peer::{QuorumWrite, Reachability, Written};
+use crate::peer::{Quorum, QuorumWrite, Reachability, Written};
 
 impl Coordinator {
     /// Coordinates a write as one of the key's owners. If this fails because the placement is stale, nothing was
@@ -129,7 +129,7 @@ impl Coordinator {
         let state = match self.read_round(placement, &read).await {
             // The key may have been reaped and written again. Only all owners together can tell.
             Err(RoundError::Failed(error)) if error == context_not_reached() => {
-                read.needed = usize::from(placement.replication_factor().get());
+                read.needed = Quorum::exactly(placement.replication_factor().get().into());
                 read.min_context = None;
                 self.read_round(placement, &read).await?
             }
@@ -256,7 +256,7 @@ impl Coordinator {
 pub(super) async fn verdict_in_time<T>(
     deadline: Instant,
     verdict: oneshot::Receiver<Result<T, RoundError>>,
-    write_quorum: usize,
+    write_quorum: Quorum,
 ) -> Result<T, RoundError> {
     match timeout_at(deadline, verdict).await {
         Ok(Ok(verdict)) => verdict,
@@ -265,7 +265,8 @@ pub(super) async fn verdict_in_time<T>(
             Err(RequestError::unknown(ErrorCode::Unavailable, message).into())
         }
         Err(_) => {
-            let message = format!("fewer than {write_quorum} replicas confirmed the write in time");
+            let needed = write_quorum.count;
+            let message = format!("fewer than {needed} replicas confirmed the write in time");
             Err(RequestError::unknown(ErrorCode::Timeout, message).into())
         }
     }
@@ -286,7 +287,7 @@ impl OwnWrite {
     /// Describes a record that exists already as a write, because it is replicated like one.
     pub(super) fn of_record(
         address: KeyAddress,
-        write_quorum: usize,
+        write_quorum: Quorum,
         (began, deadline): (Instant, Instant),
     ) -> Self {
         let write = QuorumWrite {
@@ -296,7 +297,7 @@ impl OwnWrite {
             context: VersionVector::new(),
             ttl: None,
             write_quorum,
-            read_quorum: 1,
+            read_quorum: Quorum::exactly(1),
             request_id: RequestId {
                 client: 0,
                 sequence: 0,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Coordinator;
 use super::quorum::Tally;
 use crate::membership::Liveness;
-use crate::peer::{PeerFailure, Reachability};
+use crate::peer::{PeerFailure, Quorum, Reachability};
 
 /// Reason why an owner did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,11 +124,11 @@ impl Coordinator {
         &self,
         placement: &Placement,
         address: &KeyAddress,
-        asked: usize,
-    ) -> usize {
+        asked: Quorum,
+    ) -> Quorum {
         if mistake::is_made(Mistake::GossipEvicts) {
             let owners = placement.owners(address.partition()).to_vec();
-            return asked.min(self.up(placement, owners).len()).max(1);
+            return Quorum::exactly(asked.count.min(self.up(placement, owners).len()).max(1));
         }
         asked
     }
@@ -138,17 +138,17 @@ impl Coordinator {
         &self,
         placement: &Placement,
         address: &KeyAddress,
-        asked: usize,
+        asked: Quorum,
     ) -> Tally {
         let mut needed = self.needed(placement, address, asked);
         if mistake::is_made(Mistake::OneAckTooFew) {
-            needed = needed.saturating_sub(1).max(1);
+            needed = Quorum::exactly(needed.count.saturating_sub(1).max(1));
         }
         let mut sets = placement.write_sets(address.partition());
         if mistake::is_made(Mistake::NoJointQuorum) {
             sets.second = None;
         }
-        Tally::new(sets.iter().map(OwnerSet::iter), needed)
+        Tally::of(sets.iter().map(OwnerSet::iter), needed)
     }
 
     pub(super) fn is_self(&self, placement: &Placement, owner: NodeIndex) -> bool {

@@ -13,6 +13,8 @@
 use annulus_ring::NodeIndex;
 use smallvec::SmallVec;
 
+use crate::peer::Quorum;
+
 /// Result of a count so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -39,15 +41,14 @@ struct SetTally {
 }
 
 impl Tally {
-    /// Creates a count without replies. Each set needs `needed` acks (at least 1), or an ack of each owner if it is
-    /// smaller than that.
-    pub fn new(
+    /// Creates a count without replies. `needed` returns the acks (at least 1) for a set of so many owners.
+    fn with(
         sets: impl IntoIterator<Item: IntoIterator<Item = NodeIndex>>,
-        needed: usize,
+        needed: impl Fn(usize) -> usize,
     ) -> Self {
         let sets = sets.into_iter().map(|owners| {
             let waiting: SmallVec<_> = owners.into_iter().collect();
-            let needed = needed.min(waiting.len());
+            let needed = needed(waiting.len());
             assert!(needed > 0, "a quorum of nobody among {waiting:?}");
             let acks = 0;
             SetTally {
@@ -63,11 +64,15 @@ impl Tally {
 
     /// Creates a count without replies in which each set needs a majority of its own owners.
     pub fn of_majorities(sets: impl IntoIterator<Item: IntoIterator<Item = NodeIndex>>) -> Self {
-        let mut tally = Self::new(sets, 1);
-        for set in &mut tally.sets {
-            set.needed = set.waiting.len() / 2 + 1;
-        }
-        tally
+        Self::with(sets, |owners| owners / 2 + 1)
+    }
+
+    /// Creates a count without replies in which each set needs this quorum.
+    pub fn of(
+        sets: impl IntoIterator<Item: IntoIterator<Item = NodeIndex>>,
+        quorum: Quorum,
+    ) -> Self {
+        Self::with(sets, |owners| quorum.among(owners))
     }
 
     /// Counts an ack: the owner holds the write as durably as its keyspace asks for.
@@ -144,7 +149,7 @@ mod tests {
     const OWNERS: [NodeIndex; 3] = [NodeIndex(4), NodeIndex(7), NodeIndex(9)];
 
     fn one(needed: usize) -> Tally {
-        Tally::new([OWNERS], needed)
+        Tally::of([OWNERS], Quorum::exactly(needed))
     }
 
     #[test]
@@ -176,7 +181,7 @@ mod tests {
     fn a_quorum_of_the_old_owners_is_none_of_the_new() {
         let (leaves, stays, also_stays, joins) = (4, 7, 9, 2);
         let new = [NodeIndex(joins), NodeIndex(stays), NodeIndex(also_stays)];
-        let mut tally = Tally::new([OWNERS, new], 2);
+        let mut tally = Tally::of([OWNERS, new], Quorum::exactly(2));
         assert_eq!(tally.ack(NodeIndex(leaves)), Verdict::Pending);
         assert_eq!(tally.ack(NodeIndex(stays)), Verdict::Pending);
         assert_eq!((tally.progress(), tally.missing()), ((1, 2), 1));
@@ -201,7 +206,7 @@ mod tests {
     #[test]
     fn a_dead_joiner_holds_nothing_up_while_the_others_answer() {
         let new = [NodeIndex(2), NodeIndex(7), NodeIndex(9)];
-        let mut tally = Tally::new([OWNERS, new], 2);
+        let mut tally = Tally::of([OWNERS, new], Quorum::exactly(2));
         tally.fail(NodeIndex(2));
         tally.ack(NodeIndex(7));
         assert_eq!(tally.ack(NodeIndex(9)), Verdict::Reached);
@@ -223,7 +228,7 @@ mod tests {
             needed in 1..=5_usize,
         ) {
             let indexes = sets.iter().map(|set| set.iter().map(|owner| NodeIndex(*owner)));
-            let mut tally = Tally::new(indexes, needed);
+            let mut tally = Tally::of(indexes, Quorum::exactly(needed));
             let mut first = BTreeMap::new();
             for (owner, ok) in replies {
                 first.entry(owner).or_insert(ok);

@@ -21,6 +21,7 @@ use super::quorum::Tally;
 use super::read_plan::Finding;
 use super::read_repair::{Repair, Spread, decide};
 use super::{Coordinator, RoundError};
+use crate::peer::Quorum;
 
 impl Coordinator {
     /// Returns whether the read met a deleted key that is just being reaped: some owners hold a tombstone that is old
@@ -75,18 +76,20 @@ impl Coordinator {
     ) -> Result<(), RoundError> {
         // Quorums are those of all owners, also if some are down and thus no candidates.
         let owners = placement.owners(read.address.partition()).len();
-        let write = read
-            .address
-            .keyspace()
-            .write
-            .resolve(owners)
-            .unwrap_or(owners);
+        let level = read.address.keyspace().write;
+        let write = level.resolve(owners).unwrap_or(owners);
         let Some(merged) = finding.merged.clone() else {
             return Ok(()); // nobody has a record: nobody lacks one
         };
         let sets = placement.write_sets(read.address.partition());
         let contacted = finding.holders.len() + finding.stale.len();
-        let mut tally = Tally::new(sets.iter().map(OwnerSet::iter), write.min(contacted));
+        // A set with one more owner needs no more holders: each of its majorities includes one of them.
+        let grows = sets.iter().any(|set| set.len() > owners);
+        let quorum = Quorum {
+            count: write.min(contacted),
+            is_majority: level.is_majority() && contacted >= write && !grows,
+        };
+        let mut tally = Tally::of(sets.iter().map(OwnerSet::iter), quorum);
         for place in &finding.holders {
             tally.ack(candidates[*place]);
         }
@@ -94,7 +97,7 @@ impl Coordinator {
             stale: finding.stale.len(),
             missing: tally.missing(),
         };
-        let repair = decide(spread, read.needed, owners / 2 + 1);
+        let repair = decide(spread, read.needed.count, owners / 2 + 1);
         if mistake::is_made(Mistake::RepairMints) && !finding.stale.is_empty() {
             let (replica, epoch) = (&self.0.replica, placement.epoch());
             replica

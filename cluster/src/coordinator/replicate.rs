@@ -22,7 +22,7 @@ use super::quorum::{Tally, Verdict};
 use super::sloppy::{Holder, StandingIn};
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
 use crate::hints::KeepFor;
-use crate::peer::Written;
+use crate::peer::{Quorum, Written};
 
 type Answer = Result<Written, RoundError>;
 
@@ -80,7 +80,7 @@ impl Coordinator {
         placement: Arc<Placement>,
         address: KeyAddress,
         state: Arc<KeyState>,
-        (write_quorum, deadline): (usize, Instant),
+        (write_quorum, deadline): (Quorum, Instant),
     ) -> Result<(), RoundError> {
         let times = (self.0.clock.now(), deadline);
         let job = OwnWrite::of_record(address, write_quorum, times);

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::owners::{OwnerFailure, are_up, too_few};
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
+use crate::peer::Quorum;
 
 /// Longest wait for answers, after which one more owner is asked.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -39,7 +40,7 @@ impl Coordinator {
     pub(super) async fn ask_several<T, F>(
         &self,
         placement: &Placement,
-        (partition, needed): (PartitionId, usize),
+        (partition, needed): (PartitionId, Quorum),
         what: &'static str,
         ask: impl Fn(NodeIndex) -> F,
     ) -> Result<Vec<T>, RoundError>
@@ -48,7 +49,7 @@ impl Coordinator {
     {
         let owners = self.by_preference(placement, partition);
         let count = owners.len();
-        let needed = needed.min(count);
+        let needed = needed.among(count);
         let up = self.up(placement, owners);
         if up.len() < needed {
             let what = are_up(count - up.len(), count);

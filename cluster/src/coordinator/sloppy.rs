@@ -111,9 +111,9 @@ impl Coordinator {
         if found == missing {
             return Ok(());
         }
-        let reachable = write.write_quorum.saturating_sub(missing);
+        let reachable = write.write_quorum.count.saturating_sub(missing);
         let what = "can be reached, or stood in for; nothing was written";
-        let (held, needed) = (reachable + found, write.write_quorum);
+        let (held, needed) = (reachable + found, write.write_quorum.count);
         Err(too_few(what, held, needed, None, Outcome::Rejected))
     }
 

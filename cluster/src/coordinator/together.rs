@@ -174,12 +174,12 @@ impl Coordinator {
         let own = candidates.first().copied();
         let own = own.filter(|first| self.is_self(placement, *first))?;
         let is_plain = read.min_context.is_none() && read.address.member().is_none();
-        if !is_plain || candidates.len() < read.needed {
+        if !is_plain || candidates.len() < read.needed.count {
             return None;
         }
         let policy = read.address.keyspace().conflict.into();
         let now_ms = self.0.clock.wall_ms();
-        let mut plan = ReadPlan::new(candidates.len(), read.needed, policy, None, now_ms);
+        let mut plan = ReadPlan::new(candidates.len(), read.needed.count, policy, None, now_ms);
         let Step::Wait(questions) = plan.start() else {
             return None;
         };

@@ -18,6 +18,7 @@ use futures::stream::{self, StreamExt as _};
 use super::own_update::AT_ONCE;
 use super::update::Placed;
 use super::{Coordinator, RoundError};
+use crate::peer::Quorum;
 
 /// Number of records that are remembered at most. Each takes 8 bytes.
 const SLOTS: usize = 1 << 16;
@@ -34,7 +35,7 @@ pub(super) struct Holding {
 }
 
 impl Holding {
-    pub(super) fn new(address: &KeyAddress, state: &KeyState, write_quorum: usize) -> Self {
+    pub(super) fn new(address: &KeyAddress, state: &KeyState, write_quorum: Quorum) -> Self {
         let mut hasher = DefaultHasher::new();
         address.stored_bytes().hash(&mut hasher);
         let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();

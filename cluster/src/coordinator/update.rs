@@ -18,7 +18,7 @@ use super::forwarding::{Progress, named, worth_trying_next_owner};
 use super::hot_keys::Use;
 use super::own_write::OwnWrite;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
-use crate::peer::PeerFailure;
+use crate::peer::{PeerFailure, Quorum};
 
 /// An update whose keys have been located under one placement.
 #[derive(Debug, Clone)]
@@ -26,9 +26,9 @@ pub(super) struct Placed {
     /// Steps of the update. All their keys lie in the same partition.
     pub(super) steps: Arc<[PlacedStep]>,
     /// Number of owners that must hold the update.
-    pub(super) write_quorum: usize,
+    pub(super) write_quorum: Quorum,
     /// Number of owners that are asked for the data that the update depends on.
-    pub(super) read_quorum: usize,
+    pub(super) read_quorum: Quorum,
     pub(super) deadline: Instant,
 }
 

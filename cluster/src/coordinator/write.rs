@@ -217,8 +217,9 @@ fn with_first_try(
 /// Whether the write is made although too few owners say if they have it already. That is so if one owner is enough for
 /// it, or if reads may miss it anyway (R + W is not above N).
 fn needs_no_quorum(write: &QuorumWrite, owners: usize) -> bool {
-    let may_be_missed = write.sloppy || write.read_quorum + write.write_quorum <= owners;
-    write.write_quorum == 1 || may_be_missed
+    let may_be_missed =
+        write.sloppy || write.read_quorum.count + write.write_quorum.count <= owners;
+    write.write_quorum.count == 1 || may_be_missed
 }
 
 /// Refuses a sloppy write unless the keyspace allows it. Reads may miss such a write for a while, so both the

@@ -4,7 +4,9 @@ use annulus_causality::{RequestId, VersionVector};
 use annulus_proto::model::{Key, KeyspaceName, TimeToLive};
 use bytes::Bytes;
 
-/// A write that an owner is to coordinate. Quorums are already resolved to numbers.
+use super::Quorum;
+
+/// A write that an owner is to coordinate.
 #[derive(Debug, Clone)]
 pub struct QuorumWrite {
     /// The keyspace.
@@ -18,9 +20,9 @@ pub struct QuorumWrite {
     /// Time to live; `None`: the keyspace's default.
     pub ttl: Option<TimeToLive>,
     /// Number of owners that must hold the write.
-    pub write_quorum: usize,
+    pub write_quorum: Quorum,
     /// Number of owners that a delete reads from first.
-    pub read_quorum: usize,
+    pub read_quorum: Quorum,
     /// The client's identifier of the write, which is the same for retries.
     pub request_id: RequestId,
     /// Whether fallback nodes may stand in for owners that are down (a sloppy quorum).

@@ -1,7 +1,7 @@
 //! Requests and answers about values with types.
 
 use annulus_causality::{Cut, HlcStamp, KeyState, VnodeId};
-use annulus_proto::model::FieldRefused;
+use annulus_proto::model::{Consistency, FieldRefused};
 use annulus_proto::peer::v1::{
     AskTypes, CountMembers, CrowdReply, ForwardedUpdate, KeyRef, MemberCut, MemberState,
     MembersReply, RefusalReason, ScanMembers, TypesReply, UpdateRefused, VnodeCut, ask_types,
@@ -14,7 +14,7 @@ use annulus_ring::{NodeId, RingEpoch};
 use tokio::time::Instant;
 
 use super::peers::{PeerFailure, Peers};
-use super::wire;
+use super::{Quorum, wire};
 
 impl Peers {
     /// Asks a peer that owns the key to coordinate an update that `write_quorum` owners must hold.
@@ -22,10 +22,15 @@ impl Peers {
         &self,
         to: NodeId,
         epoch: RingEpoch,
-        (update, write_quorum): (&Update, usize),
+        (update, write_quorum): (&Update, Quorum),
         deadline: Instant,
     ) -> Result<Updated, PeerFailure> {
-        let update = Some(types::write_update(update, write_quorum));
+        let level = if write_quorum.is_majority {
+            Consistency::Quorum.to_string()
+        } else {
+            write_quorum.count.to_string()
+        };
+        let update = Some(types::write_update(update, level));
         let ask = ask_types::Ask::Update(ForwardedUpdate { update });
         match self.ask_types(to, epoch, ask, deadline).await? {
             types_reply::Answer::Updated(answers) => {

@@ -44,7 +44,7 @@ use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::moves::MovePace;
 use crate::parts::NodeParts;
-use crate::peer::{QuorumWrite, wire};
+use crate::peer::{Quorum, QuorumWrite, wire};
 use crate::placement::{InstallError, PlacementRefused, PlacementStore};
 use crate::slow_disk::DiskStanding;
 
@@ -401,8 +401,18 @@ impl Responder {
             ttl: (ttl != 0)
                 .then(|| TimeToLive::from_seconds(ttl))
                 .transpose()?,
-            write_quorum: quorum("write_quorum", write.write_quorum, owners)?,
-            read_quorum: quorum("read_quorum", write.read_quorum, owners)?,
+            write_quorum: quorum(
+                "write_quorum",
+                write.write_quorum,
+                write.write_majority,
+                owners,
+            )?,
+            read_quorum: quorum(
+                "read_quorum",
+                write.read_quorum,
+                write.read_majority,
+                owners,
+            )?,
             request_id: RequestId {
                 client: write.request_client,
                 sequence: write.request_sequence,
@@ -481,10 +491,15 @@ impl Responder {
     }
 }
 
-fn quorum(field: &'static str, count: u32, owners: usize) -> Result<usize, FieldRefused> {
+fn quorum(
+    field: &'static str,
+    count: u32,
+    is_majority: bool,
+    owners: usize,
+) -> Result<Quorum, FieldRefused> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     if (1..=owners).contains(&count) {
-        Ok(count)
+        Ok(Quorum { count, is_majority })
     } else {
         Err(FieldRefused::invalid(
             field,

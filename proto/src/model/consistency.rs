@@ -36,6 +36,11 @@ impl Consistency {
         (needed <= owners).then_some(needed)
     }
 
+    /// Returns whether the level asks for more than half of the owners, however many there are.
+    pub fn is_majority(self) -> bool {
+        matches!(self, Self::Quorum | Self::LocalQuorum | Self::EachQuorum)
+    }
+
     /// Returns the level without what it asks of other sites.
     #[must_use]
     pub fn at_one_site(self) -> Self {

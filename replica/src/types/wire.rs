@@ -37,12 +37,12 @@ pub fn read_update(
     })
 }
 
-/// Writes an update as a message; `write_quorum` is the number of owners that must hold it.
-pub fn write_update(update: &Update, write_quorum: usize) -> pb::UpdateRequest {
+/// Writes an update as a message; `write_consistency` says how many owners must hold it.
+pub fn write_update(update: &Update, write_consistency: String) -> pb::UpdateRequest {
     pb::UpdateRequest {
         keyspace: update.keyspace.as_str().to_owned(),
         steps: update.steps.iter().map(write_step).collect(),
-        write_consistency: write_quorum.to_string(),
+        write_consistency,
         read_consistency: update
             .read
             .map(|level| level.to_string())
@@ -367,7 +367,7 @@ mod tests {
         };
         let read = read_update(
             KeyspaceName::types(),
-            write_update(&update, 2),
+            write_update(&update, "2".to_owned()),
             update.deadline,
         );
         let read = read.unwrap();

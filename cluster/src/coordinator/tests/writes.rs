@@ -8,7 +8,7 @@ use super::ask::careful;
 use super::cluster::{Ask, Cluster, Fault};
 use crate::coordinator::Written;
 use crate::coordinator::forwarding::Forwardable as _;
-use crate::peer::QuorumWrite;
+use crate::peer::{Quorum, QuorumWrite};
 
 fn verdict(error: &RequestError) -> (ErrorCode, Outcome) {
     (error.code, error.outcome)
@@ -289,8 +289,8 @@ fn first_write(ask: &Ask, read_quorum: usize) -> QuorumWrite {
         value: Some(Bytes::from_static(b"first")),
         context: VersionVector::new(),
         ttl: None,
-        write_quorum: 2,
-        read_quorum,
+        write_quorum: Quorum::exactly(2),
+        read_quorum: Quorum::exactly(read_quorum),
         request_id: ask.clone().id(1).request_id.unwrap(),
         sloppy: false,
     }
@@ -429,4 +429,31 @@ async fn a_keyspace_that_names_more_copies_than_are_left_needs_all_of_them() {
     cluster.nodes[0].get(&ask).await.unwrap();
     cluster.fail(2, Fault::Hangs);
     cluster.nodes[0].get(&ask.within_ms(100)).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_quorum_outlives_a_dead_node_while_the_number_of_copies_changes() {
+    let cluster = Cluster::start_without_placement(5).await;
+    let vacant = NodeIndex::VACANT;
+    let row = [NodeIndex(0), NodeIndex(1), NodeIndex(2), vacant, vacant];
+    let document = PlacementDocument {
+        replication_factor: ReplicationFactor::new(5).unwrap(),
+        owners: row.repeat(8),
+        ..cluster.document(1)
+    };
+    for node in &cluster.nodes {
+        let placement = Placement::try_from(document.clone()).unwrap();
+        node.placement.install(placement).await.unwrap();
+    }
+    cluster.fail(2, Fault::Down);
+    let ask = Ask::key("k");
+    cluster.nodes[0].put(&ask, "value").await.unwrap();
+    assert_eq!(cluster.nodes[1].values(&ask).await, ["value"]);
+    let forwarded = Ask::key("forwarded");
+    cluster.nodes[4].put(&forwarded, "value").await.unwrap();
+    for (node, level) in [(0, "all"), (0, "3"), (4, "3")] {
+        let more = Ask::key("k").r(level).w(level);
+        cluster.nodes[node].put(&more, "other").await.unwrap_err();
+        cluster.nodes[node].get(&more).await.unwrap_err();
+    }
 }
