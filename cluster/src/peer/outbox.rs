@@ -337,10 +337,8 @@ pub fn size_of(body: &request::Body) -> usize {
         request::Body::KeepSloppy(kept) => kept.state.len(),
         request::Body::Digests(read) => read.keys.iter().map(bytes::Bytes::len).sum(),
         request::Body::Accept(accept) => accept.state.len(),
-        request::Body::Propose(propose) => {
-            let value = propose.change.as_ref().and_then(|it| it.value.as_ref());
-            value.map_or(0, bytes::Bytes::len)
-        }
+        // Its condition may have a value, too.
+        request::Body::Propose(propose) => propose.encoded_len(),
         // Gossip carries only a few small rumors, so it is not counted.
         request::Body::ReadTree(read) => 4 * read.blocks.len(),
         request::Body::ReadLeaves(read) => 4 * read.leaves.len(),

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use annulus_proto::peer::v1::{DigestReply, Gossip, Merge, ReadDigest};
+use annulus_proto::peer::v1::{self as pb, DigestReply, Gossip, Merge, ReadDigest};
 use annulus_ring::RingEpoch;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -233,4 +233,24 @@ fn frames_and_the_outbox_are_bounded() {
         );
     }
     assert!(outbox.enqueue(large(MAX_CALL_BYTES), soon()).is_err());
+}
+
+#[test]
+fn the_value_of_a_condition_counts_for_the_size_of_a_frame() {
+    let kind = Some(pb::condition::Kind::Value(vec![0; MAX_FRAME_BYTES].into()));
+    let propose = pb::Propose {
+        change: Some(pb::Change {
+            condition: Some(pb::Condition { kind }),
+            ..pb::Change::default()
+        }),
+        ..pb::Propose::default()
+    };
+    let outbox = outbox();
+    let session = outbox.begin_session();
+    outbox.open(session);
+    let tickets = [propose.clone(), propose].map(|propose| {
+        let body = request::Body::Propose(propose);
+        outbox.enqueue(Call { body, ..small() }, soon()).unwrap()
+    });
+    assert_eq!(ids(&outbox, session), [tickets[0].id]);
 }
