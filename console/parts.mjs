@@ -1,6 +1,6 @@
 // Small pieces that several pages show.
 
-import { html, useRef, useState } from './vendor/preact-htm.mjs';
+import { html, useLayoutEffect, useRef, useState } from './vendor/preact-htm.mjs';
 import { clock, count, span } from './words.mjs';
 
 /** Rows of a table that are shown before somebody asks for the others. */
@@ -43,6 +43,13 @@ export function Command({ children }) {
     <code ref=${text}>${children}</code>
     <button type="button" onClick=${copy}>${copied ? 'Copied' : 'Copy'}</button>
   </div>`;
+}
+
+/** A field that keeps what is typed until `value` changes. A plain one is reset whenever the page is drawn: every second. */
+export function Field({ value, ...rest }) {
+  const [typed, setTyped] = useState(value);
+  useLayoutEffect(() => setTyped(value), [value]);
+  return html`<input ...${rest} value=${typed} onInput=${event => setTyped(event.currentTarget.value)}/>`;
 }
 
 /** A part of a whole, with words beside it: the bar alone says nothing to those who can't see it. */

@@ -57,9 +57,9 @@ export function quoted(text) {
   return `$'${text.replace(/[\\']/g, escaped).replace(UNSEEN, escaped)}'`;
 }
 
-/** The command that writes a key; `null`: no command can name it. */
-export function putting(key, value, keyspace) {
+/** The command that writes a key; `null`: no command can name it. Without a context it replaces all that is there when it is run. */
+export function putting(key, value, keyspace, context) {
   if (key.includes('\0')) return null;
-  const where = `--keyspace ${quoted(keyspace)}`;
+  const where = `--keyspace ${quoted(keyspace)}${context ? ` --context ${quoted(JSON.stringify(context))}` : ''}`;
   return key.startsWith('-') ? `annulus put ${where} -- ${quoted(key)} ${value}` : `annulus put ${quoted(key)} ${value} ${where}`;
 }

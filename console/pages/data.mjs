@@ -3,7 +3,7 @@
 import { html, useEffect, useState } from '../vendor/preact-htm.mjs';
 import { compare } from '../copies.mjs';
 import { ask } from '../live.mjs';
-import { Command, Liveness, NodeLink, link } from '../parts.mjs';
+import { Command, Field, Liveness, NodeLink, link } from '../parts.mjs';
 import { ownerSets } from '../ring.mjs';
 import { readable } from '../value.mjs';
 import { bytes, clock, count, putting, several, span } from '../words.mjs';
@@ -51,7 +51,7 @@ function Ask({ keyspaces, keyspace, name }) {
   const names = [...new Set([...keyspaces.map(one => one.name), keyspace])];
   return html`<form class="find" onSubmit=${go}>
     <label>Keyspace <select name="keyspace" value=${keyspace} onChange=${go}>${names.map(one => html`<option key=${one} value=${one}>${one}</option>`)}</select></label>
-    <label>Key <input name="key" value=${name} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
+    <label>Key <${Field} name="key" value=${name} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
     <button>Read</button>
   </form>`;
 }
@@ -96,7 +96,7 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
     if (form === 'kv') followCopies(query, stop.signal, setFound);
     return () => stop.abort();
   }, [keyspace, name, form, level, turn]);
-  const values = answer?.values ?? [], [hello, merged] = ['hello', 'MERGED'].map(value => putting(name, value, keyspace));
+  const values = answer?.values ?? [], [hello, merged] = ['hello', 'MERGED'].map(value => putting(name, value, keyspace, answer?.context));
   return html`<section>
     <div class="title"><h2><code>${name}</code></h2>
       <label>asking <select value=${level} onChange=${event => setLevel(event.currentTarget.value)}>
@@ -151,9 +151,15 @@ function Shown({ value, is = 'sibling' }) {
 
 /** A value with a type: of one with very many members the first page. */
 function Typed({ found }) {
+  const json = value => html`<pre tabindex="0">${JSON.stringify(value, null, 2)}</pre>`;
+  const parts = found.type === 'map' ? Object.values(found.value) : [found.value];
+  const isRounded = parts.some(part => Number.isInteger(part) && !Number.isSafeInteger(part));
   return html`<figure class="value">
     <figcaption>${found.type.replace('_', ' ')}${found.ttl !== undefined && `, ends in ${span(found.ttl * 1000)}`}</figcaption>
-    <pre tabindex="0">${JSON.stringify(found.value ?? found.value_base64, null, 2)}</pre>${found.next && html`<p class="dim">The rest is not shown.</p>`}
+    ${found.value !== undefined && json(found.value)}
+    ${isRounded && html`<p class="dim">Numbers of 16 digits or more may be rounded here.</p>`}
+    ${found.value_base64 && html`<p class="dim">What is no text, in base64:</p>${json(found.value_base64)}`}
+    ${found.next && html`<p class="dim">The rest is not shown.</p>`}
   </figure>`;
 }
 

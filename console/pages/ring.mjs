@@ -2,7 +2,7 @@
 
 import { html, useEffect, useState } from '../vendor/preact-htm.mjs';
 import { ask } from '../live.mjs';
-import { Bar, Command, Facts, Liveness, NodeLink, Since, link, useRows } from '../parts.mjs';
+import { Bar, Command, Facts, Field, Liveness, NodeLink, Since, link, useRows } from '../parts.mjs';
 import { Picture } from '../picture.mjs';
 import { inOrder, ownerSets } from '../ring.mjs';
 import { bytes, count, percent, several } from '../words.mjs';
@@ -52,7 +52,7 @@ function FindKey({ at: [keyspace = 'kv', key = ''] }) {
   };
   return html`<form class="find" onSubmit=${find}>
     <label>Find a key <input name="key" value=${key} onInput=${find} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
-    <label>in <input name="keyspace" value=${keyspace} onChange=${find} size="8" autocomplete="off" spellcheck="false"/></label>
+    <label>in <${Field} name="keyspace" value=${keyspace} onChange=${find} size="8" autocomplete="off" spellcheck="false"/></label>
   </form>`;
 }
 

@@ -133,3 +133,34 @@ test('a thousand nodes are shown at once, and hold no page up', WITHIN, async t 
   assert.ok(first < FIRST_PICTURE, `the first picture takes ${first} ms`);
   assert.deepEqual(Object.entries(longest).filter(([, task]) => task > LONGEST_TASK), []);
 });
+
+test('the command that merges values replaces only those that are shown', WITHIN, async () => {
+  const page = await browser.open(`${url}console/#/data/kv/cart`);
+  assert.equal(await page.see('[data-sibling] ~ .command code'), `annulus put cart MERGED --keyspace kv --context '{"vector_clock":{"a":1,"b":1},"tag":"0a"}'`);
+  await page.close();
+});
+
+test('what is being typed stays while the page is drawn anew', WITHIN, async () => {
+  const ring = new MadeUp({ nodes: 5, partitions: 64 }), address = await open(ring), kept = [];
+  for (const [hash, field] of [['#/data', 'input[name=key]'], ['#/ring', 'input[name=keyspace]']]) {
+    const page = await browser.open(`${address}console/${hash}`), input = `document.querySelector('${field}')`;
+    await page.see(field);
+    await page.evaluate(`${input}.focus(), ${input}.select()`);
+    await page.call('Input.insertText', { text: 'orders' });
+    ring.lose(1);
+    await page.settle();
+    kept.push(await page.evaluate(`${input}.value`));
+    await page.close();
+  }
+  assert.deepEqual(kept, ['orders', 'orders']);
+});
+
+test('of a value with a type nothing is left out or rounded in silence', WITHIN, async () => {
+  const said = '{"type":"map","value":{"id":9007199254740993},"value_base64":{"Yg==":"/w=="}}';
+  const answer = (asked, response) => (asked.url.includes('/types/') ? response.end(said) : small.answer(asked, response));
+  const page = await browser.open(`${await open({ answer })}console/#/data/types/session`);
+  const shown = await page.see('figure.value');
+  assert.match(shown, /"Yg==": "\/w=="/);
+  assert.match(shown, /rounded/);
+  await page.close();
+});

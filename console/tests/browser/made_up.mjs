@@ -8,7 +8,7 @@ const OWN = { phase: 'ready', keys: 1_200_000_000, data_bytes: 5_240_000_000_000
 const KEYSPACES = { keyspaces: [{ name: 'kv', conflict: 'siblings', read: 'quorum', write: 'quorum' }] };
 
 /** Two siblings, in base64. */
-const VALUES = { values: [{ value: 'WyJicmVhZCIsIm1pbGsiXQ==' }, { value: 'WyJicmVhZCIsImVnZ3MiXQ==' }] };
+const VALUES = { values: [{ value: 'WyJicmVhZCIsIm1pbGsiXQ==' }, { value: 'WyJicmVhZCIsImVnZ3MiXQ==' }], context: { vector_clock: { a: 1, b: 1 }, tag: '0a' } };
 
 /** What these began with. */
 const ANCESTORS = [{ id: 'a:0', written_ms: 0, bytes: 9, value: 'WyJicmVhZCJd' }];
