@@ -63,7 +63,7 @@ pub enum PlacementFileError {
 /// be restored from others.
 pub fn has_other_owners(directory: &Path) -> bool {
     let held = read(directory).ok().flatten();
-    held.is_some_and(|placement| placement.replication_factor().get() > 1)
+    held.is_some_and(|placement| placement.fewest_owners() > 1)
 }
 
 #[derive(Deserialize)]
@@ -149,6 +149,15 @@ mod tests {
             write(directory.path(), &placement).unwrap();
             assert_eq!(read(directory.path()).unwrap(), Some(placement));
         }
+    }
+
+    #[test]
+    fn copies_that_are_still_to_be_made_are_no_other_owners() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut document = crate::placement::examples::document_of(3, 4);
+        document.owners[1..3].fill(annulus_ring::NodeIndex::VACANT);
+        write(directory.path(), &document.try_into().unwrap()).unwrap();
+        assert!(!has_other_owners(directory.path()));
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl View<'_> {
             return self.enter(Stage::ReadNew);
         }
         let needed = !self.mv.lost && self.mv.stage < Stage::Cleanup;
-        if needed && self.is_given_up(self.mv.remove) {
+        if needed && self.mv.remove.is_some_and(|it| self.goes_on_without(it)) {
             return Ok(Change::GiveUpLeaver { id });
         }
         match self.mv.stage {
@@ -90,6 +90,13 @@ impl View<'_> {
             Stage::Commit => self.commit(),
             Stage::Cleanup => self.cleanup(),
         }
+    }
+
+    /// Whether the leaver's data is no longer waited for. Silence is not enough for that if no other node has a copy.
+    fn goes_on_without(&self, leaver: NodeIndex) -> bool {
+        let standing = self.standing(leaver);
+        let has_others = self.placement.old_owners(self.mv.partition()).len() > 1;
+        standing.cannot_answer() || (has_others && standing.is_given_up())
     }
 
     /// Takes a cancelled move back to the old owners, who have received all writes in the meantime.

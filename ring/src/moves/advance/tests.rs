@@ -429,3 +429,21 @@ fn a_move_waits_for_its_own_epoch_only() {
         "e8-p1 PREPARE: node-3 has not made its vnode"
     );
 }
+
+#[test]
+fn the_only_owner_is_waited_for_however_long_it_is_away() {
+    let mut story = Story::at(Stage::Stream);
+    let document = PlacementDocument {
+        replication_factor: ReplicationFactor::new(1).unwrap(),
+        owners: vec![NodeIndex(0); 4],
+        fingerprint: None,
+        ..PlacementDocument::from(&story.placement)
+    };
+    story.placement = document.try_into().unwrap();
+    story.rules = Rules::of_majorities(&story.placement);
+    story.stands(A, Standing::GivenUp);
+    while story.goes_on() {}
+    assert_eq!(story.stage(), Some(Stage::Stream), "D has copied nothing");
+    story.stands(A, Standing::Destroyed);
+    assert!(story.goes_on());
+}
