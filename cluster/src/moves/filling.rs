@@ -57,12 +57,21 @@ impl Moves {
         let Some(rebuilding) = self.sound_copy(job).await?.rebuilding else {
             return Ok(());
         };
+        // Only the operator knows which sources are gone for good, and it has ended STREAM with those that were read.
+        // That says nothing about a replica that has lost its data since. Reads come only after enough comparisons.
+        let was_judged =
+            rebuilding.origin == Origin::Joining && !streamed(&rebuilding).from.is_empty();
+        let at_least = if was_judged {
+            sources.at_least.min(1)
+        } else {
+            sources.at_least
+        };
         let is_enough = |rebuilding: &Rebuilding| {
             let read = sources
                 .nodes
                 .iter()
                 .filter(|node| rebuilding.is_read(**node));
-            read.count() >= sources.at_least
+            read.count() >= at_least
         };
         if !is_enough(&rebuilding) {
             self.fill(job, sources).await?;

@@ -570,3 +570,22 @@ async fn the_ring_s_own_rules_carry_many_moves_through_on_what_the_nodes_show() 
         }
     }
 }
+
+#[tokio::test]
+async fn a_copy_is_made_from_the_last_one_when_two_disks_are_destroyed() {
+    let mut operator = Operator::start().await;
+    let ([left, destroyed], joiner) = (operator.stayers, operator.joiner);
+    let ask = Ask::key("k").w("all");
+    operator.node(left).put(&ask, "value").await.unwrap();
+    operator.walk_to(Stage::Dual).await;
+    operator.cluster.fail(operator.leaver, Fault::Down);
+    operator.cluster.fail(destroyed, Fault::Down);
+    let source = [operator.node(left).id];
+    for stage in [Stage::Stream, Stage::Verify] {
+        operator.next(Some(stage));
+        operator.document.moves[0].lost = true;
+        operator.install_on(&[left, joiner]).await;
+        eventually("copied", || operator.report(joiner).streamed.from == source).await;
+    }
+    eventually("compared", || operator.report(joiner).verified == source).await;
+}
