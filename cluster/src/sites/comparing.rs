@@ -376,15 +376,19 @@ impl Comparer {
     /// Sends the states of these records, each given with whether the site has none.
     async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<Refusal>, WayError> {
         let (mut states, mut bytes, mut refusals) = (Vec::new(), 0, Vec::new());
-        let mut read_at = self.parts.node.clock.now();
+        let (mut read_at, mut large) = (self.parts.node.clock.now(), Vec::new());
         for (address, is_absent) in records {
             if let Some(state) = self.parts.node.replica.read(address).await?
                 && !(is_absent && self.is_being_reaped(address, &state))
             {
                 let state = state.encode();
-                bytes += state.len();
-                let record = Some(record(address.keyspace(), address.key()));
-                states.push((address.partition(), RecordState { record, state }));
+                if state.len() > MOST_BYTES {
+                    large.push(address);
+                } else {
+                    bytes += state.len();
+                    let record = Some(record(address.keyspace(), address.key()));
+                    states.push((address.partition(), RecordState { record, state }));
+                }
             }
             if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
                 let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
@@ -393,7 +397,30 @@ impl Comparer {
             }
         }
         refusals.append(&mut self.merge((states, bytes), read_at).await?);
+        for address in large {
+            refusals.append(&mut self.send_large(address).await?);
+        }
         Ok(refusals)
+    }
+
+    /// Sends a large state by itself. If it does not get through, it counts as refused, so that it holds up no others.
+    async fn send_large(&mut self, address: &KeyAddress) -> Result<Vec<Refusal>, WayError> {
+        // An empty call shows that the site is there, and tells its time. Without that, the state would be sent twice.
+        let now = self.parts.node.clock.now();
+        self.way.merge(Vec::new(), now).await?;
+        let read_at = self.parts.node.clock.now();
+        let Some(state) = self.parts.node.replica.read(address).await? else {
+            return Ok(Vec::new());
+        };
+        let (partition, state) = (address.partition(), state.encode());
+        let bytes = state.len();
+        let record = Some(record(address.keyspace(), address.key()));
+        let states = vec![(partition, RecordState { record, state })];
+        let merged = self.merge((states, bytes), read_at).await;
+        Ok(merged.unwrap_or_else(|error| {
+            self.parts.metrics.refused(self.site.name(), "timeout");
+            vec![(partition, error.to_string())]
+        }))
     }
 
     /// Returns whether the state is a tombstone that the site may just have removed. If it was sent back, it would have

@@ -36,6 +36,8 @@ struct Played {
     takes_keyspaces: bool,
     /// Whether it refuses the first record of each call, and the same records from then on.
     refuses_first: bool,
+    /// Whether the line to it is too slow for states of more than 1 MiB.
+    is_slow: bool,
     /// Number of connections, from the first, that lead to a node which does not reach the others.
     cut_off: usize,
     /// The id of its cluster, after a common beginning.
@@ -116,7 +118,11 @@ impl Sites for PlayedSite {
     ) -> Result<Response<MergeResponse>, Status> {
         let mut played = self.0.lock();
         let is_cut_off = played.is_cut_off(request.remote_addr());
-        let keys = request.into_inner().states.into_iter();
+        let states = request.into_inner().states;
+        if played.is_slow && states.iter().any(|it| it.state.len() > 1 << 20) {
+            return Err(Status::deadline_exceeded("the call took too long"));
+        }
+        let keys = states.into_iter();
         let keys: Vec<_> = keys.map(|state| key_of(state.record)).collect();
         if played.refuses_first {
             played.refused.extend(keys.first().cloned());
@@ -283,4 +289,25 @@ async fn a_tombstone_stays_if_states_went_to_another_cluster_than_the_one_that_i
         assert!(answer.status < 300, "{answer:?}");
     }
     until(async || held_up(&cluster, "site_replaced").await == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_is_too_large_for_the_line_holds_up_no_others_of_its_partition() {
+    const SMALL: usize = 128;
+    let site = PlayedSite::default();
+    site.0.lock().is_slow = true;
+    let cluster = start_beside(&site).await;
+    // Nothing is noted of a keyspace that the site does not accept, so only comparisons find these keys.
+    until(async || figure(&cluster, 0, "refused_keyspaces").await > 0.0).await;
+    for key in 0..=SMALL {
+        let bytes = if key == SMALL { (1 << 20) - 16 } else { 1 };
+        let body = json!({"value": "v".repeat(bytes)}).to_string();
+        let path = format!("/v1/data/k-{key}");
+        let answer = cluster.send(0, "PUT", &path, body).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+    }
+    site.0.lock().takes_keyspaces = true;
+    until(async || site.0.lock().held.len() >= SMALL).await;
+    assert_eq!(site.0.lock().held.len(), SMALL);
+    assert!(figure(&cluster, 0, "marked_partitions").await >= 1.0);
 }
