@@ -271,6 +271,7 @@ impl Turn<'_> {
             }
         }
         if answers.len() < changes.len() {
+            self.is_seen(&step.address); // what is read of them may have been deleted with the key
             return Err(Stop::Unsure);
         }
         let existed = collection.found.existed;
@@ -469,7 +470,9 @@ impl Turn<'_> {
     /// Changes the expiry of an existing key as the step says, and nothing else.
     fn move_end(&mut self, step: &PlacedStep, found: &Found) -> Result<(), Stop> {
         let ends_at_ms = self.ends(step, found);
-        if ends_at_ms == found.ends_at_ms {
+        // That the key has the wanted expiry already is believed only of a read quorum.
+        let is_known = step.expiry == Expiry::Keep || self.seen.knows(&step.address);
+        if is_known && ends_at_ms == found.ends_at_ms {
             return Ok(());
         }
         // The value is written again, with a new timestamp. If this copy lacked a newer one, that would be lost.

@@ -38,6 +38,8 @@ mod made_again;
 #[cfg(test)]
 mod missed_expiry;
 #[cfg(test)]
+mod missed_updates;
+#[cfg(test)]
 mod moves;
 #[cfg(test)]
 mod network;

@@ -59,6 +59,7 @@ impl Turn<'_> {
         let state = self.records.state(beside);
         let is_there = state.is_some_and(|state| Field::of(state, Sight { cut, now_ms }).is_some());
         if !is_there && !self.is_seen(beside) {
+            self.is_seen(&step.address); // it may have been deleted with the list
             return Err(Stop::Unsure);
         }
         if is_there {
@@ -120,16 +121,17 @@ impl Turn<'_> {
             let Some((element, is_new)) = next else {
                 break;
             };
+            // This copy may lack the element: a read does not always wait for its repair.
+            if !is_new && !self.is_seen(&element) {
+                unsure += 1;
+                continue;
+            }
             let now_ms = self.now_ms;
             let state = self.records.state(&element);
             let Some(field) = state.and_then(|state| Field::of(state, Sight { cut, now_ms }))
             else {
                 continue; // an earlier step has taken it, or somebody else meanwhile
             };
-            if !is_new && !self.is_seen(&element) {
-                unsure += 1;
-                continue;
-            }
             self.write_member(&element, Content::Tombstone, cut)?;
             taken.push(MemberAnswer {
                 existed: true,

@@ -161,7 +161,10 @@ impl Turn<'_> {
         if let Some(crowd) = self.seen.crowd(address) {
             return Ok(crowd.clone());
         }
-        self.unsure.push(Unsure::Members(address.clone()));
+        // They are counted by this copy's cut, so that must be up to date first.
+        if self.is_seen(address) {
+            self.unsure.push(Unsure::Members(address.clone()));
+        }
         Err(Stop::Unsure)
     }
 

@@ -1,0 +1,98 @@
+//! Updates of typed values by an owner that has missed the ones before.
+
+use std::time::Duration;
+
+use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::types::{
+    Answer, Change, End, Expiry, Kind, MemberChange, MemberWrite, Only, Scalar, Step, Update,
+    Updated, Whole,
+};
+
+use super::cluster::{Ask, Cluster, Fault, TestNode};
+
+async fn update(node: &TestNode, write: &str, step: Step) -> Answer {
+    let update = Update {
+        keyspace: Ask::key("k").typed().keyspace,
+        steps: vec![step],
+        read: None,
+        write: Some(write.parse().unwrap()),
+        deadline: SystemClock.now() + Duration::from_secs(5),
+    };
+    let updated = node.coordinator.update(update).await;
+    let Ok(Updated::Done(mut answers)) = updated else {
+        panic!("{updated:?}");
+    };
+    answers.remove(0)
+}
+
+/// Makes `k` at all owners, and changes it while the first one is away. Returns that owner once it is back.
+async fn missed<const N: usize>(cluster: &Cluster, made: Step, then: [Step; N]) -> &TestNode {
+    let (owners, _) = cluster.owners(&Ask::key("k").typed());
+    let other = &cluster.nodes[owners[1]];
+    update(other, "all", made).await;
+    cluster.fail(owners[0], Fault::Down);
+    for step in then {
+        update(other, "quorum", step).await;
+    }
+    cluster.heal();
+    &cluster.nodes[owners[0]]
+}
+
+fn step(change: Change) -> Step {
+    Step::new(Ask::key("k").key, change)
+}
+
+fn field(name: &'static str, to: MemberWrite) -> Step {
+    let (name, only) = (name.into(), Only::Always);
+    step(Change::Members {
+        kind: Kind::Map,
+        changes: vec![MemberChange { name, to, only }],
+    })
+}
+
+fn ten(name: &'static str) -> Step {
+    field(name, MemberWrite::Put(Scalar::Number(10)))
+}
+
+#[tokio::test]
+async fn it_pops_an_element_that_it_lacks() {
+    let (cluster, end) = (Cluster::start(3).await, End::Left);
+    let push = |value: &'static str| {
+        let values = vec![value.into()];
+        step(Change::Push { end, values })
+    };
+    let back = missed(&cluster, push("old"), [push("new")]).await;
+    back.disks.assume_slow(true, []); // so its reads neither ask nor repair its own copy
+    let popped = update(back, "quorum", step(Change::Pop { end, most: 1 })).await;
+    assert_eq!(popped.members[0].value, Some(Scalar::Text("new".into())));
+}
+
+#[tokio::test]
+async fn it_takes_away_an_expiry_that_it_lacks() {
+    let cluster = Cluster::start(3).await;
+    let (mut expire, mut add) = (step(Change::Expire), step(Change::Add(1)));
+    (expire.expiry, add.expiry) = (Expiry::In(Duration::from_secs(100)), Expiry::Never);
+    let back = missed(&cluster, step(Change::Add(1)), [expire]).await;
+    update(back, "all", add).await;
+    for node in &cluster.nodes {
+        let copy = node.copy(&Ask::key("k").typed()).await.unwrap();
+        assert_eq!(Whole::ends_at_ms(&copy, SystemClock.wall_ms()), None);
+    }
+}
+
+#[tokio::test]
+async fn it_adds_to_no_field_of_a_deleted_key() {
+    let cluster = Cluster::start(3).await;
+    let back = missed(&cluster, ten("old"), [ten("f"), step(Change::Delete)]).await;
+    let added = update(back, "quorum", field("f", MemberWrite::Add(1))).await;
+    assert_eq!(added.members[0].value, Some(Scalar::Number(1)));
+}
+
+#[tokio::test]
+async fn it_counts_no_members_of_a_deleted_key() {
+    let cluster = Cluster::start(3).await;
+    let removal = field("f", MemberWrite::Remove);
+    let then = [step(Change::Delete), ten("f"), removal];
+    let back = missed(&cluster, ten("old"), then).await;
+    assert!(!update(back, "quorum", step(Change::Add(1))).await.existed);
+}
