@@ -199,8 +199,11 @@ impl Store {
             write: None,
             deadline,
         };
-        let updated = self.edge.update(admitted, &self.keyspace, update);
-        let updated = updated.await?;
+        // Commands that answer with a former value have read it before, and hold room for it.
+        let edge = &self.edge;
+        let updated = edge.update_with_room(admitted, &self.keyspace, update, false);
+        let (updated, room) = updated.await?;
+        self.rooms.lock().extend(room);
         if let Updated::Done(answers) = &updated {
             let mut made = answers.iter().zip(looks).filter(|(_, looks)| !looks);
             if is_sure || made.any(|(answer, _)| has_changed(answer)) {

@@ -227,3 +227,25 @@ async fn elements_that_are_skipped_take_no_memory_of_answers() {
     ];
     redis.talk(&rows).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn popped_elements_take_memory_of_answers_and_none_is_lost() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let (mut redis, mut slow) = (client(&ring, 0).await, client(&ring, 0).await);
+    let value = "v".repeat(1 << 20);
+    for length in 1..=64 {
+        redis.write(command(&["rpush", "l", &value])).await;
+        assert_eq!(redis.read().await, length.to_string());
+    }
+    slow.write(command(&["lpop", "l", "32"])).await;
+    let popped = async { while redis.ask("llen l").await != "32" {} };
+    let popped = tokio::time::timeout(std::time::Duration::from_secs(20), popped);
+    popped.await.unwrap();
+    let taken = redis.ask("lpop l 32").await.len() >> 20;
+    assert!(taken < 32, "both answers don't fit");
+    assert_eq!(redis.ask("llen l").await, (32 - taken).to_string());
+    assert_eq!(slow.read().await.len() >> 20, 32);
+}

@@ -205,6 +205,7 @@ async fn sets() {
             ("spop nothing", "nil"),
             ("srandmember nothing 3", "[]"),
             ("set text x", "OK"),
+            ("smove {text}nothing text b", "0"),
             (
                 "sadd text x",
                 "!WRONGTYPE Operation against a key holding the wrong kind of value",

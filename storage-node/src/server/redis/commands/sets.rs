@@ -179,6 +179,9 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     let store = &call.store;
     let found = store.members(&from, Kind::Set, vec![name.clone()]).await?;
     let is_there = found.iter().any(Option::is_some);
+    if !is_there && store.count(&from).await?.is_none() {
+        return Ok(Reply::flag(false)); // whatever type the other key has
+    }
     store.members(&to, Kind::Set, vec![name.clone()]).await?; // fails if it has another type
     if !is_there || from == to {
         return Ok(Reply::flag(is_there));
