@@ -125,4 +125,19 @@ operation!(GetStateRequest => GetStateResponse, ClusterClient.get_state, writes:
 operation!(ListKeyspacesRequest => ListKeyspacesResponse, KeyspacesClient.list_keyspaces, writes: false);
 operation!(CreateKeyspaceRequest => CreateKeyspaceResponse, KeyspacesClient.create_keyspace, writes: true);
 operation!(ChangeKeyspaceRequest => ChangeKeyspaceResponse, KeyspacesClient.change_keyspace, writes: true);
-operation!(DeleteKeyspaceRequest => DeleteKeyspaceResponse, KeyspacesClient.delete_keyspace, writes: true);
+operation!(DeleteKeyspaceRequest => DeleteKeyspaceResponse, KeyspacesClient.delete_keyspace, writes: true, repeats: never);
+
+/// A second attempt could delete a keyspace that was created under the same name since the first one.
+fn never(_: &DeleteKeyspaceRequest) -> bool {
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keyspace_that_may_be_deleted_is_not_deleted_again() {
+        assert!(!DeleteKeyspaceRequest::default().may_repeat());
+    }
+}

@@ -6,7 +6,7 @@ use annulus_proto::kv::v1::{
     ChangeKeyspaceRequest, CreateKeyspaceRequest, DeleteKeyspaceRequest, Keyspace, KeyspaceRules,
     ListKeyspacesRequest,
 };
-use annulus_proto::model::{ErrorCode, KeyspaceName, Outcome};
+use annulus_proto::model::KeyspaceName;
 use futures::future::join_all;
 
 use super::Client;
@@ -64,22 +64,14 @@ impl Client {
         Ok(changed.keyspace.unwrap_or_default())
     }
 
-    /// Deletes a keyspace with all of its data.
+    /// Deletes a keyspace with all of its data. If the outcome is `unknown`, it is not tried again: the name may belong
+    /// to a new keyspace by then.
     pub async fn delete_keyspace(&self, name: &KeyspaceName) -> Result<(), ClientError> {
         let request = DeleteKeyspaceRequest {
             name: name.to_string(),
             managed_by: String::new(),
         };
-        match self.ask_any(&request).await {
-            // An earlier attempt of this request may have deleted it.
-            Err(error)
-                if error.code == ErrorCode::NotFound && error.outcome == Outcome::Unknown =>
-            {
-                Ok(())
-            }
-            Err(error) => Err(error),
-            Ok(_) => Ok(()),
-        }
+        self.ask_any(&request).await.map(drop)
     }
 
     /// Sends a request that any node can answer.

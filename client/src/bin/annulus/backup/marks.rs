@@ -8,7 +8,7 @@
 //! up.
 
 use annulus_backup::{Kept, PATIENCE, PAUSE};
-use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
+use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules, Outcome};
 use anyhow::{Context as _, bail};
 use tokio::time::sleep;
 
@@ -61,7 +61,17 @@ pub(super) async fn set(
 
 /// Removes the mark, because the restore is complete, or has not brought any keys.
 pub(super) async fn remove(client: &Client, own: &KeyspaceName) -> anyhow::Result<()> {
-    match client.delete_keyspace(own).await {
+    let since = clock::now();
+    let deleted = loop {
+        match client.delete_keyspace(own).await {
+            // A mark holds no data, so it may be deleted twice.
+            Err(error) if error.outcome == Outcome::Unknown && since.elapsed() < PATIENCE => {
+                sleep(PAUSE).await;
+            }
+            deleted => break deleted,
+        }
+    };
+    match deleted {
         Err(error) if error.code != ErrorCode::NotFound => Err(error).with_context(|| {
             format!("`annulus keyspace delete {own}` is still to be done: the keyspace only marks a restore")
         }),
