@@ -396,7 +396,7 @@ async fn updates_whose_answers_are_not_taken_hold_only_so_many_bytes() {
     };
     assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
     assert_eq!(refused.outcome, Outcome::Rejected);
-    let pop = json!({"list": {"pop_left": 1}}).to_string();
+    let pop = json!({"list": {"pop_left": 8}}).to_string();
     assert_eq!(ring.send(0, "POST", "/v1/types/l", pop).await.status, 429);
 }
 

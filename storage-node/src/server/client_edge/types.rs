@@ -25,11 +25,20 @@ const USUAL_PAGE: usize = 1_000;
 /// Most members in a page.
 const LARGEST_PAGE: usize = 10_000;
 
-/// Room that must be free before elements are taken off a list, in bytes: about the most that one request takes.
+/// About the most bytes that one request takes off a list.
 const POPPED_BYTES: usize = 8 << 20;
 
 /// Most bytes of former values that the answer to an update may hold without room.
 const NEGLIGIBLE_BYTES: usize = 16 << 10;
+
+/// Returns the room that must be free before an update takes elements off lists, in bytes.
+fn most_popped(update: &Update, keyspace: &Keyspace) -> usize {
+    let of_steps = update.steps.iter().map(|step| match step.change {
+        Change::Pop { most, .. } => most.saturating_mul(keyspace.max_value_bytes),
+        _ => 0,
+    });
+    of_steps.fold(0, usize::saturating_add).min(POPPED_BYTES)
+}
 
 /// Returns the number of members in a page for the limit `asked`; 0 means that the request sets none.
 pub(crate) fn page_limit(asked: u32) -> usize {
@@ -105,7 +114,7 @@ impl ClientEdge {
         let changes = update.steps.iter().map(|step| &step.change);
         let pops: Vec<_> = changes.map(|it| matches!(it, Change::Pop { .. })).collect();
         if pops.contains(&true) {
-            self.room(POPPED_BYTES)?;
+            self.room(most_popped(&update, keyspace))?;
         }
         let outcome = if update.only_looks() {
             Outcome::Rejected
