@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::id::MoveId;
-use super::plan::{Desired, target, to_begin};
+use super::plan::{Desired, costs_majority, target, to_begin};
 use super::record::Move;
 use crate::node::{NodeId, NodeIndex};
 use crate::placement::Placement;
@@ -32,14 +32,17 @@ pub(crate) fn superseded(
     Ok(cancel)
 }
 
-/// Whether the move leads to a node that is to have no vnodes, or to an unwanted number of copies.
+/// Whether the move leads to a node that is to have no vnodes, to an unwanted number of copies, or to too few sound ones.
 fn is_aimless(placement: &Placement, desired: &Desired<'_>, mv: &Move) -> bool {
     let wanted = usize::from(desired.replication_factor.get());
     let owners = placement.new_owners(mv.partition()).len();
     match (mv.add, mv.remove) {
         (Some(add), _) if !desired.takes(placement.node(add).id) => true,
         (Some(_), None) => owners > wanted,
-        (None, _) => owners < wanted,
+        (None, leaver) => {
+            let leaver = leaver.map(|it| placement.node(it).id);
+            owners < wanted || costs_majority(placement, desired, mv.partition(), leaver)
+        }
         (Some(_), Some(_)) => false,
     }
 }

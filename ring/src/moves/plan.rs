@@ -141,10 +141,27 @@ fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool
     let PlannedMove {
         add, remove, lost, ..
     } = it.planned;
+    if add.is_none() && costs_majority(placement, desired, it.planned.partition, remove) {
+        return false;
+    }
     let needed = add.into_iter().chain(remove.filter(|_| !lost));
     let mut owners = placement.owner_ids(it.planned.partition);
     let restores = it.urgency <= Urgency::CopyMissing;
     !needed.into_iter().any(|node| away(&node)) && (restores || !owners.any(|node| away(&node)))
+}
+
+/// Whether the owners that are given up would be half or more of those that stay, if this sound one left without a
+/// successor. No quorum would be left, and copies of `strong` keys could not be made equal, so the move might never end.
+pub(super) fn costs_majority(
+    placement: &Placement,
+    desired: &Desired<'_>,
+    partition: PartitionId,
+    leaver: Option<NodeId>,
+) -> bool {
+    let is_gone = |node: NodeId| desired.gone.contains(&node);
+    let owners = placement.old_owners(partition);
+    let gone = owners.iter().filter(|it| is_gone(placement.node(*it).id));
+    leaver.is_some_and(|it| !is_gone(it)) && 2 * gone.count() + 1 >= owners.len()
 }
 
 /// Returns the moves that lead to the desired ring, after those under way.

@@ -1,7 +1,8 @@
 use super::*;
 use crate::document::PlacementDocument;
 use crate::epoch::RingEpoch;
-use crate::moves::{MoveReport, NodeReport, PlannedMove};
+use crate::moves::plan::{Desired, next_batch};
+use crate::moves::{MoveLimits, MoveReport, NodeReport, PlannedMove};
 use crate::partition::{PartitionId, ReplicationFactor};
 use crate::placement::tests::document;
 
@@ -446,4 +447,28 @@ fn the_only_owner_is_waited_for_however_long_it_is_away() {
     assert_eq!(story.stage(), Some(Stage::Stream), "D has copied nothing");
     story.stands(A, Standing::Destroyed);
     assert!(story.goes_on());
+}
+
+#[test]
+fn a_sound_copy_stays_in_place_of_one_that_is_lost_while_n_shrinks() {
+    let story = Story::new(None, Some(A));
+    let plan = |placement: &Placement, gone: usize| {
+        let desired = Desired {
+            nodes: story.placement.nodes(),
+            replication_factor: ReplicationFactor::new(2).unwrap(),
+            gone: &BTreeSet::from([story.node(gone)]),
+            away: &BTreeSet::new(),
+        };
+        let limits = MoveLimits {
+            per_node: 9,
+            overall: 9,
+        };
+        next_batch(placement, &desired, limits).unwrap()
+    };
+    let id = story.id();
+    assert_eq!(plan(&story.placement, A).cancel, BTreeSet::new());
+    assert_eq!(plan(&story.placement, B).cancel, BTreeSet::from([id]));
+    let called_off = story.placement.apply(&[Change::Close { id }]).unwrap();
+    let next = called_off.apply(&plan(&called_off, B).changes).unwrap();
+    assert!(next.move_of(P).unwrap().lost);
 }
