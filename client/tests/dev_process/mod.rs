@@ -10,7 +10,6 @@ pub(crate) mod kubectl;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -20,6 +19,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::net::TcpSocket;
 
 /// Time within which a ring must be ready.
 pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -295,9 +295,16 @@ pub(crate) fn free_base_port(nodes: u16) -> u16 {
         let base = 10_000 + (process * 40 + turn * 1_004) % 20_000;
         let mut ports =
             (1..=nodes).flat_map(|node| (0..7).map(move |port| base + 100 * node + port));
-        if ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+        if ports.all(is_free) {
             return base;
         }
     }
     panic!("no free ports");
+}
+
+/// Whether a node could listen at this port. The probe itself does not listen, for other tests' children inherit it.
+fn is_free(port: u16) -> bool {
+    let probe = TcpSocket::new_v4().expect("a socket");
+    probe.set_reuseaddr(true).expect("a known option");
+    probe.bind(([127, 0, 0, 1], port).into()).is_ok()
 }

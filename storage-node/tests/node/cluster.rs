@@ -6,7 +6,7 @@ use std::time::Duration;
 use annulus_node::config::{Config, EngineKind};
 use annulus_node::{Addresses, Node, StartError};
 use annulus_proto::admin::v1::admin_client::AdminClient;
-use annulus_proto::admin::v1::{GetPlacementRequest, InstallPlacementRequest};
+use annulus_proto::admin::v1::{GetPlacementRequest, GetStatusRequest, InstallPlacementRequest};
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_ring::{
     Capacity, HashSeed, NodeAddresses, NodeId, NodeState, PartitionCount, Placement,
@@ -93,9 +93,13 @@ fn listen_at(config: &mut Config, addresses: Addresses) {
 }
 
 impl Cluster {
-    /// Starts `count` nodes and waits until all serve. Each owns every key, up to three copies.
+    /// Starts `count` nodes and waits until all serve and reach each other. Each owns every key, up to three copies.
     pub(crate) async fn start(count: usize, engine: EngineKind) -> Self {
-        Self::start_with(count, engine, |_| ()).await
+        let cluster = Self::start_with(count, engine, |_| ()).await;
+        for node in 0..count {
+            cluster.until_connected(node).await;
+        }
+        cluster
     }
 
     /// Starts nodes like [`Self::start`], with changes to every node's configuration.
@@ -257,6 +261,16 @@ impl Cluster {
     async fn until_ready(&self, node: usize) {
         let url = format!("http://{}/readyz", self.addresses[node].admin);
         until(async || self.http.get(&url).send().await.unwrap().status() == 200).await;
+    }
+
+    /// Waits until a node reaches all others. It is ready as soon as it has heard half of them.
+    async fn until_connected(&self, node: usize) {
+        let mut admin = self.admin(node).await;
+        until(async || {
+            let status = admin.get_status(GetStatusRequest {}).await.unwrap();
+            status.get_ref().peers.iter().all(|peer| peer.connected)
+        })
+        .await;
     }
 
     /// Sends a request to a node's client port.

@@ -12,6 +12,7 @@ use annulus_ring::{HashSeed, Node, PartitionCount, ReplicationFactor, found};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -206,10 +207,19 @@ pub(crate) fn free_address() -> SocketAddr {
     loop {
         let number = std::process::id() * 97 + GIVEN.fetch_add(1, Ordering::Relaxed);
         let port = u16::try_from(FIRST + number % COUNT).unwrap();
-        if let Ok(socket) = std::net::TcpListener::bind(("127.0.0.1", port)) {
-            return socket.local_addr().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        if is_free(address) {
+            return address;
         }
     }
+}
+
+/// Whether a node could listen at this address. The probe itself does not listen: a process that another test starts
+/// meanwhile inherits it until it has loaded its program, and would keep the node out.
+fn is_free(address: SocketAddr) -> bool {
+    let probe = TcpSocket::new_v4().unwrap();
+    probe.set_reuseaddr(true).unwrap();
+    probe.bind(address).is_ok()
 }
 
 /// Returns addresses that were free a moment ago.
@@ -330,4 +340,20 @@ async fn a_bad_configuration_is_named_and_nothing_starts() {
             "nothing is made before all is known to be good"
         );
     }
+}
+
+#[test]
+fn a_port_stays_free_although_a_process_is_started_while_it_is_tried() {
+    let address = free_address();
+    let starting = std::thread::spawn(|| {
+        for _ in 0..200 {
+            std::process::Command::new("true").status().unwrap();
+        }
+    });
+    while !starting.is_finished() {
+        assert!(is_free(address), "{address} is held by a child");
+    }
+    let _listener = std::net::TcpListener::bind(address).unwrap();
+    assert!(!is_free(address));
+    starting.join().unwrap();
 }

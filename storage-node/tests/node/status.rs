@@ -188,12 +188,9 @@ async fn status_vnodes_digests_and_metrics_tell_what_there_is() {
     let ring = Cluster::start(3, EngineKind::Rocksdb).await;
     for key in 0..50 {
         let path = format!("/kv/{key}?w=all");
-        assert_eq!(
-            ring.put_kv(key % 3, &path, "v", &serde_json::Value::Null)
-                .await
-                .status,
-            201
-        );
+        let blind = serde_json::Value::Null;
+        let written = ring.put_kv(key % 3, &path, "v", &blind).await;
+        assert_eq!(written.status, 201, "{written:?}");
     }
     let mut all = Vec::new();
     for node in 0..ring.len() {

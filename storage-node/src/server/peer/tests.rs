@@ -692,6 +692,9 @@ async fn whoever_asks_an_earlier_node_what_it_does_not_know_goes_on_without_it()
     }
 }
 
+/// Life of a stream that counts as a success, even if its caller hears the greeting as late as it may.
+const STREAM_LIFE: Duration = Duration::from_millis(2_300);
+
 /// A node that ends each stream soon after it has come to count as a success, as new certificates do.
 #[derive(Debug)]
 struct EndsStreams(EarlierNode);
@@ -705,7 +708,7 @@ impl Peer for EndsStreams {
         requests: tonic::Request<Streaming<RequestFrame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let replies = self.0.exchange(requests).await?.into_inner();
-        let end = sleep(Duration::from_millis(1_300)); // paced: the life of a stream
+        let end = sleep(STREAM_LIFE); // paced: the life of a stream
         Ok(Response::new(replies.take_until(end).boxed()))
     }
 }
@@ -732,7 +735,7 @@ async fn a_node_that_was_called_back_is_not_looked_for_at_its_old_address_again(
     sleep(Duration::from_millis(300)).await; // paced: the next attempt is under way
     links.called_from(peer, new.ip());
     eventually("it is reached", async || links.reach(peer, soon()).await).await;
-    let end = soon();
+    let end = SystemClock.now() + STREAM_LIFE + Duration::from_millis(700);
     eventually("its stream was made anew", async || {
         assert!(links.reach(peer, soon()).await);
         SystemClock.now() > end
