@@ -9,9 +9,10 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::cache::{root, target};
+use crate::failures;
 
 /// Shell script that sets the priority. On systems without autogroups the first part has no effect.
 const IN_ITS_OWN_SESSION: &str =
@@ -50,10 +51,7 @@ impl Beside {
         let said = std::fs::read_to_string(&self.log)
             .with_context(|| format!("read {}", self.log.display()))?;
         println!("{}", said.trim_end());
-        if !status.success() {
-            bail!("it ended with {status}");
-        }
-        Ok(())
+        failures::judge(status, &said)
     }
 }
 

@@ -12,6 +12,7 @@ mod check_history;
 mod collections;
 mod console;
 mod dev;
+mod failures;
 mod faults;
 mod generated;
 mod growth;

@@ -12,7 +12,7 @@ use crate::beside::Beside;
 use crate::lab::Scenarios;
 use crate::steps::Steps;
 use crate::test_programs::TestPrograms;
-use crate::{console, lab, redis_clients, simulate, tidy, verify};
+use crate::{console, failures, lab, redis_clients, simulate, tidy, verify};
 
 /// Time for which applications with Redis clients run, in seconds.
 const SECONDS_OF_CLIENTS: u64 = 20;
@@ -41,11 +41,13 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
         on_kubernetes(&mut steps, &simulations)?
     };
     let computing = Beside::start("tests that compute", &tests.computing())?;
-    let waiting = steps.command("tests of processes", &mut TestPrograms::waiting());
+    let waiting = steps.run("tests of processes", || {
+        failures::run(&mut TestPrograms::waiting())
+    });
     let computing = steps.run("tests that compute, begun beside them", || {
         computing.finish()
     });
-    let units = steps.command("unit tests", &mut TestPrograms::units());
+    let units = steps.run("unit tests", || failures::run(&mut TestPrograms::units()));
     let simulations = steps.run("simulations, begun before", || simulations.finish());
     waiting?;
     computing?;
