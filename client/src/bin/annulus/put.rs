@@ -38,8 +38,8 @@ pub(crate) struct Put {
     #[command(flatten)]
     key: KeyArgs,
 
-    /// The value; `-` reads it from stdin, `@FILE` from a file.
-    #[arg(value_name = "VALUE|-|@FILE", allow_hyphen_values = true)]
+    /// The value; `-` reads it from stdin, `@FILE` from a file. Put `--` before text that begins with a hyphen.
+    #[arg(value_name = "VALUE|-|@FILE", allow_negative_numbers = true)]
     value: String,
 
     /// How long the value lives, such as 60s or 2h; a bare number is seconds.
@@ -235,6 +235,19 @@ mod tests {
             b"\0bytes"
         );
         assert!(read_value("@/no/such/file").is_err());
+    }
+
+    #[test]
+    fn a_mistyped_option_is_no_value() {
+        use clap::Parser as _;
+        let is_taken = |rest: &str| {
+            let words = ["annulus", "put", "x"].into_iter().chain(rest.split(' '));
+            crate::args::Args::try_parse_from(words).is_ok()
+        };
+        for rest in ["-", "-5", "-1.5 --blind", "--blind -5", "-- --blnd"] {
+            assert!(is_taken(rest), "{rest}");
+        }
+        assert!(!is_taken("--blnd"));
     }
 
     #[test]
