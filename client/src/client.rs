@@ -265,7 +265,7 @@ impl Client {
         result.map(|it| it.answer)
     }
 
-    /// Refreshes the placement in the background if an answer's epoch is newer, or the first owner seems gone.
+    /// Refreshes the placement in the background if an answer has another epoch, or the first owner seems gone.
     fn notice(&self, epoch: Option<u64>, route: &[Address]) {
         let shared = &self.shared;
         if shared.options.routing == Routing::Endpoint {
@@ -277,7 +277,9 @@ impl Client {
         let owner_gone = route
             .first()
             .is_some_and(|owner| shared.attempts.pool.is_avoided(owner, clock::now()));
-        if shared.ring.is_behind() || owner_gone {
+        // A cluster that was founded again counts its epochs from the start.
+        let is_older = epoch.is_some_and(|epoch| epoch < shared.ring.epoch());
+        if shared.ring.is_behind() || is_older || owner_gone {
             self.refresh_in_background();
         }
     }
@@ -332,7 +334,23 @@ impl Shared {
 
     async fn fetch_ring(&self) -> Result<Arc<Placement>, ClientError> {
         let (_, known) = self.ring.candidates("", b"");
-        let route = self.route(&[], &known, false);
+        let mut placement = self.ask_ring(&known).await?;
+        let is_foreign = |it: &Placement| self.ring.is_of_other_cluster(it);
+        if placement.as_ref().is_some_and(is_foreign) {
+            // Another cluster may have got a node's address. Only the endpoints say which cluster is meant.
+            placement = self.ask_ring(self.ring.endpoints()).await?;
+        }
+        if let Some(placement) = placement {
+            self.ring.learn(placement);
+        }
+        self.ring.placement().ok_or_else(|| {
+            ClientError::invalid("the node has no placement yet; wait until the cluster is ready")
+        })
+    }
+
+    /// Asks one of these nodes for its placement; `None`: it has the known epoch.
+    async fn ask_ring(&self, nodes: &[Address]) -> Result<Option<Placement>, ClientError> {
+        let route = self.route(&[], nodes, false);
         let request = GetRingRequest {
             known_epoch: self.ring.epoch(),
         };
@@ -359,11 +377,9 @@ impl Shared {
                 nodes = placement.nodes().len(),
                 "learned the placement"
             );
-            self.ring.learn(placement);
+            return Ok(Some(placement));
         }
-        self.ring.placement().ok_or_else(|| {
-            ClientError::invalid("the node has no placement yet; wait until the cluster is ready")
-        })
+        Ok(None)
     }
 }
 

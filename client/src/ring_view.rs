@@ -1,4 +1,4 @@
-//! The placement as this client knows it. It may be outdated, and is refreshed when an answer shows a newer epoch. An
+//! The placement as this client knows it. It may be outdated, and is refreshed when an answer shows another epoch. An
 //! outdated placement costs an extra hop, never correctness: every node can coordinate every key.
 
 use std::sync::Arc;
@@ -46,16 +46,25 @@ impl RingView {
         }
     }
 
-    /// Stores a placement, unless one at least as new is known.
+    /// Stores a placement, unless one of the same cluster is known that is at least as new.
     pub(crate) fn learn(&self, placement: Placement) {
+        if self.is_of_other_cluster(&placement) {
+            self.newest_seen.store(0, Ordering::Relaxed);
+        }
         self.see_epoch(placement.epoch().0);
         let known = Arc::new(Known::new(placement, &self.endpoints));
+        let (cluster, epoch) = (known.placement.cluster_id(), known.placement.epoch());
+        let stays = |it: &Placement| it.cluster_id() == cluster && it.epoch() >= epoch;
         self.known.rcu(|current| match current {
-            Some(current) if current.placement.epoch() >= known.placement.epoch() => {
-                Some(Arc::clone(current))
-            }
+            Some(current) if stays(&current.placement) => Some(Arc::clone(current)),
             _ => Some(Arc::clone(&known)),
         });
+    }
+
+    /// Returns whether a placement belongs to another cluster than the known one.
+    pub(crate) fn is_of_other_cluster(&self, placement: &Placement) -> bool {
+        let known = self.placement();
+        known.is_some_and(|known| known.cluster_id() != placement.cluster_id())
     }
 
     /// Returns the known placement, if any.
@@ -156,6 +165,18 @@ mod tests {
         view.learn(placement(3, 2));
         view.learn(placement(3, 1));
         assert_eq!(view.epoch(), 2);
+    }
+
+    #[test]
+    fn a_cluster_that_was_founded_again_has_epochs_of_its_own() {
+        let view = RingView::new(vec![]);
+        view.learn(placement(3, 7));
+        let mut again = annulus_ring::PlacementDocument::from(placement(3, 1));
+        again.cluster_id = uuid::Uuid::from_u128(10);
+        again.fingerprint = None;
+        view.learn(again.try_into().unwrap());
+        assert_eq!(view.epoch(), 1);
+        assert!(!view.is_behind());
     }
 
     #[test]

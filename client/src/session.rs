@@ -112,7 +112,11 @@ impl Session {
         Ok(removal)
     }
 
-    fn forget(&self, keyspace: &KeyspaceName, key: &Key) {
+    /// Forgets what this session has seen of a key; the guarantees for it start anew.
+    ///
+    /// If a key was deleted, and written again after its tombstone was removed, [`Self::get`] fails with "context not
+    /// reached" until this is called. The session can't tell that from a write whose copies are out of reach.
+    pub fn forget(&self, keyspace: &KeyspaceName, key: &Key) {
         let key = (keyspace.clone(), key.clone());
         self.seen.lock().contexts.remove(&key);
     }
