@@ -124,3 +124,18 @@ async fn other_keyspaces_take_no_conditions() {
     assert_eq!((refused.status, refused.code()), (400, "invalid_argument"));
     assert_eq!(ring.get(0, "/v1/data/x").await.status, 404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_is_read_from_one_owner_if_the_client_asks_for_that() {
+    let ring = start(EngineKind::Memory).await;
+    let path = "/v1/keyspaces/locks/types/n";
+    let add = json!({"counter": {"add": 7}}).to_string();
+    assert_eq!(ring.send(0, "POST", path, add).await.status, 200);
+    crate::cluster::until(async || {
+        let read = ring.get(0, &format!("{path}?r=one")).await;
+        assert_ne!(read.status, 400, "{read:?}");
+        read.body["value"] == 7
+    })
+    .await;
+    assert_eq!(ring.get(0, &format!("{path}?r=all")).await.status, 400);
+}

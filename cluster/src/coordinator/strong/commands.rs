@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::{
-    Condition, ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError,
+    Condition, Consistency, ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError,
 };
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::KeyAddress;
@@ -102,9 +102,8 @@ impl Coordinator {
         keyspace: &Arc<Keyspace>,
         asked: &ReadValue,
     ) -> Result<Option<ValuePage>, RequestError> {
-        check_levels(keyspace, asked.read, None)?;
-        let found = self.seen(keyspace, &asked.key, asked.deadline).await?;
-        Ok(found.map(|(head, held)| ValuePage {
+        let found = self.seen(keyspace, &asked.key, asked.read, asked.deadline);
+        Ok(found.await?.map(|(head, held)| ValuePage {
             head,
             content: Content::One(scalar(&held.text.bytes)),
         }))
@@ -116,9 +115,8 @@ impl Coordinator {
         keyspace: &Arc<Keyspace>,
         asked: &ReadMembers,
     ) -> Result<Option<MembersFound>, RequestError> {
-        check_levels(keyspace, asked.read, None)?;
-        let found = self.seen(keyspace, &asked.key, asked.deadline).await?;
-        Ok(found.map(|(head, _)| MembersFound {
+        let found = self.seen(keyspace, &asked.key, asked.read, asked.deadline);
+        Ok(found.await?.map(|(head, _)| MembersFound {
             head,
             members: vec![None; asked.names.len()],
         }))
@@ -130,9 +128,8 @@ impl Coordinator {
         keyspace: &Arc<Keyspace>,
         asked: &CountMembers,
     ) -> Result<Option<Counted>, RequestError> {
-        check_levels(keyspace, asked.read, None)?;
-        let found = self.seen(keyspace, &asked.key, asked.deadline).await?;
-        Ok(found.map(|(head, _)| Counted {
+        let found = self.seen(keyspace, &asked.key, asked.read, asked.deadline);
+        Ok(found.await?.map(|(head, _)| Counted {
             head,
             members: 1,
             members_version: 0,
@@ -143,10 +140,17 @@ impl Coordinator {
         &self,
         keyspace: &Arc<Keyspace>,
         key: &Key,
+        read: Option<Consistency>,
         deadline: Instant,
     ) -> Result<Option<(Head, Held)>, RequestError> {
-        self.0.heat.count(Use::Read, &keyspace.name, key);
-        let held = self.held(keyspace, key, deadline).await?;
+        let get = Get {
+            keyspace: keyspace.name.clone(),
+            key: key.clone(),
+            read,
+            min_context: None,
+            deadline,
+        };
+        let held = Held::of(&Box::pin(self.get(get)).await?);
         let now_ms = self.0.clock.wall_ms();
         Ok(held.map(|held| {
             let head = Head {
