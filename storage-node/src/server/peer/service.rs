@@ -15,9 +15,7 @@ use annulus_cluster::peer::outbox::{self, MAX_CALL_BYTES, MAX_CALLS, MAX_FRAME_R
 use annulus_cluster::peer::{ClusterName, MAX_MESSAGE_BYTES, TonicTransport};
 use annulus_cluster::responder::Responder;
 use annulus_proto::peer::v1::peer_server::{Peer, PeerServer};
-use annulus_proto::peer::v1::{
-    Hello, Reply, ReplyFrame, Request, RequestFrame, Welcome, propose_reply, reply,
-};
+use annulus_proto::peer::v1::{Hello, Reply, ReplyFrame, Request, RequestFrame, Welcome};
 use annulus_replica::versions;
 use annulus_tls::{Identity, Role};
 use axum::Router;
@@ -47,7 +45,7 @@ const TELL_PLACEMENT_EVERY: Duration = Duration::from_millis(100);
 /// Most replies in one frame.
 const MAX_FRAME_REPLIES: usize = 256;
 
-/// Most bytes of states in one reply frame; a single larger one is still sent.
+/// Most bytes of replies in one frame; a single larger one is still sent.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 
 /// The service for other nodes.
@@ -259,17 +257,23 @@ fn tell_placement(responder: &Responder, replies: &mut [Reply], told: &mut Optio
 }
 
 fn size_of(reply: &Reply) -> usize {
-    match &reply.body {
-        Some(reply::Body::Read(read)) => read.state.as_ref().map_or(0, bytes::Bytes::len),
-        Some(reply::Body::Vote(vote)) => vote.accepted.as_ref().map_or(0, bytes::Bytes::len),
-        Some(reply::Body::Propose(propose)) => match &propose.outcome {
-            Some(propose_reply::Outcome::Holds(state)) => state.len(),
-            _ => 0,
-        },
-        Some(reply::Body::ScanStates(page)) => {
-            page.states.iter().map(|stored| stored.state.len()).sum()
-        }
-        Some(reply::Body::Types(answer)) => answer.encoded_len(),
-        _ => 0,
+    reply.encoded_len()
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_proto::peer::v1::{KeySummary, Leaf, LeavesReply, Reply, reply};
+
+    #[test]
+    fn the_keys_of_leaves_count_towards_the_size_of_a_frame() {
+        let leaves = vec![Leaf {
+            keys: vec![KeySummary::default(); 1_000],
+            ..Leaf::default()
+        }];
+        let reply = Reply {
+            body: Some(reply::Body::Leaves(LeavesReply { leaves })),
+            ..Reply::default()
+        };
+        assert!(super::size_of(&reply) >= 1_000);
     }
 }
