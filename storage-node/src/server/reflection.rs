@@ -1,5 +1,10 @@
 //! gRPC reflection: lists exactly the services of a port.
 
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::map_request_with_state;
+use futures::StreamExt as _;
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_reflection::pb::{v1, v1alpha};
 use tonic_reflection::server::Builder;
@@ -32,4 +37,15 @@ pub(super) fn add(routes: Routes, services: &[&str]) -> Routes {
     routes
         .add_service(newer.max_decoding_message_size(MAX_OPEN_MESSAGE_BYTES))
         .add_service(older.max_decoding_message_size(MAX_OPEN_MESSAGE_BYTES))
+}
+
+/// Returns the reflection services alone. Their streams end when the node drains, which would otherwise wait for them.
+pub(super) fn until_drain(services: &[&str], drain: CancellationToken) -> Routes {
+    let router = add(Routes::default(), services).into_axum_router();
+    Routes::from(router.layer(map_request_with_state(drain, cut_off)))
+}
+
+/// Wraps a call so that its body ends when the node drains.
+async fn cut_off(State(drain): State<CancellationToken>, call: Request) -> Request {
+    call.map(|body| Body::from_stream(body.into_data_stream().take_until(drain.cancelled_owned())))
 }

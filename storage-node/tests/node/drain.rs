@@ -8,6 +8,8 @@ use serde_json::json;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
+use tonic_reflection::pb::v1::ServerReflectionRequest;
+use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 
 use crate::cluster::{Cluster, SOON};
 
@@ -66,6 +68,21 @@ async fn a_client_that_watches_the_health_is_not_waited_for() {
     let node = Channel::from_shared(format!("http://{}", ring.addresses(0).grpc)).unwrap();
     let mut client = HealthClient::new(node.connect().await.unwrap());
     let _watching = client.watch(HealthCheckRequest::default()).await.unwrap();
+    let stopped = tokio::time::timeout(SOON / 2, ring.stop(0)).await;
+    stopped.expect("the node stops before its timeout");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_stream_of_reflection_is_not_waited_for() {
+    let mut ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.drain_timeout = SOON;
+        config.limits.body_read_timeout = SOON;
+    })
+    .await;
+    let node = Channel::from_shared(format!("http://{}", ring.addresses(0).grpc)).unwrap();
+    let mut client = ServerReflectionClient::new(node.connect().await.unwrap());
+    let silence = futures::stream::pending::<ServerReflectionRequest>();
+    let _open = client.server_reflection_info(silence).await.unwrap();
     let stopped = tokio::time::timeout(SOON / 2, ring.stop(0)).await;
     stopped.expect("the node stops before its timeout");
 }

@@ -26,7 +26,6 @@ use annulus_replica::keyspace::MAX_VALUE_BYTES;
 use annulus_ring::RingEpoch;
 use axum::Router;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
 
@@ -77,17 +76,17 @@ pub(crate) fn router(
     let cluster = ClusterServer::new(ClusterService::new(edge.clone(), overview));
     let ring = RingService::new(edge.clone(), coordinator, brought);
     let health = UntilDrain(health, drain.clone());
-    let key_value = KeyValueServer::new(KeyValueService::new(edge, drain))
+    let key_value = KeyValueServer::new(KeyValueService::new(edge, drain.clone()))
         .max_decoding_message_size(2 * MAX_VALUE_BYTES + BESIDE_VALUE_BYTES)
         .max_encoding_message_size(usize::MAX);
-    let routes = Routes::new(key_value.clone())
+    let services = [&SERVICES[..], &[CLUSTER, "grpc.health.v1.Health"]].concat();
+    let routes = reflection::until_drain(&services, drain)
+        .add_service(key_value.clone())
         .add_service(types)
         .add_service(RingServer::new(ring))
         .add_service(keyspaces)
         .add_service(cluster)
         .add_service(HealthServer::new(health).max_decoding_message_size(MAX_OPEN_MESSAGE_BYTES));
-    let services = [&SERVICES[..], &[CLUSTER, "grpc.health.v1.Health"]].concat();
-    let routes = reflection::add(routes, &services);
     let served = "the services that reflection lists";
     let router = unserved::refuse_others(routes.into_axum_router(), served);
     (router, key_value)
