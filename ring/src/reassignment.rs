@@ -37,8 +37,6 @@ enum Source {
 /// Largest number of moves that a chain of changes may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cost {
-    /// The chain ends with a node that takes back a vnode that it had to give up.
-    NoMove,
     OneMove,
     Any,
 }
@@ -56,8 +54,8 @@ pub(crate) fn reassign(
     left.retain(|source| !state.send(*source, Cost::OneMove));
     left.extend(state.surpluses());
     if vacated {
-        // Which owners had to go was a guess: it is corrected as long as that costs no move.
-        left.retain(|source| !state.send(*source, Cost::NoMove));
+        // Which owners had to go was a guess: one more round of cheap chains may correct it.
+        left.retain(|source| !state.send(*source, Cost::OneMove));
     }
     left.retain(|source| !state.send(*source, Cost::OneMove));
     left.retain(|source| !state.send(*source, Cost::OneMove) && !state.send(*source, Cost::Any));
