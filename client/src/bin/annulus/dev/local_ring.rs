@@ -148,13 +148,16 @@ impl LocalRing<'_> {
     }
 
     /// Returns the nodes that are given up. A node that has ended is waited for, as people may start it again, unless
-    /// it is to leave.
+    /// it is to leave and the ring has other copies of its keys.
     fn fenced(&self) -> BTreeSet<NodeId> {
         let is_fenced = |member: &&Node| {
             let node = ordinal_of(&member.name);
             node.is_some_and(|it| self.ended.contains(&it) && !self.wanted.nodes.contains(&it))
         };
-        let members = self.placement.into_iter().flat_map(Placement::nodes);
+        let ring = self
+            .placement
+            .filter(|it| it.replication_factor().get() > 1);
+        let members = ring.into_iter().flat_map(Placement::nodes);
         members.filter(is_fenced).map(|member| member.id).collect()
     }
 
@@ -341,6 +344,24 @@ mod tests {
             panic!("{rest:?}")
         };
         assert!(error.contains("active nodes for 3 copies"), "{error}");
+    }
+
+    #[test]
+    fn a_node_that_has_ended_with_the_only_copies_is_waited_for() {
+        let mut wanted = Wanted::of(&founded_in(1, 1));
+        wanted.nodes.insert(1);
+        let mut ring = settled(founded_in(1, 1), &wanted);
+        wanted.nodes.remove(&1);
+        for _ in 0..200 {
+            let mut seen = reports(Some(&ring), 2);
+            seen.insert(1, None);
+            match look(Some(&ring), &wanted, (&seen, &[1].into())) {
+                (Step::Record(next), _) => ring = *next,
+                _ => break,
+            }
+        }
+        assert_eq!(ring.nodes().len(), 2);
+        assert_eq!(settled(ring, &wanted).nodes().len(), 1, "once it is back");
     }
 
     #[test]
