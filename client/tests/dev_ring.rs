@@ -257,6 +257,12 @@ fn status_shows_how_the_others_see_a_node() {
 }
 
 #[test]
+fn a_value_that_begins_like_the_option_for_help_is_no_success() {
+    let put = |word| dev_process::annulus("127.0.0.1:1", &["put", "k", word]).code;
+    assert_eq!((put("-hello"), put("-h")), (2, 0));
+}
+
+#[test]
 fn an_unreachable_endpoint_is_explained() {
     let Answer {
         code,

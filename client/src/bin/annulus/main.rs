@@ -52,9 +52,10 @@ use crate::exit::Exit;
 
 fn main() -> ExitCode {
     let command = Args::command().bin_name(usage_name(std::env::args_os().next().as_deref()));
-    let args = match Args::from_arg_matches(&command.get_matches()) {
+    let matches = command.try_get_matches();
+    let args = match matches.and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => args,
-        Err(error) => error.exit(),
+        Err(error) => unless_glued(error, std::env::args_os()).exit(),
     };
     start_logging();
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -72,6 +73,23 @@ fn main() -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
         Err(error) => exit::report(&error).into(),
+    }
+}
+
+/// Turns help into a usage error if a word like `-hello` has led to it: a script would take the help for a success.
+fn unless_glued(
+    error: clap::Error,
+    mut words: impl Iterator<Item = std::ffi::OsString>,
+) -> clap::Error {
+    match words.find(|word| matches!(word.as_encoded_bytes(), [b'-', b'h' | b'V', _, ..])) {
+        Some(word) if !error.use_stderr() => clap::Error::raw(
+            clap::error::ErrorKind::UnknownArgument,
+            format!(
+                "{} is no option; put `--` before it to use it as text\n",
+                word.display()
+            ),
+        ),
+        _ => error,
     }
 }
 
