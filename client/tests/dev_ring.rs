@@ -313,6 +313,18 @@ fn a_restart_keeps_data_and_identities() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test waits in real time")]
+fn a_ring_waits_for_the_ports_of_nodes_that_are_ending() {
+    let (dir, base_port) = (tempfile::tempdir().unwrap(), free_base_port(1));
+    let taken = TcpListener::bind(("127.0.0.1", base_port + 100)).unwrap();
+    std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_millis(500)); // paced: like a killed node in its last fsync
+        drop(taken);
+    });
+    DevRing::start_at(dir.path(), base_port, 1, &[]);
+}
+
+#[test]
 fn a_directory_belongs_to_one_ring_at_a_time() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);

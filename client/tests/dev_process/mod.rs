@@ -11,12 +11,11 @@ pub(crate) mod kubectl;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, ChildStderr, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::net::TcpSocket;
@@ -84,9 +83,11 @@ impl DevRing {
     pub(crate) fn start_with(mut command: Command, dir: &Path, base_port: u16, nodes: u16) -> Self {
         let mut child = command
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("start annulus dev");
         let stdout = child.stdout.take().expect("it is piped");
+        let said = pass_on(child.stderr.take().expect("it is piped"));
         let (line, first_line) = mpsc::channel();
         std::thread::spawn(move || {
             let first = BufReader::new(stdout).lines().next();
@@ -98,10 +99,12 @@ impl DevRing {
             base_port,
             nodes,
         };
-        let line = first_line
-            .recv_timeout(READY_WITHIN)
-            .expect("no line on stdout in time");
-        assert_eq!(line.as_deref(), Some("ready"));
+        let line = first_line.recv_timeout(READY_WITHIN);
+        if line != Ok(Some("ready".to_owned())) {
+            drop(ring);
+            let said: Vec<_> = std::iter::from_fn(|| said.recv_timeout(PATIENCE).ok()).collect();
+            panic!("the ring is not ready: {line:?} on stdout, {said:?} on stderr");
+        }
         ring
     }
 
@@ -201,16 +204,26 @@ impl Drop for DevRing {
     }
 }
 
+/// Copies a process's messages to the test's output, and to the returned channel.
+fn pass_on(stderr: ChildStderr) -> mpsc::Receiver<String> {
+    let (keep, kept) = mpsc::channel();
+    std::thread::spawn(move || {
+        for line in BufReader::new(stderr).lines().map_while(Result::ok) {
+            eprintln!("{line}");
+            let _ = keep.send(line); // they are wanted only if the start fails
+        }
+    });
+    kept
+}
+
 /// Returns whether a process runs; one that has ended but was not waited for counts as gone.
+///
+/// The first thread of a killed process can be a zombie while another still waits for the disk. Ports and file locks
+/// are held until the last one has ended.
 pub(crate) fn is_alive(pid: Pid) -> bool {
-    if kill(pid, None) == Err(Errno::ESRCH) {
-        return false;
-    }
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat
-        .rsplit_once(')')
-        .and_then(|(_, rest)| rest.trim().chars().next());
-    !matches!(state, None | Some('Z' | 'X'))
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let has_ended = status.contains("State:\tZ") && status.contains("Threads:\t1\n");
+    !status.is_empty() && !has_ended
 }
 
 /// Returns the command `annulus dev` with these arguments, without starting it.
@@ -289,10 +302,11 @@ pub(crate) fn within(time: Duration, what: &str, mut holds: impl FnMut() -> bool
 /// Returns a base port for which all nodes' ports are free, below those that the system assigns automatically.
 pub(crate) fn free_base_port(nodes: u16) -> u16 {
     static TURN: AtomicU16 = AtomicU16::new(0);
-    let process = u16::try_from(std::process::id() % 500).expect("below 500");
+    let process = u16::try_from(std::process::id() * 37 % 200).expect("below 200");
     for _ in 0..200 {
-        let turn = TURN.fetch_add(1, Ordering::Relaxed);
-        let base = 10_000 + (process * 40 + turn * 1_004) % 20_000;
+        // 200 rings of up to ten nodes share no port, so one that is stopped finds its own free again.
+        let ring = (process + TURN.fetch_add(1, Ordering::Relaxed)) % 200;
+        let base = 10_000 + ring % 20 * 1_000 + ring / 20 * 10;
         let mut ports =
             (1..=nodes).flat_map(|node| (0..7).map(move |port| base + 100 * node + port));
         if ports.all(is_free) {

@@ -17,7 +17,6 @@ mod supervisor;
 mod wanted;
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use annulus_ring::{PartitionCount, Placement};
@@ -213,7 +212,7 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
         None => None,
     };
     leftover::stop_leftovers(&layout, 0..layout::MAX_NODES).await?;
-    check_ports(&layout, &nodes, had.filter(|had| *had != base_port))?;
+    check_ports(&layout, &nodes, had.filter(|had| *had != base_port)).await?;
     if let Some(now) = &now {
         check_data(&layout, now)?;
         if ring.as_ref() != Some(now) {
@@ -326,13 +325,13 @@ fn check_data(layout: &Layout, ring: &Placement) -> anyhow::Result<()> {
 }
 
 /// Fails before anything is started if a port is taken. `had`: the previous base port, if it was a different one.
-fn check_ports(
+async fn check_ports(
     layout: &Layout,
     nodes: &BTreeSet<NodeOrdinal>,
     had: Option<u16>,
 ) -> anyhow::Result<()> {
     for port in nodes.iter().flat_map(|node| layout.needed_ports(*node)) {
-        if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
+        if let Err(error) = leftover::until_free(port).await {
             let instead = had.map_or_else(
                 || "give another --base-port".to_owned(),
                 |had| format!("leave --base-port out: the ring goes on at {had} then, as before"),

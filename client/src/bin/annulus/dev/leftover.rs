@@ -2,6 +2,8 @@
 //! recognised by their process id and command line.
 
 use std::fs;
+use std::io;
+use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -66,6 +68,19 @@ async fn stop(pid: Pid, layout: &Layout, node: NodeOrdinal) -> anyhow::Result<()
         "{} (process {pid}) does not end; stop it by hand",
         node_name(node)
     )
+}
+
+/// Waits until a port on loopback is free, for at most [`KILL_TIME`]. A killed node has no command line any more, but
+/// keeps its ports and its database until its last thread has returned from the disk.
+pub(super) async fn until_free(port: u16) -> io::Result<()> {
+    let give_up = clock::now() + KILL_TIME;
+    while let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
+        if error.kind() != io::ErrorKind::AddrInUse || clock::now() >= give_up {
+            return Err(error);
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
 }
 
 /// Returns the process in the node's pid file, if it exists and is this node.
