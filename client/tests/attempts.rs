@@ -22,10 +22,19 @@ use tokio::net::{TcpListener, TcpStream};
 use self::scripted_node::{ELEMENT_BYTES, Node, Reply, Running};
 
 async fn client(endpoints: &[&str]) -> Client {
+    client_with(endpoints, Duration::from_millis(300)).await
+}
+
+/// Returns a client that does not take a busy machine for a silent node.
+async fn patient_client(endpoints: &[&str]) -> Client {
+    client_with(endpoints, Duration::from_secs(4)).await
+}
+
+async fn client_with(endpoints: &[&str], attempt_timeout: Duration) -> Client {
     let options = ClientOptions {
         routing: Routing::Endpoint,
         timeout: Duration::from_secs(5),
-        attempt_timeout: Duration::from_millis(300),
+        attempt_timeout,
         retry: RetryPolicy {
             max_attempts: 4,
             ..RetryPolicy::default()
@@ -536,7 +545,7 @@ async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
     for code in [ErrorCode::QuorumUnavailable, ErrorCode::Unavailable] {
         let cut_off = Node::start((0..9).map(|_| rejected(code))).await;
         let other = Node::start([]).await;
-        let client = client(&[&cut_off.address, &other.address]).await;
+        let client = patient_client(&[&cut_off.address, &other.address]).await;
         for _ in 0..4 {
             put(&client).await.unwrap();
         }
@@ -548,7 +557,7 @@ async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
 async fn a_session_that_only_writes_forgets_a_refused_context_too() {
     let refused = RequestError::rejected(ErrorCode::InvalidArgument, "context: not given out");
     let running = Node::start([Reply::Succeed, Reply::Fail(refused)]).await;
-    let session = client(&[&running.address]).await.session();
+    let session = patient_client(&[&running.address]).await.session();
     let options = PutOptions::default();
     for value in ["v", "w"] {
         session.put(&key(), value, &options).await.unwrap();

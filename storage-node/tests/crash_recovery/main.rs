@@ -6,6 +6,8 @@ mod damaged_files;
 mod files;
 mod killed;
 mod lost_database;
+#[path = "../no_destructors/mod.rs"]
+mod no_destructors;
 mod node;
 #[path = "../one_node/mod.rs"]
 mod one_node;

@@ -55,6 +55,7 @@ pub(crate) fn config(dir: &Path, name: &str, engine: EngineKind) -> Config {
     );
     let mut config = Config::parse(&yaml).unwrap();
     listen_at(&mut config, free_addresses());
+    config.limits.default_request_timeout = SOON / 3; // a busy machine stalls for seconds
     config.redis.allow_flush = true;
     config.storage.engine = engine;
     config.storage.memtable_bytes = 1 << 20;
@@ -95,11 +96,7 @@ fn listen_at(config: &mut Config, addresses: Addresses) {
 impl Cluster {
     /// Starts `count` nodes and waits until all serve and reach each other. Each owns every key, up to three copies.
     pub(crate) async fn start(count: usize, engine: EngineKind) -> Self {
-        let cluster = Self::start_with(count, engine, |_| ()).await;
-        for node in 0..count {
-            cluster.until_connected(node).await;
-        }
-        cluster
+        Self::start_with(count, engine, |_| ()).await
     }
 
     /// Starts nodes like [`Self::start`], with changes to every node's configuration.
@@ -142,6 +139,7 @@ impl Cluster {
         }
         for number in 0..count {
             cluster.until_ready(number).await;
+            cluster.until_connected(number).await;
         }
         cluster
     }
@@ -264,7 +262,7 @@ impl Cluster {
     }
 
     /// Waits until a node reaches all others. It is ready as soon as it has heard half of them.
-    async fn until_connected(&self, node: usize) {
+    pub(crate) async fn until_connected(&self, node: usize) {
         let mut admin = self.admin(node).await;
         until(async || {
             let status = admin.get_status(GetStatusRequest {}).await.unwrap();

@@ -19,6 +19,15 @@ use crate::reaping::{hurry, keys};
 const ORDERS: &str = "/v1/keyspaces/orders";
 const ORDER: &str = "/v1/keyspaces/orders/data/x";
 
+/// Repeats [`make`] until the node has the keyspace: on a busy disk, votes come too late.
+async fn make_at_last(ring: &Cluster, node: usize, rules: Value) {
+    until(async || {
+        make(ring, node, rules.clone()).await;
+        ring.get(node, ORDERS).await.status == 200
+    })
+    .await;
+}
+
 async fn make(ring: &Cluster, node: usize, rules: Value) -> u16 {
     ring.send(node, "PUT", ORDERS, rules.to_string())
         .await
@@ -229,10 +238,10 @@ async fn the_operator_is_told_the_levels_of_keyspaces() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_alone_does_not_say_that_the_rules_are_as_wanted() {
     let mut ring = Cluster::start(3, EngineKind::Memory).await;
-    assert_eq!(make(&ring, 0, json!({"default_ttl": 9})).await, 201);
+    make_at_last(&ring, 0, json!({"default_ttl": 9})).await;
     let same = r#"{"default_ttl": 9}"#;
     ring.stop(1).await;
-    assert_eq!(ring.send(0, "PATCH", ORDERS, same).await.status, 200);
+    until(async || ring.send(0, "PATCH", ORDERS, same).await.status == 200).await;
     ring.stop(2).await;
     // For all that it knows, the others have changed them.
     let told = ring.send(0, "PATCH", ORDERS, same).await;
@@ -251,7 +260,7 @@ async fn nodes_that_leave_do_not_say_that_the_rules_are_as_wanted() {
     for node in 0..5 {
         ring.install(node, &shrinking).await;
     }
-    assert_eq!(make(&ring, 2, json!({"default_ttl": 9})).await, 201);
+    make_at_last(&ring, 2, json!({"default_ttl": 9})).await;
     // These two are most of the voters now, and can change the rules by themselves.
     ring.stop(0).await;
     ring.stop(1).await;

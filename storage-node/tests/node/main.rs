@@ -26,6 +26,8 @@ mod last_writer;
 mod limits;
 mod listing;
 mod mending;
+#[path = "../no_destructors/mod.rs"]
+mod no_destructors;
 mod older_disks;
 mod openapi;
 mod overview;

@@ -81,6 +81,12 @@ impl Trio {
         }
         for number in 0..3 {
             trio.until_answers(number, "readyz").await;
+            // It is ready as soon as it has heard one of the others.
+            until(async || {
+                let status = trio.admin(number, "v1/status").await.unwrap_or_default();
+                (0..2_usize).all(|peer| status["peers"][peer]["connected"] == true)
+            })
+            .await;
         }
         trio
     }

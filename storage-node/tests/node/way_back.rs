@@ -47,6 +47,7 @@ async fn an_older_program_refuses_newer_data_and_changes_nothing() {
     }
     set_format(&data_dir, 1).await;
     ring.restart(2).await;
+    ring.until_connected(2).await;
     assert_eq!(ring.get(2, "/kv/key?r=all").await.values(), ["v"]);
 }
 
