@@ -1,7 +1,6 @@
 //! The storage node's program: reads its configuration, runs the node, stops it in order.
 
 use std::io::Write as _;
-use std::process::ExitCode;
 
 use annulus_node::Node;
 use annulus_node::args::Args;
@@ -17,21 +16,16 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Longest time that tasks still running after an orderly stop are waited for.
 const LAST_TASKS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-fn main() -> ExitCode {
+fn main() {
     end_at_panics();
     let args = Args::parse();
     let follow_parent = args.until_stdin_ends;
-    match args
-        .into_config()
-        .map_err(anyhow::Error::from)
-        .and_then(|config| run(config, follow_parent))
-    {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Logging may not have started yet, or may be switched off.
-            let _ = writeln!(std::io::stderr(), "annulus-node: {error:#}");
-            ExitCode::FAILURE
-        }
+    let config = args.into_config().map_err(anyhow::Error::from);
+    if let Err(error) = config.and_then(|config| run(config, follow_parent)) {
+        // Logging may not have started yet, or may be switched off.
+        let _ = writeln!(std::io::stderr(), "annulus-node: {error:#}");
+        // An ordinary exit destroys RocksDB's static objects, and a thread that still uses the database would abort.
+        signal_hook::low_level::exit(1);
     }
 }
 
