@@ -375,7 +375,7 @@ impl Shared {
             debug!(
                 epoch,
                 nodes = placement.nodes().len(),
-                "learned the placement"
+                "a node has sent its placement"
             );
             return Ok(Some(placement));
         }
