@@ -138,6 +138,7 @@ impl Rebuilder {
             // This also applies while the vnode is being filled, since what it has copied so far is damaged too.
             _ if vnode.is_damaged => self.give_up(&job).await,
             None => Ok(true),
+            Some(rebuilding) if rebuilding.is_blank => self.renew_blank(&job, rebuilding).await,
             Some(rebuilding) if rebuilding.origin == Origin::Older => {
                 self.renew(&job, rebuilding).await
             }
@@ -220,6 +221,29 @@ impl Rebuilder {
         }
         if self.is_quiet(job, rebuilding.origin) {
             return self.fill(job, rebuilding).await;
+        }
+        Ok(false)
+    }
+
+    /// Handles an older vnode whose disk had nothing of the partition. If no other owner has anything either, it goes on
+    /// as a new one: it begins empty, so that the earlier owners keep their copies.
+    async fn renew_blank(
+        &mut self,
+        job: &Job,
+        rebuilding: Rebuilding,
+    ) -> Result<bool, ReplicaError> {
+        let (fetcher, mut are_empty) = (self.fetcher(), Vec::new());
+        for other in &job.others {
+            let who = fetcher.ask_for_page(&job.copy, *other, None, 0).await;
+            are_empty.push(who.ok().map(|who| who.began_empty));
+        }
+        if are_empty.contains(&Some(false)) {
+            return self.renew(job, rebuilding).await;
+        }
+        if self.is_quiet(job, rebuilding.origin) && !are_empty.contains(&None) {
+            let (replica, copy) = (&self.parts.replica, &job.copy);
+            let new = Rebuilding::begin(Origin::New, rebuilding.since_ms);
+            replica.fill(copy.partition, copy.incarnation, new).await?;
         }
         Ok(false)
     }

@@ -221,6 +221,7 @@ impl Replica {
         let database = DatabaseCondition {
             data_lost: recovered.data_lost,
             has_leftovers: recovery::had_gaps(engine.as_ref())?,
+            is_older: false,
         };
         let vnodes = Vnodes::load(engine.as_ref(), recovered.clean, database)?;
         // For an empty database this notes that it has trees. Data without trees gets them once the placement is

@@ -57,6 +57,9 @@ pub struct Rebuilding {
     /// with it.
     #[serde(default)]
     pub founds: bool,
+    /// Whether the vnode counts as older, but its disk had nothing of the partition.
+    #[serde(default)]
+    pub is_blank: bool,
     /// Progress for each owner that was read.
     pub sources: BTreeMap<NodeId, Source>,
 }
@@ -102,6 +105,7 @@ impl Rebuilding {
             origin,
             since_ms,
             founds: false,
+            is_blank: false,
             sources,
         }
     }
@@ -150,14 +154,20 @@ impl Rebuilding {
     /// Returns whether too few sources of a vnode that may serve had the data of the partition's earlier owners. This
     /// happens if a placement gave the partition to new owners without a move.
     pub fn began_empty(&self) -> bool {
-        let serving = self.sources.values();
-        let serving = serving.filter(|source| source.done && source.serving);
-        self.may_begin_empty() && serving.count() < owners_needed(self.sources.len())
+        // A source that was not read to its end was not needed, or is no owner any more.
+        let read = || self.sources.values().filter(|source| source.done);
+        let serving = read().filter(|source| source.serving);
+        self.may_begin_empty() && serving.count() < owners_needed(read().count())
     }
 
     /// Returns whether the vnode was given its partition without a move, after the ring was founded.
     pub fn may_begin_empty(&self) -> bool {
         self.origin == Origin::New && !self.founds
+    }
+
+    /// Returns whether the vnode has the data of the partition's earlier owners only if its sources have it.
+    pub fn brings_nothing(&self) -> bool {
+        self.is_blank || self.may_begin_empty()
     }
 
     /// Returns whether the vnode may serve. `others` are the partition's other owners.

@@ -74,6 +74,15 @@ fn new_owners_prove_nothing_to_one_that_lost_data() {
 }
 
 #[test]
+fn a_source_that_was_replaced_halfway_is_not_missed() {
+    let mut new = begun(Origin::New);
+    assert!(new.take(node(1), &page(7, true, Some(b"a"))));
+    assert!(new.take(node(2), &page(8, true, None)));
+    assert!(new.is_complete(&[node(2)]));
+    assert!(!new.began_empty());
+}
+
+#[test]
 fn a_ring_of_new_nodes_begins_to_serve_and_a_lone_lost_copy_never() {
     let others = [node(1), node(2)];
     let mut new = begun(Origin::New);

@@ -69,6 +69,9 @@ pub(super) struct DatabaseCondition {
     /// Whether the records of some vnodes may be lost, but not their data. That data may be all that is left of a
     /// partition.
     pub(super) has_leftovers: bool,
+    /// Whether the disk has turned out to be an older copy, in this run. It knows nothing of the partitions that moved
+    /// here after the copy was made.
+    pub(super) is_older: bool,
 }
 
 impl DatabaseCondition {
@@ -81,6 +84,8 @@ impl DatabaseCondition {
             Some(Origin::Lost)
         } else if joins {
             Some(Origin::Joining)
+        } else if self.is_older {
+            Some(Origin::Older)
         } else {
             (epoch > RingEpoch::FIRST).then_some(Origin::New)
         }

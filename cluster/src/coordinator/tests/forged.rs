@@ -87,3 +87,20 @@ async fn copies_that_a_forged_placement_takes_away_are_kept_and_serve_again() {
     };
     eventually("only copies with writes of their own stay", kept).await;
 }
+
+#[tokio::test]
+async fn older_disks_that_have_nothing_of_a_partition_do_not_end_its_last_copies() {
+    let cluster = Cluster::start(6).await;
+    for node in &cluster.nodes {
+        node.replica.doubt_disk().await.unwrap();
+    }
+    // All disks are from before the moves that led here.
+    install(&cluster, &swapped(&cluster, 100)).await;
+    for node in &cluster.nodes {
+        node.until_whole().await;
+        for vnode in node.replica.vnodes() {
+            let began_empty = node.replica.began_empty(vnode.partition).await.unwrap();
+            assert!(began_empty, "{}", vnode.partition);
+        }
+    }
+}

@@ -40,7 +40,8 @@ impl Replica {
             0 => (Vec::new(), self.copy_bytes(partition).await),
             _ => (self.scan(&vnode, after, limit, identity).await?, 0),
         };
-        let began_empty = bytes == 0 && self.began_empty(partition).await?;
+        let began_empty =
+            bytes == 0 && (brings_nothing(&vnode) || self.began_empty(partition).await?);
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
         if VnodeCondition::of(&vnode)? != condition {
@@ -104,18 +105,18 @@ impl Replica {
     /// ids (rule V1), keep their data, and answer nothing until they are complete again. On disk when this returns;
     /// if the node stops before that, [`Self::log_was_cut`] is true after its next start.
     pub async fn doubt_disk(&self) -> Result<(), ReplicaError> {
-        let (vnodes, now_ms) = (self.shared.vnodes.all(), self.shared.clock.wall_ms());
-        for vnode in &vnodes {
+        let (shared, now_ms) = (self.shared.clone(), self.shared.clock.wall_ms());
+        for vnode in shared.vnodes.all() {
             vnode.suspend();
         }
         // This mark is written first: there may be thousands of vnodes, and if the node stops in between, none of
         // them may count as up to date.
-        let engine = self.shared.engine.clone();
         let noted = self.on_disk(move || {
-            recovery::note_cut(engine.as_ref())?;
-            recovery::had_gaps(engine.as_ref())
+            let (engine, vnodes) = (shared.engine.as_ref(), shared.vnodes.note_older_disk());
+            recovery::note_cut(engine)?;
+            recovery::had_gaps(engine).map(|had_gaps| (vnodes, had_gaps))
         });
-        let had_gaps = noted.await??;
+        let (vnodes, had_gaps) = noted.await??;
         for vnode in vnodes {
             if had_gaps {
                 // A later write replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
@@ -133,7 +134,10 @@ impl Replica {
                     rebuilding,
                 }
             } else {
-                let rebuilding = Rebuilding::begin(Origin::Older, now_ms);
+                let rebuilding = Rebuilding {
+                    is_blank: brings_nothing(&vnode),
+                    ..Rebuilding::begin(Origin::Older, now_ms)
+                };
                 StageChange::Doubt {
                     vnode_id,
                     rebuilding,
@@ -259,6 +263,10 @@ impl Replica {
             state,
         })
     }
+}
+
+fn brings_nothing(vnode: &Vnode) -> bool {
+    vnode.rebuilding().is_some_and(|it| it.brings_nothing())
 }
 
 /// The condition of a vnode that another owner reads. A new vnode has all data that it ever had. From a vnode whose

@@ -6,8 +6,8 @@ use std::pin::pin;
 use annulus_causality::{KeyState, VnodeRecord};
 use annulus_ring::PartitionId;
 
-use super::fixture::{Fixture, merge, partitions, write};
-use crate::replica::{KeyAddress, ReplicaError, ReplicaOptions, VnodeIds};
+use super::fixture::{EPOCH, Fixture, merge, partitions, write};
+use crate::replica::{KeyAddress, Origin, ReplicaError, ReplicaOptions, VnodeIds};
 use crate::storage::{Batch, Engine as _, Persistence, Space, recovery};
 
 #[tokio::test]
@@ -94,6 +94,18 @@ async fn a_node_that_ends_while_it_doubts_its_disk_goes_on_with_that() {
     assert_eq!(fixture.replica.unsound().len(), all);
     let fixture = fixture.restart().await;
     assert!(!fixture.replica.log_was_cut());
+}
+
+#[tokio::test]
+async fn an_older_disk_may_have_lost_partitions_that_it_knows_nothing_of() {
+    let fixture = Fixture::new().await;
+    let replica = &fixture.replica;
+    replica.own(Vec::new(), EPOCH).await.unwrap();
+    assert_eq!(replica.erase(PartitionId(3)).await, Ok(true));
+    replica.doubt_disk().await.unwrap();
+    replica.own(vec![PartitionId(3)], EPOCH).await.unwrap();
+    let rebuilding = replica.unsound().remove(0).rebuilding.unwrap();
+    assert_eq!(rebuilding.origin, Origin::Older);
 }
 
 /// Replaces a vnode's record by one with this next key epoch, and restarts.

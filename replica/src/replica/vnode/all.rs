@@ -13,7 +13,7 @@ use crate::entropy::Randomness;
 use crate::replica::deleted::DeletedKeys;
 use crate::replica::error::ReplicaError;
 use crate::replica::operation::{HeldPartition, VnodeStatus};
-use crate::replica::rebuilding::Rebuilding;
+use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::stage::{self, ALL_RECORDS, DatabaseCondition, NewVnode};
 use crate::replica::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, put_record};
 use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
@@ -32,7 +32,7 @@ pub(in crate::replica) struct Vnodes {
     by_partition: RwLock<BTreeMap<PartitionId, Arc<Vnode>>>,
     /// The wanted partitions; locked while ownership changes.
     changing: Mutex<Wanted>,
-    database: DatabaseCondition,
+    database: Mutex<DatabaseCondition>,
     node: Arc<OfNode>,
 }
 
@@ -70,7 +70,7 @@ impl Vnodes {
         Ok(Self {
             by_partition: RwLock::new(vnodes.collect()),
             changing: Mutex::default(),
-            database,
+            database: Mutex::new(database),
             node,
         })
     }
@@ -93,6 +93,14 @@ impl Vnodes {
     /// Returns all vnodes on disk, held or not.
     pub(in crate::replica) fn all(&self) -> Vec<Arc<Vnode>> {
         self.by_partition.read().values().cloned().collect()
+    }
+
+    /// Notes that the disk is an older copy, for vnodes that are created from now on. Returns those that exist already.
+    /// Blocks while ownership changes.
+    pub(in crate::replica) fn note_older_disk(&self) -> Vec<Arc<Vnode>> {
+        let _changing = self.changing.lock();
+        self.database.lock().is_older = true;
+        self.all()
     }
 
     /// Marks every vnode that is owned and has data for a rebuild, because the disk can't be trusted.
@@ -167,7 +175,8 @@ impl Vnodes {
                 .map(|held| self.new_vnode(held, epoch, (is_first, now_ms)))
                 .collect()
         };
-        stage::found(engine, self.database, &missing)?;
+        let database = *self.database.lock();
+        stage::found(engine, database, &missing)?;
         let create = |new: &NewVnode| vnode_record::first_clock(new.partition, randomness);
         let mut clocks: Vec<_> = missing.iter().map(create).collect();
         lease_all(engine, &mut clocks)?;
@@ -190,11 +199,13 @@ impl Vnodes {
         epoch: RingEpoch,
         (is_first, now_ms): (bool, u64),
     ) -> NewVnode {
-        let origin = self.database.origin(epoch, held.joins.is_some());
+        let database = *self.database.lock();
+        let origin = database.origin(epoch, held.joins.is_some());
         NewVnode {
             partition: held.partition,
             rebuilding: origin.map(|origin| Rebuilding {
                 founds: is_first,
+                is_blank: origin == Origin::Older && !database.has_leftovers && !is_first,
                 ..Rebuilding::begin(origin, now_ms)
             }),
             joined: held.joins,
