@@ -211,7 +211,7 @@ impl Types {
         self.change(key, step::Change::Push(push)).await.map(drop)
     }
 
-    /// Removes up to `most` elements from one end of a list and returns them. One call removes about 8 MiB at most, so
+    /// Removes up to `most` elements from one end of a list and returns them. One call removes about 3 MiB at most, so
     /// there may be more elements even if it returns fewer than `most`.
     pub async fn pop(&self, key: &Key, end: End, most: u32) -> Result<Vec<Bytes>, ClientError> {
         let left = end == End::Left;

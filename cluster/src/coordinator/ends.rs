@@ -154,8 +154,8 @@ impl Ends {
         known.entry(key).or_default().clone()
     }
 
-    /// Forgets the ends that an update was to pop from, because it was refused. The next pop, which may be another try
-    /// of the same client, must get the same elements, and not those behind them.
+    /// Forgets the ends that an update was to pop from, because it was refused or cut short. The next pop, which may be
+    /// another try of the same client, must get the same elements, and not those behind them.
     pub(super) fn take_back(&self, steps: &[PlacedStep]) {
         let mut known = self.0.lock();
         for PlacedStep {

@@ -12,7 +12,7 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::{
     Applied, Apply, Crowd, KeyAddress, Minted, PlacedStep, Seen, Unsure,
 };
-use annulus_replica::types::{Change, End, Kind, Only, Updated, between, id_of, member_at};
+use annulus_replica::types::{Answer, Change, End, Kind, Only, Updated, between, id_of, member_at};
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::future::{TryFutureExt as _, join, join_all, try_join_all};
@@ -60,7 +60,7 @@ impl Coordinator {
         placed: &Placed,
     ) -> Result<Updated, RoundError> {
         let placed = &self.place_insertions(placement, placed).await?;
-        let mut seen = Seen::default();
+        let mut seen = Seen::new(placed.short_pops);
         let mut first = surely_unsure(&placed.steps);
         self.give_elements(placement, placed, &mut first, &mut seen)
             .await?;
@@ -94,6 +94,10 @@ impl Coordinator {
                     relied_on,
                 } => {
                     self.0.ends.forget_inserted(&placed.steps);
+                    let is_full = |answer: &Answer| answer.bytes() >= Answer::SHORT_POP_BYTES;
+                    if placed.short_pops && answers.iter().any(is_full) {
+                        self.0.ends.take_back(&placed.steps);
+                    }
                     let spread = self.replicate_all(placement, (placed, began), written);
                     let replicated = self.replicate_unchanged(placement, placed, relied_on);
                     let (spread, replicated) = join(spread, replicated).await;

@@ -29,6 +29,8 @@ pub(super) struct Placed {
     pub(super) write_quorum: Quorum,
     /// Number of owners that are asked for the data that the update depends on.
     pub(super) read_quorum: Quorum,
+    /// See [`Update::short_pops`].
+    pub(super) short_pops: bool,
     pub(super) deadline: Instant,
 }
 
@@ -167,6 +169,7 @@ impl Coordinator {
             steps: steps.collect(),
             write_quorum: quorum_of("w", update.write, keyspace.write, placement)?,
             read_quorum: quorum_of("r", update.read, keyspace.read, placement)?,
+            short_pops: update.short_pops,
             deadline: update.deadline,
         })
     }

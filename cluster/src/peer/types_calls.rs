@@ -30,8 +30,9 @@ impl Peers {
         } else {
             write_quorum.count.to_string()
         };
+        let short_pops = update.short_pops;
         let update = Some(types::write_update(update, level));
-        let ask = ask_types::Ask::Update(ForwardedUpdate { update });
+        let ask = ask_types::Ask::Update(ForwardedUpdate { update, short_pops });
         match self.ask_types(to, epoch, ask, deadline).await? {
             types_reply::Answer::Updated(answers) => {
                 Ok(Updated::Done(types::read_answers(answers)))

@@ -22,6 +22,7 @@ impl Reaper {
                     steps: Step::delete_emptied(key),
                     read: None,
                     write: None,
+                    short_pops: false,
                     deadline,
                 })
             });

@@ -50,7 +50,8 @@ impl Responder {
         let update = forwarded.update;
         let update = update.ok_or_else(|| FieldRefused::invalid("update", "is missing"))?;
         let keyspace = KeyspaceName::from_stored(&update.keyspace)?;
-        let update = read_update(keyspace, update, deadline)?;
+        let mut update = read_update(keyspace, update, deadline)?;
+        update.short_pops = forwarded.short_pops;
         let updated = self.0.coordinator.update_for_peer(update).await?;
         Ok(write_updated(&updated))
     }

@@ -129,6 +129,8 @@ pub struct Seen {
     inhabited: BTreeMap<Bytes, (Option<u64>, bool)>,
     /// Elements from the left end, and from the right end, by list.
     elements: [BTreeMap<Bytes, Elements>; 2],
+    /// Whether each pop takes only as many of these elements as fit a short answer.
+    pub(super) short_pops: bool,
 }
 
 /// The first elements from one end of a list.
@@ -143,6 +145,14 @@ pub struct Elements {
 }
 
 impl Seen {
+    /// Begins an update that has seen nothing yet; see [`crate::types::Update::short_pops`].
+    pub fn new(short_pops: bool) -> Self {
+        Self {
+            short_pops,
+            ..Self::default()
+        }
+    }
+
     /// Notes that this replica knows what a read quorum knows of a record.
     pub fn record(&mut self, address: &KeyAddress) {
         self.records.insert(address.stored().clone());

@@ -162,6 +162,7 @@ mod tests {
             steps: steps.collect(),
             read: None,
             write: None,
+            short_pops: false,
             deadline: Instant::now(),
         };
         let keyspace = Keyspace::new(KeyspaceName::types(), ConflictPolicy::Types);

@@ -19,6 +19,8 @@ pub struct Update {
     pub read: Option<Consistency>,
     /// Number of owners that must hold the update; `None`: as the keyspace says.
     pub write: Option<Consistency>,
+    /// Whether each pop stops at [`Answer::SHORT_POP_BYTES`].
+    pub short_pops: bool,
     /// When the caller stops waiting.
     pub deadline: Instant,
 }
@@ -214,6 +216,10 @@ pub struct MemberAnswer {
 impl Answer {
     /// Most bytes of values in all answers of one update. They must fit into one message to another node.
     pub const MAX_BYTES: usize = 48 << 20;
+
+    /// Size from which a short pop removes no further element, in bytes. With a last element of 1 MiB, its answer fits
+    /// the 4 MiB that gRPC clients accept by default.
+    pub const SHORT_POP_BYTES: usize = 2_560 << 10;
 
     /// Returns the size of the values in the answer, in bytes.
     pub fn bytes(&self) -> usize {

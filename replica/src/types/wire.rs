@@ -33,6 +33,7 @@ pub fn read_update(
         steps: steps.collect::<Result<_, _>>()?,
         read: Consistency::from_wire("read_consistency", &message.read_consistency)?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
+        short_pops: false,
         deadline,
     })
 }
@@ -363,6 +364,7 @@ mod tests {
             steps: steps.collect(),
             read: None,
             write: None,
+            short_pops: false,
             deadline: Instant::now(),
         };
         let read = read_update(

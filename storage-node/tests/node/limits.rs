@@ -440,3 +440,36 @@ async fn an_update_that_has_popped_is_answered_and_holds_the_room_that_is_left()
     assert_eq!(ring.send(0, "POST", "/v1/types/l", pop).await.status, 429);
     drop(untaken);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_the_default_limit_gets_all_that_it_pops() {
+    use pb::step::Change;
+    let ring = Cluster::start_with(3, EngineKind::Memory, |_| {}).await;
+    let request = |change| pb::UpdateRequest {
+        steps: vec![pb::Step {
+            key: "l".into(),
+            change: Some(change),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    // Some nodes forward the updates.
+    for node in 0..3 {
+        let url = format!("http://{}", ring.addresses(node).grpc);
+        let mut types = pb::types_client::TypesClient::connect(url).await.unwrap();
+        for number in 0..5_u8 {
+            let (left, values) = (false, vec![vec![number; 1_000_000].into()]);
+            let push = request(Change::Push(pb::PushElements { left, values }));
+            types.update(push).await.unwrap();
+        }
+        for expected in [0..3_u8, 3..5] {
+            let (left, most) = (true, 100);
+            let pop = request(Change::Pop(pb::PopElements { left, most }));
+            let answer = types.update(pop).await.unwrap().into_inner();
+            let answers = annulus_replica::types::wire::read_answers(answer);
+            let popped = answers[0].members.iter();
+            let numbers = popped.map(|it| it.value.as_ref().unwrap().to_bytes()[0]);
+            assert_eq!(numbers.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+        }
+    }
+}

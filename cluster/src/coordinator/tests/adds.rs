@@ -27,6 +27,7 @@ pub(super) async fn change_key(
         }],
         read: None,
         write: None,
+        short_pops: false,
         deadline: SystemClock.now() + within,
     };
     node.coordinator.update(update).await

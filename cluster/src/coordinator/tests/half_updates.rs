@@ -28,6 +28,7 @@ async fn update<const N: usize>(
         steps: steps.into(),
         read: None,
         write: Some(write),
+        short_pops: false,
         deadline: SystemClock.now() + Duration::from_secs(10),
     };
     node.coordinator.update(update).await

@@ -136,6 +136,7 @@ async fn who_pops_more_in_one_update_than_it_may_is_told_so() {
         steps: vec![take(), take()],
         read: None,
         write: None,
+        short_pops: false,
         deadline: SystemClock.now() + SOON,
     };
     let refused = node.coordinator.update(update).await;

@@ -32,6 +32,7 @@ async fn missed(made: impl IntoIterator<Item = Change>, then: Expiry) -> (Cluste
             }],
             read: None,
             write: Some(write.parse().unwrap()),
+            short_pops: false,
             deadline: SystemClock.now() + SOON,
         })
     };

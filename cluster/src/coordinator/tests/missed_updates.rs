@@ -16,6 +16,7 @@ async fn update(node: &TestNode, write: &str, step: Step) -> Answer {
         steps: vec![step],
         read: None,
         write: Some(write.parse().unwrap()),
+        short_pops: false,
         deadline: SystemClock.now() + Duration::from_secs(5),
     };
     let updated = node.coordinator.update(update).await;

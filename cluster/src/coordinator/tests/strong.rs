@@ -310,6 +310,7 @@ async fn a_node_whose_clock_may_be_wrong_grants_no_lock_that_it_does_not_write()
         }],
         read: None,
         write: None,
+        short_pops: false,
         deadline: SystemClock.now() + ask.timeout,
     };
     let (wrong, right) = (&cluster.nodes[0], &cluster.nodes[1]);

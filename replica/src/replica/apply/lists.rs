@@ -115,8 +115,9 @@ impl Turn<'_> {
         };
         let place = (address.stored_bytes().clone(), end == End::Right);
         let mut passed = self.passed.get(&place).copied().unwrap_or(0);
-        let (mut taken, mut unsure) = (Vec::new(), 0);
-        while taken.len() + unsure < most {
+        let (mut taken, mut unsure, mut bytes) = (Vec::new(), 0, 0);
+        let fills_answer = |bytes: usize| seen.short_pops && bytes >= Answer::SHORT_POP_BYTES;
+        while taken.len() + unsure < most && !fills_answer(bytes) {
             let next = self.next_element(address, (end, elements), &mut passed);
             let Some((element, is_new)) = next else {
                 break;
@@ -133,6 +134,7 @@ impl Turn<'_> {
                 continue; // an earlier step has taken it, or somebody else meanwhile
             };
             self.write_member(&element, Content::Tombstone, cut)?;
+            bytes += field.value.len();
             taken.push(MemberAnswer {
                 existed: true,
                 done: true,
@@ -141,7 +143,7 @@ impl Turn<'_> {
         }
         let missing = most - taken.len() - unsure;
         let is_full = elements.is_full && !taken.is_empty();
-        let is_enough = missing == 0 || elements.are_all || is_full;
+        let is_enough = missing == 0 || elements.are_all || is_full || fills_answer(bytes);
         let is_taken = |element: &KeyAddress| {
             let touched = self.records.get(element);
             touched.is_some_and(|touched| touched.after.is_some())

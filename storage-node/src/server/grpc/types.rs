@@ -80,7 +80,8 @@ async fn update(
     let deadline = edge.deadline(&admitted, timeout);
     let keyspace = read_keyspace(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
-    let update = read_update(keyspace.name.clone(), message, deadline)?;
+    let mut update = read_update(keyspace.name.clone(), message, deadline)?;
+    update.short_pops = true; // elements are lost if the client refuses the answer as too long
     let updating = edge.update_with_room(admitted, &keyspace, update, true);
     let (updated, room) = updating.await?;
     match updated {

@@ -88,6 +88,7 @@ impl Call {
             steps,
             read: self.parameters.read,
             write: self.parameters.write,
+            short_pops: false,
             deadline: self.edge.deadline(&self.admitted, self.parameters.timeout),
         };
         self.edge

@@ -197,6 +197,7 @@ impl Store {
             steps,
             read: None,
             write: None,
+            short_pops: false,
             deadline,
         };
         // Commands that answer with a former value have read it before, and hold room for it.

@@ -60,6 +60,7 @@ impl SimNode {
             }],
             read: None,
             write: None,
+            short_pops: false,
             deadline: Instant::now() + timeout,
         };
         let updated = self.serve(|coordinator| async move { coordinator.update(update).await });
