@@ -313,7 +313,6 @@ fn a_restart_keeps_data_and_identities() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "a test waits in real time")]
 fn a_ring_waits_for_the_ports_of_nodes_that_are_ending() {
     let (dir, base_port) = (tempfile::tempdir().unwrap(), free_base_port(1));
     let taken = TcpListener::bind(("127.0.0.1", base_port + 100)).unwrap();
