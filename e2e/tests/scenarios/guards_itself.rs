@@ -28,8 +28,9 @@ const NOTICE: Duration = Duration::from_secs(150);
 /// Time within which nodes must know a new key for tokens, and have a new certificate for a spoilt one.
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(5);
-/// What kube's client logs for each request that can't connect to the stopped API server, or that was under way.
-const API_IS_AWAY: &str = "failed with error client error (";
+/// Source of the error that kube's client logs for each request that the API server does not serve: while it stops,
+/// while it is away, and while it starts, when it answers 503.
+const API_IS_AWAY: &str = "kube_client::client::builder";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
