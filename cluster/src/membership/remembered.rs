@@ -191,6 +191,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_older_disk_does_not_share_its_restart_count_with_the_lost_run() {
+        for run in [1, 9] {
+            let mut witness = starts(WITNESS, facts(7, 0), b"");
+            let mut lost = starts(VICTIM, facts(3, 900), b"");
+            ask(&mut lost, &mut witness, facts(3, 900));
+            let mut victim =
+                Gossip::new(VICTIM, facts(3, 300), GossipOptions::default(), run << 32);
+            victim.set_members([WITNESS, VICTIM]);
+            let learns = ask(&mut victim, &mut witness, facts(3, 0));
+            let expected = [Verdict::OlderDisk, Verdict::Outbids(4)];
+            assert_eq!(learns, expected.map(Notice::Recognised), "run {run}");
+        }
+    }
+
     fn run(run: u32, written: u64) -> Remembered {
         Remembered {
             node: NodeId(Uuid::from_u128(7)),

@@ -152,6 +152,8 @@ impl Vouching {
                     "this disk is an older copy of this node's: its copies get new ids and are made whole from the others"
                 );
                 replica.doubt_disk().await?;
+                // Or a node that remembers only the lost run would put the mended disk in doubt again at the next start.
+                replica.raise_generation(replica.generation()).await?;
                 self.settle_ids().await?;
                 self.switch.change(|reasons| reasons.is_in_doubt = false);
             }
@@ -187,7 +189,26 @@ impl Vouching {
 
 #[cfg(test)]
 mod tests {
+    use annulus_replica::clock::{Clock, SystemClock};
+    use annulus_replica::entropy::SystemRandomness;
+    use annulus_replica::replica::ReplicaOptions;
+    use annulus_replica::storage::Store;
+    use prometheus_client::registry::Registry;
+
     use super::*;
+
+    #[tokio::test]
+    async fn an_older_disk_notes_that_the_loss_of_earlier_runs_is_dealt_with() {
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let (options, mut registry) = (ReplicaOptions::default(), Registry::default());
+        let (store, randomness) = (Store::in_memory(), Arc::new(SystemRandomness));
+        let replica = Replica::start(&options, store, &clock, randomness, &mut registry).unwrap();
+        let (verdicts, _, acting) = begin(&replica, None);
+        verdicts.take(Verdict::OlderDisk);
+        drop(verdicts);
+        acting.await;
+        assert_eq!(replica.settled_generation(), replica.generation());
+    }
 
     fn after(ids: VnodeIds, verdicts: &[Verdict]) -> (bool, VnodeIds) {
         let is_in_doubt = true;
