@@ -21,6 +21,10 @@ const ORDER: &str = "/v1/keyspaces/orders/data/x";
 
 /// Repeats [`make`] until the node has the keyspace: on a busy disk, votes come too late.
 async fn make_at_last(ring: &Cluster, node: usize, rules: Value) {
+    match make(ring, node, rules.clone()).await {
+        503 | 504 => {}
+        status => return assert_eq!(status, 201),
+    }
     until(async || {
         make(ring, node, rules.clone()).await;
         ring.get(node, ORDERS).await.status == 200

@@ -444,7 +444,7 @@ async fn an_update_that_has_popped_is_answered_and_holds_the_room_that_is_left()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_with_the_default_limit_gets_all_that_it_pops() {
     use pb::step::Change;
-    let ring = Cluster::start_with(3, EngineKind::Memory, |_| {}).await;
+    let ring = Cluster::start(3, EngineKind::Memory).await;
     let request = |change| pb::UpdateRequest {
         steps: vec![pb::Step {
             key: "l".into(),
