@@ -200,8 +200,7 @@ impl Scenarios {
             "--test-threads=1",
             "--nocapture",
         ]);
-        // The backtrace of an error shows only the runtime, and pushes the reason out of sight.
-        command.current_dir(root()).env("RUST_LIB_BACKTRACE", "0");
+        command.current_dir(root());
         command
     }
 }
@@ -231,5 +230,7 @@ fn script(name: &str, arguments: &[&str]) -> Command {
 fn program() -> Command {
     let mut command = Command::new(target().join("debug").join("annulus-e2e"));
     command.envs(rocksdb::environment());
+    // The backtrace of an error shows only the runtime, and pushes the reason out of sight.
+    command.env("RUST_LIB_BACKTRACE", "0");
     command
 }

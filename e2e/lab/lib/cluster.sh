@@ -11,7 +11,7 @@ node_numbers() {
 }
 
 up() { # NODES
-  local nodes
+  local n nodes
   [[ $1 =~ ^[1-9]$ ]] || die "the number of nodes must be from 1 to $MAX_NODES, not '$1'"
   mapfile -t nodes < <(seq "$1")
   require_everything
@@ -32,11 +32,11 @@ up() { # NODES
   in_parallel create_node "${nodes[@]}"
   await "the API server" 60 api_is_ready
   start_controllers
-  in_parallel start_kubelet "${nodes[@]}"
+  for n in "${nodes[@]}"; do start_kubelet "$n"; done
   sed "s|@VOLUMES@|$STATE/volumes|" "$LAB_DIR/addons.yaml" | kubectl apply -f - >/dev/null
   await "the nodes" 90 nodes_are_ready "$1"
-  kubectl -n kube-system rollout status daemonset/coredns --timeout=90s >/dev/null
-  kubectl -n kube-system rollout status deployment/local-path-provisioner --timeout=90s >/dev/null
+  await "DNS" 90 is_rolled_out daemonset/coredns
+  await "the provisioner" 90 is_rolled_out deployment/local-path-provisioner
   touch "$STATE/complete"
   kubectl get nodes -L topology.kubernetes.io/zone
   say "up after $SECONDS s"
@@ -54,6 +54,8 @@ create_state() {
     [ -e "$directory" ] || echo "$directory"
   done >"$STATE/new-directories"
 }
+
+is_rolled_out() { kubectl -n kube-system rollout status "$1" --timeout=10s; } # OBJECT
 
 nodes_are_ready() { # COUNT
   [ "$(kubectl get nodes --no-headers | awk '$2 == "Ready"' | wc -l)" = "$1" ]

@@ -99,6 +99,8 @@ start_containerd() { # N
   load_into "$1" $(system_archives)
 }
 
+# All kubelets delete and bind a socket of the same name, and one that does so together with another ends. So this
+# returns when the socket is bound, and nodes are started one after the other.
 start_kubelet() { # N
   local bin
   bin=$(binaries_directory kubernetes)
@@ -108,6 +110,7 @@ start_kubelet() { # N
     --node-labels="topology.kubernetes.io/zone=z$((($1 - 1) % 3 + 1)),topology.kubernetes.io/region=lab"
   start "$1" kube-proxy "$bin/kube-proxy" --kubeconfig="$STATE/pki/proxy.kubeconfig" --proxy-mode=nftables \
     --hostname-override="node$1" --cluster-cidr="$POD_RANGE" --conntrack-max-per-core=0
+  await "the kubelet of node $1" 60 inside "$1" grep -q device-plugins/kubelet.sock /proc/net/unix
 }
 
 load_into() { # N ARCHIVE...

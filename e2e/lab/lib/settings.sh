@@ -39,12 +39,22 @@ die() {
   exit 1
 }
 
+# Prints a line for each daemon that has ended by itself, with the last line of its log.
+ended_daemons() {
+  local file log
+  for file in "$STATE"/n?/run/*.pid; do
+    [ -f "$file" ] && [ ! -d "/proc/$(cat "$file")" ] || continue
+    log=${file%/run/*}/log/$(basename "$file" .pid).log
+    printf '\n  ended, says %s: %s' "${log#"$STATE"/}" "$(tail -n 1 "$log")"
+  done
+}
+
 # await WHAT SECONDS COMMAND...: repeat COMMAND until it succeeds.
 await() {
   local what=$1 deadline=$((SECONDS + $2))
   shift 2
   until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $deadline ] || die "gave up waiting for $what; the logs are in $STATE/n*/log"
+    [ $SECONDS -lt $deadline ] || die "gave up waiting for $what; the logs are in $STATE/n*/log$(ended_daemons)"
     sleep 0.1
   done
 }
