@@ -138,7 +138,7 @@ impl Moves {
         (copy, vnode): (&CopyId, VnodeId),
         node: NodeId,
     ) -> Result<(), PeerFailure> {
-        let page = fetcher.ask_for_page(copy, node, None, 0).await?;
+        let page = fetcher.ask_about(copy, node).await?;
         self.0.table.about(&job.mv, vnode, |found| {
             found.expected.insert(node, page.copy_bytes);
         });

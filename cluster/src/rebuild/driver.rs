@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::ErrorCode;
-use annulus_replica::replica::{Origin, Rebuilding, ReplicaError, UnsoundVnode, owners_needed};
+use annulus_replica::replica::{
+    Origin, Rebuilding, ReplicaError, StatesPage, UnsoundVnode, owners_needed,
+};
 use annulus_ring::{NodeId, PartitionId, Placement};
 use tokio::time::{Instant, sleep};
 
@@ -138,7 +140,6 @@ impl Rebuilder {
             // This also applies while the vnode is being filled, since what it has copied so far is damaged too.
             _ if vnode.is_damaged => self.give_up(&job).await,
             None => Ok(true),
-            Some(rebuilding) if rebuilding.is_blank => self.renew_blank(&job, rebuilding).await,
             Some(rebuilding) if rebuilding.origin == Origin::Older => {
                 self.renew(&job, rebuilding).await
             }
@@ -186,14 +187,14 @@ impl Rebuilder {
             return Ok(false); // it could not be filled now, and most of it is good
         }
         let replica = &self.parts.replica;
-        if self.serving_others(job).await < needed {
+        if serving(&self.ask_others(job).await) < needed {
             return Ok(false);
         }
         let partition = job.copy.partition;
         replica.set_suspended(partition, true);
         // The other owners are asked again: one that tries the same at this moment has stopped serving, or sees that
         // this one has.
-        if self.serving_others(job).await < needed {
+        if serving(&self.ask_others(job).await) < needed {
             replica.set_suspended(partition, false);
             return Ok(false);
         }
@@ -210,11 +211,23 @@ impl Rebuilder {
     /// Handles a vnode whose data is older than it once was. If enough other owners serve, it gives up its data, so
     /// that values whose tombstones were removed since can't come back. Otherwise all replicas together are the best
     /// that there is, and it is filled from the others.
+    ///
+    /// If its disk had nothing of the partition, and no other owner has anything either, it goes on as a new one: it
+    /// begins empty, so that the earlier owners keep their copies.
     async fn renew(&mut self, job: &Job, rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
         let needed = owners_needed(job.others.len());
+        let others = self.ask_others(job).await;
+        if rebuilding.is_blank && others.iter().all(|other| other.began_empty) {
+            if self.is_quiet(job, rebuilding.origin) && others.len() == job.others.len() {
+                let (replica, copy) = (&self.parts.replica, &job.copy);
+                let new = Rebuilding::begin(Origin::New, rebuilding.since_ms);
+                replica.fill(copy.partition, copy.incarnation, new).await?;
+            }
+            return Ok(false);
+        }
         // This vnode does not serve, so if two are outdated, neither relies on the other. Nor is there a reason to wait
         // for room on the disk: giving up the data makes room, and nobody misses it meanwhile.
-        if job.others.len() >= needed && self.serving_others(job).await >= needed {
+        if serving(&others) >= needed {
             let (partition, incarnation) = (job.copy.partition, job.copy.incarnation);
             let given_up = self.parts.replica.give_up(partition, incarnation).await;
             return given_up.map(|()| false);
@@ -225,39 +238,13 @@ impl Rebuilder {
         Ok(false)
     }
 
-    /// Handles an older vnode whose disk had nothing of the partition. If no other owner has anything either, it goes on
-    /// as a new one: it begins empty, so that the earlier owners keep their copies.
-    async fn renew_blank(
-        &mut self,
-        job: &Job,
-        rebuilding: Rebuilding,
-    ) -> Result<bool, ReplicaError> {
-        let (fetcher, mut are_empty) = (self.fetcher(), Vec::new());
+    /// Returns what the other owners say about their vnodes, without those that refuse or are silent.
+    async fn ask_others(&self, job: &Job) -> Vec<StatesPage> {
+        let (fetcher, mut answers) = (self.fetcher(), Vec::new());
         for other in &job.others {
-            let who = fetcher.ask_for_page(&job.copy, *other, None, 0).await;
-            are_empty.push(who.ok().map(|who| who.began_empty));
+            answers.extend(fetcher.ask_about(&job.copy, *other).await);
         }
-        if are_empty.contains(&Some(false)) {
-            return self.renew(job, rebuilding).await;
-        }
-        if self.is_quiet(job, rebuilding.origin) && !are_empty.contains(&None) {
-            let (replica, copy) = (&self.parts.replica, &job.copy);
-            let new = Rebuilding::begin(Origin::New, rebuilding.since_ms);
-            replica.fill(copy.partition, copy.incarnation, new).await?;
-        }
-        Ok(false)
-    }
-
-    async fn serving_others(&self, job: &Job) -> usize {
-        let mut serving = 0;
-        for other in &job.others {
-            let who = self
-                .fetcher()
-                .ask_for_page(&job.copy, *other, None, 0)
-                .await;
-            serving += usize::from(who.is_ok_and(|who| who.serving));
-        }
-        serving
+        answers
     }
 
     /// Returns whether enough other owners served while they were read, and don't deny it now. One that was only away
@@ -265,14 +252,12 @@ impl Rebuilder {
     async fn others_suffice(&self, job: &Job, rebuilding: &Rebuilding) -> bool {
         let (fetcher, mut sound) = (self.fetcher(), 0);
         for other in job.others.iter().filter(|it| rebuilding.is_proven(**it)) {
-            sound += usize::from(
-                match fetcher.ask_for_page(&job.copy, *other, None, 0).await {
-                    Ok(who) => who.serving,
-                    // An owner that has lost its data since needs this vnode to serve.
-                    Err(PeerFailure::Refused(error)) => error.code != ErrorCode::Unavailable,
-                    Err(_) => true,
-                },
-            );
+            sound += usize::from(match fetcher.ask_about(&job.copy, *other).await {
+                Ok(who) => who.serving,
+                // An owner that has lost its data since needs this vnode to serve.
+                Err(PeerFailure::Refused(error)) => error.code != ErrorCode::Unavailable,
+                Err(_) => true,
+            });
         }
         sound >= owners_needed(job.others.len())
     }
@@ -340,6 +325,10 @@ impl Rebuilder {
         let share = u32::try_from(self.parts.randomness.u64() % 1000).expect("below 1000");
         retry / 2 + retry * share / 1000
     }
+}
+
+fn serving(owners: &[StatesPage]) -> usize {
+    owners.iter().filter(|owner| owner.serving).count()
 }
 
 /// Returns when this incarnation of a vnode was first entered into `times`, which may be now.

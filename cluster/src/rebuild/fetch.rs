@@ -11,7 +11,7 @@ use annulus_replica::replica::{
 };
 use annulus_ring::NodeId;
 use bytes::Bytes;
-use futures::future::join3;
+use futures::future::{OptionFuture, join3};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use prometheus_client::metrics::counter::Counter;
 
@@ -58,6 +58,14 @@ impl CopyFetcher<'_> {
         rebuilding: &mut Rebuilding,
         throttle: &impl Throttle,
     ) -> Result<Fetched, ReplicaError> {
+        let page_after = |after: Bytes| {
+            let question = ScanStates {
+                after,
+                limit_bytes: self.page_bytes,
+                ..ScanStates::default()
+            };
+            self.ask(job, from, question)
+        };
         let mut ahead = None;
         while !rebuilding.is_read(from) {
             if !self.replica.has_room_for_background() {
@@ -66,7 +74,7 @@ impl CopyFetcher<'_> {
             }
             let answer = match ahead.take() {
                 Some(answer) => answer,
-                None => self.ask(job, from, rebuilding.position(from)).await,
+                None => page_after(rebuilding.position(from).unwrap_or_default()).await,
             };
             let page = match answer {
                 Ok(page) => page,
@@ -77,13 +85,13 @@ impl CopyFetcher<'_> {
             let (taken, (), next) = join3(
                 self.merge_page(job, &page),
                 throttle.spend(page.bytes()),
-                self.after(job, from, &page),
+                OptionFuture::from(page.last.clone().map(page_after)),
             )
             .await;
             let mut taken = taken?;
             if taken.serving && rebuilding.may_begin_empty() {
                 // A source that began empty has nothing of the earlier owners either: it counts like a new one.
-                match self.ask_for_page(job, from, None, 0).await {
+                match self.ask_about(job, from).await {
                     Ok(source) => taken.serving = !source.began_empty,
                     Err(failure) => return Ok(Fetched::Part(failure.to_string())),
                 }
@@ -105,39 +113,18 @@ impl CopyFetcher<'_> {
         Ok(Fetched::All)
     }
 
-    /// Requests the page after this one, while this one is being merged.
-    async fn after(
-        &self,
-        job: &CopyId,
-        from: NodeId,
-        page: &StatesPage,
-    ) -> Option<Result<StatesPage, PeerFailure>> {
-        let last = page.last.clone()?;
-        Some(self.ask(job, from, Some(last)).await)
+    /// Requests only what a node says about its vnode, without states.
+    pub async fn ask_about(&self, job: &CopyId, from: NodeId) -> Result<StatesPage, PeerFailure> {
+        self.ask(job, from, ScanStates::default()).await
     }
 
     async fn ask(
         &self,
         job: &CopyId,
         from: NodeId,
-        after: Option<Bytes>,
+        mut question: ScanStates,
     ) -> Result<StatesPage, PeerFailure> {
-        self.ask_for_page(job, from, after, self.page_bytes).await
-    }
-
-    /// Requests a page of states after a key, of at most `limit_bytes`.
-    pub async fn ask_for_page(
-        &self,
-        job: &CopyId,
-        from: NodeId,
-        after: Option<Bytes>,
-        limit_bytes: u64,
-    ) -> Result<StatesPage, PeerFailure> {
-        let question = ScanStates {
-            partition: job.partition.0.into(),
-            after: after.unwrap_or_default(),
-            limit_bytes,
-        };
+        question.partition = job.partition.0.into();
         let deadline = self.clock.now() + PAGE_TIMEOUT;
         let epoch = job.placement.epoch();
         self.peers.states(from, epoch, question, deadline).await

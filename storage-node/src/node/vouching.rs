@@ -153,7 +153,7 @@ impl Vouching {
                 );
                 replica.doubt_disk().await?;
                 // Or a node that remembers only the lost run would put the mended disk in doubt again at the next start.
-                replica.raise_generation(replica.generation()).await?;
+                replica.settle_earlier_runs().await?;
                 self.settle_ids().await?;
                 self.switch.change(|reasons| reasons.is_in_doubt = false);
             }

@@ -84,6 +84,11 @@ impl Replica {
         Ok(raised.await??)
     }
 
+    /// Records that the loss of all earlier runs' writes is dealt with. On disk when this returns.
+    pub async fn settle_earlier_runs(&self) -> Result<(), ReplicaError> {
+        self.raise_generation(self.generation()).await
+    }
+
     /// Returns the first restart count whose log this database continues. The writes of earlier runs went to another
     /// database, or their loss is noted. 0: this database has all runs.
     pub fn settled_generation(&self) -> u64 {

@@ -19,12 +19,28 @@ use crate::replica::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, p
 use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
 use crate::watched::Watched;
 
-/// The partitions that this node holds according to the current placement.
-#[derive(Default)]
+/// The partitions that this node holds according to the current placement, and what their new vnodes begin with.
 struct Wanted {
     held: Vec<HeldPartition>,
     /// Epoch of that placement; `None`: there was none yet.
     epoch: Option<RingEpoch>,
+    database: DatabaseCondition,
+}
+
+impl Wanted {
+    fn new_vnode(&self, held: &HeldPartition, (is_first, now_ms): (bool, u64)) -> NewVnode {
+        let epoch = self.epoch.unwrap_or_default();
+        let origin = self.database.origin(epoch, held.joins.is_some());
+        NewVnode {
+            partition: held.partition,
+            rebuilding: origin.map(|origin| Rebuilding {
+                founds: is_first,
+                is_blank: origin == Origin::Older && !self.database.has_leftovers && !is_first,
+                ..Rebuilding::begin(origin, now_ms)
+            }),
+            joined: held.joins,
+        }
+    }
 }
 
 /// All vnodes whose data is on this node.
@@ -32,7 +48,6 @@ pub(in crate::replica) struct Vnodes {
     by_partition: RwLock<BTreeMap<PartitionId, Arc<Vnode>>>,
     /// The wanted partitions; locked while ownership changes.
     changing: Mutex<Wanted>,
-    database: Mutex<DatabaseCondition>,
     node: Arc<OfNode>,
 }
 
@@ -69,8 +84,11 @@ impl Vnodes {
         });
         Ok(Self {
             by_partition: RwLock::new(vnodes.collect()),
-            changing: Mutex::default(),
-            database: Mutex::new(database),
+            changing: Mutex::new(Wanted {
+                held: Vec::new(),
+                epoch: None,
+                database,
+            }),
             node,
         })
     }
@@ -98,8 +116,8 @@ impl Vnodes {
     /// Notes that the disk is an older copy, for vnodes that are created from now on. Returns those that exist already.
     /// Blocks while ownership changes.
     pub(in crate::replica) fn note_older_disk(&self) -> Vec<Arc<Vnode>> {
-        let _changing = self.changing.lock();
-        self.database.lock().is_older = true;
+        let mut wanted = self.changing.lock();
+        wanted.database.is_older = true;
         self.all()
     }
 
@@ -166,17 +184,15 @@ impl Vnodes {
         wanted: &Wanted,
         (is_first, now_ms): (bool, u64),
     ) -> Result<(), EngineError> {
-        let epoch = wanted.epoch.unwrap_or_default();
         let missing: Vec<NewVnode> = {
             let known = self.by_partition.read();
             let absent = wanted.held.iter();
             let absent = absent.filter(|held| !known.contains_key(&held.partition));
             absent
-                .map(|held| self.new_vnode(held, epoch, (is_first, now_ms)))
+                .map(|held| wanted.new_vnode(held, (is_first, now_ms)))
                 .collect()
         };
-        let database = *self.database.lock();
-        stage::found(engine, database, &missing)?;
+        stage::found(engine, wanted.database, &missing)?;
         let create = |new: &NewVnode| vnode_record::first_clock(new.partition, randomness);
         let mut clocks: Vec<_> = missing.iter().map(create).collect();
         lease_all(engine, &mut clocks)?;
@@ -191,25 +207,6 @@ impl Vnodes {
         });
         self.by_partition.write().extend(made);
         Ok(())
-    }
-
-    fn new_vnode(
-        &self,
-        held: &HeldPartition,
-        epoch: RingEpoch,
-        (is_first, now_ms): (bool, u64),
-    ) -> NewVnode {
-        let database = *self.database.lock();
-        let origin = database.origin(epoch, held.joins.is_some());
-        NewVnode {
-            partition: held.partition,
-            rebuilding: origin.map(|origin| Rebuilding {
-                founds: is_first,
-                is_blank: origin == Origin::Older && !database.has_leftovers && !is_first,
-                ..Rebuilding::begin(origin, now_ms)
-            }),
-            joined: held.joins,
-        }
     }
 
     /// Returns the vnodes that are on disk but not held.
