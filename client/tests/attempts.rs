@@ -21,12 +21,13 @@ use tokio::net::{TcpListener, TcpStream};
 
 use self::scripted_node::{ELEMENT_BYTES, Node, Reply, Running};
 
-async fn client(endpoints: &[&str]) -> Client {
+/// Returns a client that soon leaves a silent node.
+async fn hasty_client(endpoints: &[&str]) -> Client {
     client_with(endpoints, Duration::from_millis(300)).await
 }
 
 /// Returns a client that does not take a busy machine for a silent node.
-async fn patient_client(endpoints: &[&str]) -> Client {
+async fn client(endpoints: &[&str]) -> Client {
     client_with(endpoints, Duration::from_secs(4)).await
 }
 
@@ -102,7 +103,7 @@ async fn an_attempt_says_how_long_ago_one_began_that_may_have_had_an_effect() {
 async fn a_silent_node_is_left_for_another_and_then_avoided() {
     let silent = Node::start([Reply::KeepSilent]).await;
     let other = Node::start([]).await;
-    let client = client(&[&silent.address, &other.address]).await;
+    let client = hasty_client(&[&silent.address, &other.address]).await;
     for _ in 0..6 {
         put(&client).await.unwrap();
     }
@@ -173,7 +174,7 @@ async fn attempts_end_at_their_limit_with_the_last_error() {
 #[tokio::test]
 async fn only_a_write_that_was_not_answered_may_have_taken_effect() {
     let running = Node::start((0..8).map(|_| Reply::KeepSilent)).await;
-    let client = client(&[&running.address]).await;
+    let client = hasty_client(&[&running.address]).await;
     let read = client.get(&key(), &GetOptions::default()).await;
     let (read, write) = (read.unwrap_err(), put(&client).await.unwrap_err());
     for error in [&read, &write] {
@@ -199,7 +200,7 @@ async fn nobody_there_is_told_as_unreached_and_rejected() {
 #[tokio::test]
 async fn what_a_pop_has_removed_arrives_however_much_it_is() {
     let running = Node::start([]).await;
-    let types = client(&[&running.address])
+    let types = hasty_client(&[&running.address])
         .await
         .types(TypesOptions::default());
     let popped = types.pop(&key(), End::Left, 17).await.unwrap();
@@ -210,7 +211,7 @@ async fn what_a_pop_has_removed_arrives_however_much_it_is() {
 #[tokio::test]
 async fn a_change_that_can_t_be_repeated_is_waited_for_as_long_as_there_is_time() {
     let running = Node::start([Reply::SucceedLate]).await;
-    let types = client(&[&running.address])
+    let types = hasty_client(&[&running.address])
         .await
         .types(TypesOptions::default());
     assert_eq!(types.add(&key(), 7).await.unwrap(), 7);
@@ -316,13 +317,13 @@ async fn whoever_waits_for_a_lock_outlasts_nodes_that_fail() {
         .chain(all_attempts())
         .chain([rejected(ErrorCode::NotFound)]);
     let running = Node::start(script).await;
-    let waiting = client(&[&running.address]).await;
+    let waiting = hasty_client(&[&running.address]).await;
     let lock = waiting.lock(&key(), &LockOptions::default()).await;
     assert!(lock.unwrap().is_some());
     assert_eq!(running.node.puts.lock().len(), 1);
 
     let failing = Node::start(all_attempts()).await;
-    let beginning = client(&[&failing.address]).await;
+    let beginning = hasty_client(&[&failing.address]).await;
     let lock = beginning.lock(&key(), &LockOptions::default()).await;
     assert!(
         lock.is_err(),
@@ -500,7 +501,7 @@ async fn requests_go_alone_after_a_large_answer() {
 #[tokio::test]
 async fn a_write_that_may_have_happened_stays_unknown_when_the_next_address_is_none() {
     let running = Node::start((0..4).map(|_| Reply::KeepSilent)).await;
-    let client = client(&[&running.address, "no address"]).await;
+    let client = hasty_client(&[&running.address, "no address"]).await;
     for _ in 0..2 {
         let sent = running.node.puts.lock().len();
         let error = put(&client).await.unwrap_err();
@@ -545,7 +546,7 @@ async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
     for code in [ErrorCode::QuorumUnavailable, ErrorCode::Unavailable] {
         let cut_off = Node::start((0..9).map(|_| rejected(code))).await;
         let other = Node::start([]).await;
-        let client = patient_client(&[&cut_off.address, &other.address]).await;
+        let client = client(&[&cut_off.address, &other.address]).await;
         for _ in 0..4 {
             put(&client).await.unwrap();
         }
@@ -557,7 +558,7 @@ async fn a_node_that_is_cut_off_from_the_others_is_left_and_then_avoided() {
 async fn a_session_that_only_writes_forgets_a_refused_context_too() {
     let refused = RequestError::rejected(ErrorCode::InvalidArgument, "context: not given out");
     let running = Node::start([Reply::Succeed, Reply::Fail(refused)]).await;
-    let session = patient_client(&[&running.address]).await.session();
+    let session = client(&[&running.address]).await.session();
     let options = PutOptions::default();
     for value in ["v", "w"] {
         session.put(&key(), value, &options).await.unwrap();

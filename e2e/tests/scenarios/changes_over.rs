@@ -46,7 +46,8 @@ async fn connections_and_authorities_change_under_load() -> Result<()> {
         cluster.await_ready(FOUNDING).await?;
         let load = Load::start(&cluster, REQUESTS_PER_SECOND, seed).await?;
 
-        let tls = json!({"nodes": "Required", "clients": "Optional"});
+        // The nodes stay at this stage until one of them is lost.
+        let tls = json!({"nodes": "Optional", "clients": "Optional"});
         let upgrade = json!({"spec": {"tls": tls, "image": format!("{IMAGES}:dev")}});
         cluster.patch(upgrade).await?;
         are_given(&cluster, "speak 0 accept", &mut random).await?;
@@ -176,6 +177,8 @@ async fn plain_is_taken_until_all_encrypt(cluster: &KvCluster, random: &mut StdR
     .await?;
     let (node, machine) = a_node(cluster).await?;
     let meanwhile = async {
+        let required = json!({"spec": {"tls": {"nodes": "Required"}}});
+        cluster.patch(required).await?;
         let alone = format!("waiting for {node}");
         eventually("it alone is waited for", STEP, || async {
             let found = cluster.condition("Encrypted").await?;

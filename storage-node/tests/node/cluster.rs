@@ -201,6 +201,7 @@ impl Cluster {
         self.nodes = start_together(configs.collect()).await;
         for node in 0..self.len() {
             self.until_ready(node).await;
+            self.until_connected(node).await;
         }
     }
 

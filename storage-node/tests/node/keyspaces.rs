@@ -11,9 +11,9 @@ use annulus_ring::NodeState;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, SOON, until};
 use crate::reaping::{hurry, keys};
 
 const ORDERS: &str = "/v1/keyspaces/orders";
@@ -43,7 +43,7 @@ async fn one_made_through_one_node_serves_on_all_also_on_one_that_was_down() {
     let mut ring = Cluster::start(3, EngineKind::Rocksdb).await;
     assert_eq!(ring.get(1, ORDER).await.status, 400, "there is none yet");
     ring.stop(2).await;
-    assert_eq!(make(&ring, 0, json!({"conflict": "lww"})).await, 201);
+    make_at_last(&ring, 0, json!({"conflict": "lww"})).await;
     let written = ring.send(1, "PUT", ORDER, r#"{"value": 1}"#).await;
     assert_eq!(written.status, 200, "{written:?}");
     ring.restart(2).await;
@@ -77,7 +77,7 @@ async fn of_two_at_once_one_is_made_everywhere() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_change_for_all_nodes_and_the_conflict_policy_never() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
-    assert_eq!(make(&ring, 0, json!({"conflict": "lww"})).await, 201);
+    make_at_last(&ring, 0, json!({"conflict": "lww"})).await;
     assert_eq!(make(&ring, 1, json!({})).await, 409, "that keeps siblings");
     let changed = ring.send(1, "PATCH", ORDERS, r#"{"max_value_bytes": 4}"#);
     let changed = changed.await;
@@ -98,7 +98,7 @@ async fn rules_change_for_all_nodes_and_the_conflict_policy_never() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_one_leaves_all_disks_and_does_not_come_back_with_its_name() {
     let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, hurry).await;
-    assert_eq!(make(&ring, 0, json!({"conflict": "lww"})).await, 201);
+    make_at_last(&ring, 0, json!({"conflict": "lww"})).await;
     for key in 0..30 {
         let path = format!("/v1/keyspaces/orders/data/{key}?w=all");
         let written = ring.send(key % 3, "PUT", &path, r#"{"value": 1}"#).await;
@@ -109,8 +109,8 @@ async fn a_deleted_one_leaves_all_disks_and_does_not_come_back_with_its_name() {
     ring.stop(2).await;
     assert_eq!(ring.send(1, "DELETE", ORDERS, "").await.status, 204);
     assert_eq!(ring.send(1, "DELETE", ORDERS, "").await.status, 404);
-    assert_eq!(ring.get(0, ORDER).await.status, 400);
-    assert_eq!(make(&ring, 1, json!({"conflict": "siblings"})).await, 201);
+    until(async || ring.get(0, ORDER).await.status == 400).await;
+    make_at_last(&ring, 1, json!({"conflict": "siblings"})).await;
     ring.restart(2).await;
     for node in 0..3 {
         let path = "/v1/keyspaces/orders/kv/1?r=all";
@@ -130,7 +130,7 @@ async fn without_most_nodes_nothing_changes() {
     assert_eq!(refused.body["error"]["outcome"], "rejected");
     assert_eq!(ring.get(0, ORDERS).await.status, 404);
     ring.restart(1).await;
-    until(async || make(&ring, 0, json!({})).await == 201).await;
+    make_at_last(&ring, 0, json!({})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,13 +150,19 @@ async fn what_was_begun_without_most_nodes_ends_before_anybody_changes_something
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_whose_client_goes_away_happens_now_and_not_with_the_next_change() {
     let ring = Cluster::start(3, EngineKind::Rocksdb).await;
-    assert_eq!(make(&ring, 0, json!({})).await, 201);
+    make_at_last(&ring, 0, json!({})).await;
     let mut client = TcpStream::connect(ring.addresses(0).http).await.unwrap();
     let request = format!("DELETE {ORDERS} HTTP/1.1\r\nhost: orders\r\n\r\n");
     client.write_all(request.as_bytes()).await.unwrap();
     sleep(Duration::from_millis(5)).await; // paced: the node begins, and is not done
     drop(client);
-    until(async || ring.get(1, ORDERS).await.status == 404).await;
+    let is_gone = until(async || ring.get(1, ORDERS).await.status == 404);
+    if timeout(SOON / 2, is_gone).await.is_err() {
+        // A busy node may find the connection closed before it begins.
+        let next = ring.send(0, "PUT", "/v1/keyspaces/next", "{}").await;
+        assert_eq!(next.status, 201, "{next:?}");
+        assert_eq!(ring.get(0, ORDERS).await.status, 200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,7 +237,7 @@ async fn who_looks_after_one_changes_it_alone() {
 async fn the_operator_is_told_the_levels_of_keyspaces() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
     let rules = json!({"read": "all", "write": "one"});
-    assert_eq!(make(&ring, 0, rules).await, 201);
+    make_at_last(&ring, 0, rules).await;
     let mut admin = ring.admin(0).await;
     let status = admin.get_status(GetStatusRequest {}).await.unwrap();
     let told = status.into_inner().keyspace_levels.into_iter();

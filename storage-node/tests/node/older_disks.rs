@@ -58,6 +58,7 @@ async fn a_restored_disk_brings_back_no_deleted_key_and_hides_no_later_one() {
     std::fs::remove_dir_all(&data_dir).unwrap();
     copy(snapshot.path(), &data_dir);
     ring.restart(VICTIM).await;
+    ring.until_connected(VICTIM).await;
     for key in 0..20 {
         for node in 0..3 {
             let deleted = ring.get(node, &format!("/kv/{key}")).await;
