@@ -23,7 +23,7 @@ pub fn node(id: NodeId) -> Bytes {
     Bytes::copy_from_slice(id.0.as_bytes())
 }
 
-pub(super) fn read_node(bytes: &[u8]) -> Option<NodeId> {
+pub(crate) fn read_node(bytes: &[u8]) -> Option<NodeId> {
     Uuid::from_slice(bytes).ok().map(NodeId)
 }
 

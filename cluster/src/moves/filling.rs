@@ -21,6 +21,7 @@ impl Moves {
         let Inner { parts, .. } = &*self.0;
         let peers = parts.peers.in_session(job.mv.id);
         let fetcher = CopyFetcher {
+            own: parts.placement.node(),
             replica: &parts.replica,
             peers: &peers,
             keyspaces: &parts.keyspaces,

@@ -8,7 +8,7 @@ use annulus_proto::model::ErrorCode;
 use annulus_replica::replica::{
     Origin, Rebuilding, ReplicaError, StatesPage, UnsoundVnode, owners_needed,
 };
-use annulus_ring::{NodeId, PartitionId, Placement};
+use annulus_ring::{NodeId, PartitionId, Placement, Stage};
 use tokio::time::{Instant, sleep};
 
 use super::{CopyFetcher, CopyId, Fetched, RebuildMetrics, RebuildOptions};
@@ -45,6 +45,8 @@ struct Job {
     copy: CopyId,
     /// The partition's other owners.
     others: Vec<NodeId>,
+    /// Another node that is no owner any more, but has yet to hand over what only it has.
+    leaver: Option<NodeId>,
 }
 
 impl Rebuilder {
@@ -165,7 +167,12 @@ impl Rebuilder {
             return None;
         }
         let others = owners.iter().filter(|owner| **owner != own);
+        let hands_over = mv
+            .filter(|mv| !leaves && !mv.lost && matches!(mv.stage, Stage::ReadNew | Stage::Commit));
         Some(Job {
+            leaver: hands_over
+                .and_then(|mv| mv.remove)
+                .map(|it| placement.node(it).id),
             copy: CopyId {
                 placement: placement.clone(),
                 partition: vnode.partition,
@@ -285,6 +292,7 @@ impl Rebuilder {
     fn fetcher(&self) -> CopyFetcher<'_> {
         let parts = &self.parts;
         CopyFetcher {
+            own: parts.placement.node(),
             replica: &parts.replica,
             peers: &parts.peers,
             keyspaces: &parts.keyspaces,
@@ -305,10 +313,14 @@ impl Rebuilder {
         if !rebuilding.is_complete(&job.others) {
             return Ok(false);
         }
-        if rebuilding.origin == Origin::Older
-            && self.others_suffice(job, &rebuilding).await
-            && self.is_patient(copy)
-        {
+        let is_older = rebuilding.origin == Origin::Older;
+        if let Some(leaver) = job.leaver.filter(|_| is_older) {
+            let fetched = fetcher.fetch(copy, leaver, &mut rebuilding, &self.pace);
+            if fetched.await? != Fetched::All {
+                return Ok(false);
+            }
+        }
+        if is_older && self.others_suffice(job, &rebuilding).await && self.is_patient(copy) {
             return Ok(false); // `renew` gives up the old data once they answer together
         }
         let replica = &self.parts.replica;

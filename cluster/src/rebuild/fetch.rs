@@ -7,7 +7,7 @@ use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{
-    KeyAddress, Merge, Page, Rebuilding, Replica, ReplicaError, StatesPage, StoredState,
+    KeyAddress, Merge, Origin, Page, Rebuilding, Replica, ReplicaError, StatesPage, StoredState,
 };
 use annulus_ring::NodeId;
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use prometheus_client::metrics::counter::Counter;
 
 use super::CopyId;
+use crate::membership::wire;
 use crate::overload::Throttle;
 use crate::peer::{PeerFailure, Peers};
 
@@ -28,6 +29,8 @@ const MERGES_AT_ONCE: usize = 64;
 /// Copies states that this node lacks from other nodes.
 #[derive(Debug)]
 pub struct CopyFetcher<'a> {
+    /// This node.
+    pub own: NodeId,
     pub replica: &'a Replica,
     /// The other nodes. Requests for a move carry its id.
     pub peers: &'a Peers,
@@ -58,10 +61,12 @@ impl CopyFetcher<'_> {
         rebuilding: &mut Rebuilding,
         throttle: &impl Throttle,
     ) -> Result<Fetched, ReplicaError> {
+        let older_owner = (rebuilding.origin == Origin::Older).then_some(self.own);
         let page_after = |after: Bytes| {
             let question = ScanStates {
                 after,
                 limit_bytes: self.page_bytes,
+                older_owner: older_owner.map(wire::node).unwrap_or_default(),
                 ..ScanStates::default()
             };
             self.ask(job, from, question)

@@ -10,7 +10,6 @@ use std::time::Duration;
 use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::replica::owners_needed;
 use annulus_ring::{NodeIndex, PartitionId, Placement};
-use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
 
@@ -64,8 +63,7 @@ impl OtherCopies {
         for other in &others {
             let question = ScanStates {
                 partition: partition.0.into(),
-                after: Bytes::new(),
-                limit_bytes: 0,
+                ..ScanStates::default()
             };
             let (to, epoch) = (placement.node(**other).id, placement.epoch());
             let answer = self.0.peers.states(to, epoch, question, deadline).await;

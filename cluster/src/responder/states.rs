@@ -9,6 +9,7 @@ use annulus_ring::{MoveId, PartitionId, Placement, Stage};
 use tokio::time::Instant;
 
 use super::{RETRY_AFTER, Responder, in_time};
+use crate::membership::wire::read_node;
 use crate::moves::Direction;
 use crate::overload::Throttle as _;
 use crate::peer::wire;
@@ -31,6 +32,12 @@ impl Responder {
             self.check_source(placement, partition)?;
             self.paced_states(partition, (after, bytes), deadline)
                 .await?
+        } else if let Some(older) = read_node(&scan.older_owner) {
+            let states = self
+                .0
+                .replica
+                .remaining_states(older, partition, after, bytes);
+            in_time(deadline, states).await??
         } else {
             let states = self.0.replica.states(partition, after, bytes);
             in_time(deadline, states).await??

@@ -69,8 +69,7 @@ pub struct Rebuilding {
 pub struct Source {
     /// Identifier of the owner's vnode. If it changes, the owner must be read from the beginning.
     vnode: u64,
-    /// Whether that vnode serves, and so has everything that it ever acknowledged. If not, it is new or older, and
-    /// has no more.
+    /// Whether that vnode serves, and so has everything that it ever acknowledged. If not, it has no more.
     serving: bool,
     /// The last stored key that was read.
     after: Option<Vec<u8>>,
@@ -87,7 +86,7 @@ pub struct Source {
 pub struct Page {
     /// Identifier of the owner's vnode.
     pub vnode: VnodeId,
-    /// Whether that vnode serves; if not, it is new.
+    /// Whether that vnode serves; if not, it is being filled.
     pub serving: bool,
     /// The last key of the page; `None`: there were no more keys.
     pub last: Option<Bytes>,
@@ -173,14 +172,26 @@ impl Rebuilding {
     /// Returns whether the vnode may serve. `others` are the partition's other owners.
     ///
     /// It needs enough of them that serve. A new vnode has lost nothing, so for it the data of all others, whatever
-    /// they have, is enough as well: this lets a ring start whose nodes are all new. And if the disks of too many
-    /// owners are older copies, the data that all of them still have together is all that exists.
+    /// they have, is enough as well: this lets a ring start whose nodes are all new. And if too few others serve
+    /// beside an older copy, the data that all of them still have together is all that exists.
     pub fn is_complete(&self, others: &[NodeId]) -> bool {
         let read = |owner: &&NodeId| self.is_read(**owner);
         let proven = |owner: &&NodeId| self.is_proven(**owner);
         let all_read = others.iter().filter(read).count() == others.len();
         others.iter().filter(proven).count() >= owners_needed(others.len())
             || (self.is_content_with_all() && all_read)
+    }
+
+    /// Returns whether the vnode gives what it has to another owner. `older`: that owner, if its disk is an older copy.
+    ///
+    /// A lost vnode and an older one would otherwise wait for each other. But one that has read that owner before its
+    /// disk was restored does not need it. The older one then waits, and can drop keys that were deleted meanwhile.
+    pub fn answers(&self, older: Option<NodeId>) -> bool {
+        match self.origin {
+            Origin::New | Origin::Older => true,
+            Origin::Lost | Origin::Damaged => older.is_some_and(|owner| !self.is_proven(owner)),
+            Origin::Joining => false,
+        }
     }
 
     fn is_content_with_all(&self) -> bool {

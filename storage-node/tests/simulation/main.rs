@@ -58,6 +58,7 @@ mod session;
 mod shrink;
 mod slow_disks;
 mod strong;
+mod two_losses;
 mod typed;
 mod wishes;
 mod workload;

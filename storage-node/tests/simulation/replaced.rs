@@ -13,10 +13,10 @@ use crate::plan::{Plan, no_hints};
 use crate::run::{arena, begin, in_simulation};
 
 /// Number of keys: enough for some in every partition.
-const KEYS: usize = 100;
+pub(crate) const KEYS: usize = 100;
 
 /// Time that is ample for moves that nothing holds up.
-const AMPLE: Duration = Duration::from_secs(60);
+pub(crate) const AMPLE: Duration = Duration::from_secs(60);
 
 fn keys() -> impl Iterator<Item = (KeyspaceName, Key)> {
     (0..KEYS).map(|number| {
@@ -32,8 +32,16 @@ fn terms() -> Terms {
     }
 }
 
+/// Writes all keys through a node.
+pub(crate) async fn write_all(node: &SimNode) {
+    for (space, key) in keys() {
+        let written = node.put(&space, &key, Bytes::from("v"), &terms()).await;
+        written.expect("two of three owners take it");
+    }
+}
+
 /// Reads all keys through a node. Returns, for each read that is answered, whether it has found a value.
-async fn read_all(node: &SimNode) -> Vec<bool> {
+pub(crate) async fn read_all(node: &SimNode) -> Vec<bool> {
     let mut answers = Vec::new();
     for (space, key) in keys() {
         let found = node.get(&space, &key, &terms()).await;
@@ -52,10 +60,7 @@ async fn no_write_is_missed(plan: &Plan) -> bool {
         panic!("the plan has four nodes");
     };
     behind.crash();
-    for (space, key) in keys() {
-        let written = lost.put(&space, &key, Bytes::from("v"), &terms()).await;
-        written.expect("two of three owners take it");
-    }
+    write_all(lost).await;
     behind.start().await.expect("its disk is whole");
     lost.crash();
     arena.invariants.forgot(lost.id());

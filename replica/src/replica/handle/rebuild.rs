@@ -4,7 +4,7 @@ use std::convert::identity;
 use std::sync::Arc;
 
 use annulus_causality::VnodeId;
-use annulus_ring::PartitionId;
+use annulus_ring::{NodeId, PartitionId};
 use bytes::Bytes;
 
 use super::Replica;
@@ -23,15 +23,40 @@ const STATES_PAGE_ENTRIES: usize = 4096;
 impl Replica {
     /// Returns a page of a vnode's states, for another owner that has lost its own: begin with `None`, continue with
     /// [`StatesPage::last`]. With `bytes` = 0 it returns only data about the vnode. Vnodes that serve answer, and
-    /// also new ones, which have everything that they ever held.
+    /// also new ones, which have everything that they ever held, and older ones, whose data may still be needed.
     pub async fn states(
         &self,
         partition: PartitionId,
         after: Option<Bytes>,
         bytes: usize,
     ) -> Result<StatesPage, ReplicaError> {
+        let answers = |it: &Rebuilding| it.answers(None);
+        self.states_if(answers, partition, after, bytes).await
+    }
+
+    /// Returns a page like [`Self::states`], also of a vnode that has lost its data. This is for an owner with an
+    /// older disk, which gathers all that is left.
+    pub async fn remaining_states(
+        &self,
+        older: NodeId,
+        partition: PartitionId,
+        after: Option<Bytes>,
+        bytes: usize,
+    ) -> Result<StatesPage, ReplicaError> {
+        let answers = |it: &Rebuilding| it.answers(Some(older));
+        self.states_if(answers, partition, after, bytes).await
+    }
+
+    /// Returns a page of a vnode that serves, or that is being filled and `answers`.
+    async fn states_if(
+        &self,
+        answers: impl Fn(&Rebuilding) -> bool + Copy,
+        partition: PartitionId,
+        after: Option<Bytes>,
+        bytes: usize,
+    ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let condition = VnodeCondition::of(&vnode)?;
+        let condition = VnodeCondition::of(&vnode, answers)?;
         let limit = ScanLimit {
             entries: STATES_PAGE_ENTRIES,
             bytes,
@@ -44,7 +69,7 @@ impl Replica {
             bytes == 0 && (brings_nothing(&vnode) || self.began_empty(partition).await?);
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
-        if VnodeCondition::of(&vnode)? != condition {
+        if VnodeCondition::of(&vnode, answers)? != condition {
             return Err(ReplicaError::Rebuilding { partition });
         }
         Ok(StatesPage {
@@ -269,8 +294,7 @@ fn brings_nothing(vnode: &Vnode) -> bool {
     vnode.rebuilding().is_some_and(|it| it.brings_nothing())
 }
 
-/// The condition of a vnode that another owner reads. A new vnode has all data that it ever had. From a vnode whose
-/// disk is an older copy, the remaining data may still be needed.
+/// The condition of a vnode that another owner reads.
 #[derive(Debug, PartialEq, Eq)]
 struct VnodeCondition {
     vnode: VnodeId,
@@ -279,11 +303,9 @@ struct VnodeCondition {
 }
 
 impl VnodeCondition {
-    fn of(vnode: &Vnode) -> Result<Self, ReplicaError> {
+    fn of(vnode: &Vnode, answers: impl Fn(&Rebuilding) -> bool) -> Result<Self, ReplicaError> {
         let serving = vnode.serving();
-        let gives_all_it_has = vnode
-            .rebuilding()
-            .is_some_and(|rebuilding| matches!(rebuilding.origin, Origin::New | Origin::Older));
+        let gives_all_it_has = vnode.rebuilding().is_some_and(|it| answers(&it));
         if !gives_all_it_has {
             serving.clone()?;
         }
