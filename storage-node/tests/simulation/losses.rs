@@ -77,7 +77,8 @@ impl Faults {
         let at = match self.damaged {
             Some(damaged) if damaged.is_destroyed => return,
             Some(damaged) => damaged.at,
-            None => at,
+            None if self.may_lose() => at,
+            None => return,
         };
         if self.arena.api.has_lost_moves() {
             return;
