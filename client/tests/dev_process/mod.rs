@@ -120,9 +120,9 @@ impl DevRing {
     /// Returns a running node's process id, from its file.
     pub(crate) fn pid(&self, node: u16) -> Option<Pid> {
         let text = fs::read_to_string(self.dir.join(format!("node-{node}/pid"))).ok()?;
-        Some(Pid::from_raw(
-            text.trim().parse().expect("a pid file holds a number"),
-        ))
+        // The file is empty for a moment.
+        let pid = text.lines().next()?.parse();
+        Some(Pid::from_raw(pid.expect("a pid file holds a number")))
     }
 
     /// Kills one node (SIGKILL) and waits until it is gone.

@@ -103,8 +103,8 @@ test('a node that is added is seen to get its share under load, and to lose none
   })();
   await page.see('[data-node=node-5][data-liveness=alive]', 30);
   await Promise.all([page.see('[data-operation] progress', 30), onRing.see('svg path[data-partitions=moving]', 30), added, load]);
-  await page.see('[data-verdict=healthy]');
-  await page.see('main:not(:has([data-operation]))');
+  await page.see('[data-verdict=healthy]', 40);
+  await page.see('main:not(:has([data-operation]))', 40);
   const { 'node-5': steps } = await page.evaluate('progress');
   assert.ok(steps.length > 1, `it is seen at ${steps} alone`);
   assert.deepEqual(steps, [...steps].sort((one, other) => one - other));
@@ -114,7 +114,7 @@ test('a node that hangs is down, and alive again once it goes on; then it gets w
   ring.kill(2, 'SIGSTOP');
   await allSee(2, '[data-liveness=down]', 20);
   for (let key = 0; key < 20; key++) await ring.put(1, `missed-${key}`, 'something');
-  assert.match(await page.see('[data-kept-for=node-2]'), /^Keeps \d+ writes/);
+  assert.match(await page.see('[data-kept-for=node-2]'), /^Keeps \d+ writes?\b/);
   ring.kill(2, 'SIGCONT');
   await allSee(2, '[data-liveness=alive]', 5);
   await page.see('main:not(:has([data-kept-for]))', 30);

@@ -73,7 +73,7 @@ export class Ring {
     }
   }
 
-  /** Adds a node; it has its share once this is done. */
+  /** Adds a node; its moves have begun once this is done. */
   add() {
     return promisify(execFile)(ANNULUS, ['dev', 'add', '--data-dir', this.#dir]);
   }

@@ -30,6 +30,9 @@ const CUT: Duration = Duration::from_secs(25);
 /// Time in which sites catch up.
 const CATCHING_UP: Duration = Duration::from_secs(60);
 
+/// Time in which a new site gets all keys. A comparison that meets a restarting node rests for a minute.
+const JOINING: Duration = Duration::from_secs(150);
+
 const ROLLING: Duration = Duration::from_secs(300);
 
 /// Number of writes whose time is measured, at a site and at a cluster that is alone.
@@ -49,7 +52,7 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
     let minutes: Option<u64> = minutes.map(|it| it.parse()).transpose()?;
     with_namespace("two-sites", |namespace| async move {
         let [fra, ams] = found_and_join(&namespace).await?;
-        catch_up([&fra, &ams]).await?;
+        catch_up([&fra, &ams], JOINING).await?;
         if minutes.is_some() {
             writes_wait_for_no_other_site(&fra.cluster, seed).await?;
         }
@@ -79,7 +82,7 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
         }
         here.go_on(Duration::from_secs(5)).await;
         tokio::try_join!(here.end_clients(), there.end_clients())?;
-        catch_up([&fra, &ams]).await?;
+        catch_up([&fra, &ams], CATCHING_UP).await?;
         eprintln!(
             "equal {:.0?} after the cut",
             cut_at.elapsed().saturating_sub(cut)
@@ -124,7 +127,7 @@ async fn found_and_join(namespace: &TestNamespace) -> Result<[Site; 2]> {
             ensure!(metrics.contains("annulus_node_site_joining 0"));
             Ok(())
         };
-        eventually("the new site has joined", CATCHING_UP, has_joined).await?;
+        eventually("the new site has joined", JOINING, has_joined).await?;
     }
     ensure!(get(&ams.cluster, "earlier").await?.len() == 1);
     Ok([fra, ams])
@@ -207,8 +210,8 @@ async fn lag(cluster: &KvCluster) -> Result<f64> {
     Ok(most)
 }
 
-async fn catch_up(sites: [&Site; 2]) -> Result<()> {
-    eventually("no site is behind", CATCHING_UP, || async {
+async fn catch_up(sites: [&Site; 2], within: Duration) -> Result<()> {
+    eventually("no site is behind", within, || async {
         for site in sites {
             let lag = lag(&site.cluster).await?;
             ensure!(lag == 0.0, "{lag} s at {}", site.cluster.name());

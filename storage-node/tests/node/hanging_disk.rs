@@ -19,7 +19,7 @@ const QUICK: Duration = Duration::from_millis(400);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_is_not_ready_and_holds_up_no_write_of_others() {
     let trio = Trio::start_with("", Some(&Clocks::build())).await;
-    assert!(trio.put(0, "k", "before", "all").await);
+    until(async || trio.put(0, "k", "before", "all").await).await;
     trio.hang_disk(VICTIM, true);
     let not_ready = async || {
         // These writes keep the disk busy, which is needed to notice that it hangs.

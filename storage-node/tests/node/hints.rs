@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, until};
 use crate::process::{Process, found_ring};
 
-/// Settings for fast delivery of hints.
-const CONFIG: &str = "hints: {replay_jitter: 100ms}";
+/// Settings for fast delivery of hints, and for writes that outlast a busy disk.
+const CONFIG: &str = "hints: {replay_jitter: 100ms}\nlimits: {default_request_timeout: 10s}";
 
 const KEYS: usize = 1000;
 

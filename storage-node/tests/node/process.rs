@@ -170,7 +170,13 @@ pub(crate) async fn found_ring(nodes: &[&Process]) {
     }
     for node in nodes {
         node.until_ready().await;
+        until(async || is_connected(&node.status().await, nodes.len() - 1)).await;
     }
+}
+
+/// Returns whether a node's status shows links to so many others. It is ready as soon as it has heard one.
+pub(crate) fn is_connected(status: &Value, others: usize) -> bool {
+    (0..others).all(|peer| status["peers"][peer]["connected"] == true)
 }
 
 pub(crate) fn spawn(config: &Path) -> Child {

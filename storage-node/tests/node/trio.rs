@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::clocks::{Clocks, Off, bad_sector, hanging_disk};
 use crate::cluster::{self, SOON, until};
-use crate::process::{FREE_SPACE, free_addresses, listen, peak_memory, spawn_with};
+use crate::process::{FREE_SPACE, free_addresses, is_connected, listen, peak_memory, spawn_with};
 
 /// Settings with small buffers and short timeouts, so that little data fills files and tests wait briefly.
 const STORAGE: &str = "memtable_bytes: 1048576, block_cache_bytes: 1048576, record_cache_bytes: 131072, rebuild: {retry: 100ms}";
@@ -81,10 +81,9 @@ impl Trio {
         }
         for number in 0..3 {
             trio.until_answers(number, "readyz").await;
-            // It is ready as soon as it has heard one of the others.
             until(async || {
                 let status = trio.admin(number, "v1/status").await.unwrap_or_default();
-                (0..2_usize).all(|peer| status["peers"][peer]["connected"] == true)
+                is_connected(&status, 2)
             })
             .await;
         }

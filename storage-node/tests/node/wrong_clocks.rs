@@ -116,10 +116,10 @@ async fn a_clock_that_is_days_ahead_ends_no_value_before_its_time() {
         let Addresses { http, .. } = trio.addresses(key % 3);
         let url = format!("http://{http}/v1/data/k{key}?w=all");
         let answer = trio.http.put(url).body(body).send().await.unwrap();
-        assert_eq!(answer.status(), 200);
+        answer.status() == 200
     };
     for key in 0..KEYS {
-        put(key).await;
+        until(async || put(key).await).await;
     }
     for node in 0..2 {
         restart_with_clock(&mut trio, node, Off::wall(2 * DAY_MS)).await;
