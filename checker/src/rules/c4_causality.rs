@@ -52,11 +52,14 @@ fn check_reading(key: &KeyHistory<'_>, reading: &Reading<'_>) -> Vec<Violation> 
             found.push(violation(key, what, [reading.operation]));
         }
     }
+    // If all owners have lost the key, they can't tell that from its having been reaped.
+    let may_be_lost = key.may_lose && context.is_empty();
     if let Kind::Get {
         min_context: Some(asked),
     } = &reading.operation.kind
         && !context.descends(asked)
         && !key.may_be_reaped(reading.completed_at_us)
+        && !may_be_lost
     {
         let what = format!("{id} has not seen the context that it was asked to have seen");
         found.push(violation(key, what, [reading.operation]));
