@@ -80,7 +80,8 @@ fn a_value_may_be_back_that_nobody_held_at_rest() {
 fn a_read_stays_below_its_min_context_only_if_the_whole_key_is_gone() {
     let first = || put(1, 0, &[], dot(1, 1));
     let nothing = get(2, 100, &[], &[]).min_context(&[dot(1, 1)]);
-    is_excused(Causality, &records![first(), nothing]);
+    let history = records![first(), nothing];
+    is_excused(Causality, &history);
 
     let older = get(2, 100, &[(1, dot(1, 1))], &[dot(1, 1)]).min_context(&[dot(1, 2)]);
     let mut history = records![first(), older];
