@@ -32,14 +32,9 @@ impl Responder {
             self.check_source(placement, partition)?;
             self.paced_states(partition, (after, bytes), deadline)
                 .await?
-        } else if let Some(older) = read_node(&scan.older_owner) {
-            let states = self
-                .0
-                .replica
-                .remaining_states(older, partition, after, bytes);
-            in_time(deadline, states).await??
         } else {
-            let states = self.0.replica.states(partition, after, bytes);
+            let older = read_node(&scan.older_owner);
+            let states = self.0.replica.states_for(older, partition, after, bytes);
             in_time(deadline, states).await??
         };
         Ok(reply::Body::ScanStates(wire::states(page)))

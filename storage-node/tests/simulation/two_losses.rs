@@ -1,5 +1,5 @@
 //! Two owners of three lose data at once. That is more than writes are promised to survive, but the ring must serve
-//! again, with all that any disk still has: by itself, or after what `docs/operations/running.md` asks of people.
+//! again, with all that the remaining disks have: by itself, or after what `docs/operations/running.md` asks of people.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,11 @@ const HEARD: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Loss {
     Nothing,
-    /// Its disk is restored from a snapshot of its run before.
+    /// The node's disk is restored from a snapshot of its run before.
     Older,
-    /// It loses its database, and keeps its identity.
+    /// The node loses its database, and keeps its identity.
     Database,
-    /// It never comes back, and a spare node takes its place.
+    /// The node never comes back, and a spare node takes its place.
     Machine,
 }
 

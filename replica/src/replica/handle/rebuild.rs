@@ -30,33 +30,20 @@ impl Replica {
         after: Option<Bytes>,
         bytes: usize,
     ) -> Result<StatesPage, ReplicaError> {
-        let answers = |it: &Rebuilding| it.answers(None);
-        self.states_if(answers, partition, after, bytes).await
+        self.states_for(None, partition, after, bytes).await
     }
 
-    /// Returns a page like [`Self::states`], also of a vnode that has lost its data. This is for an owner with an
-    /// older disk, which gathers all that is left.
-    pub async fn remaining_states(
+    /// Returns a page like [`Self::states`]. `older`: the owner that asks, if its disk is an older copy. A vnode that
+    /// has lost its data may then answer, too: see [`Rebuilding::answers`].
+    pub async fn states_for(
         &self,
-        older: NodeId,
-        partition: PartitionId,
-        after: Option<Bytes>,
-        bytes: usize,
-    ) -> Result<StatesPage, ReplicaError> {
-        let answers = |it: &Rebuilding| it.answers(Some(older));
-        self.states_if(answers, partition, after, bytes).await
-    }
-
-    /// Returns a page of a vnode that serves, or that is being filled and `answers`.
-    async fn states_if(
-        &self,
-        answers: impl Fn(&Rebuilding) -> bool + Copy,
+        older: Option<NodeId>,
         partition: PartitionId,
         after: Option<Bytes>,
         bytes: usize,
     ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let condition = VnodeCondition::of(&vnode, answers)?;
+        let condition = VnodeCondition::of(&vnode, older)?;
         let limit = ScanLimit {
             entries: STATES_PAGE_ENTRIES,
             bytes,
@@ -69,7 +56,7 @@ impl Replica {
             bytes == 0 && (brings_nothing(&vnode) || self.began_empty(partition).await?);
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
-        if VnodeCondition::of(&vnode, answers)? != condition {
+        if VnodeCondition::of(&vnode, older)? != condition {
             return Err(ReplicaError::Rebuilding { partition });
         }
         Ok(StatesPage {
@@ -303,9 +290,9 @@ struct VnodeCondition {
 }
 
 impl VnodeCondition {
-    fn of(vnode: &Vnode, answers: impl Fn(&Rebuilding) -> bool) -> Result<Self, ReplicaError> {
+    fn of(vnode: &Vnode, older: Option<NodeId>) -> Result<Self, ReplicaError> {
         let serving = vnode.serving();
-        let gives_all_it_has = vnode.rebuilding().is_some_and(|it| answers(&it));
+        let gives_all_it_has = vnode.rebuilding().is_some_and(|it| it.answers(older));
         if !gives_all_it_has {
             serving.clone()?;
         }
