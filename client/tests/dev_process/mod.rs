@@ -120,8 +120,7 @@ impl DevRing {
     /// Returns a running node's process id, from its file.
     pub(crate) fn pid(&self, node: u16) -> Option<Pid> {
         let text = fs::read_to_string(self.dir.join(format!("node-{node}/pid"))).ok()?;
-        // The file is empty for a moment.
-        let pid = text.lines().next()?.parse();
+        let pid = text.trim().parse();
         Some(Pid::from_raw(pid.expect("a pid file holds a number")))
     }
 

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use super::files::replace;
 use super::layout::{Layout, NodeOrdinal};
 use super::supervisor::Event;
 
@@ -58,8 +59,7 @@ impl Process {
         let child = start(program, layout, node, nodes)?;
         let pid_file = layout.pid_file(node);
         let id = child.id().expect("nobody has waited for it yet");
-        fs::write(&pid_file, format!("{id}\n"))
-            .with_context(|| format!("write {}", pid_file.display()))?;
+        replace(&pid_file, format!("{id}\n").as_bytes())?;
         let (signals, asked) = mpsc::channel(MAX_SIGNALS);
         tasks.spawn(async move {
             let how = watch(child, asked).await;
