@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::future::{TryFutureExt as _, join, join_all, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::ends::EndFound;
 use super::get::Read;
@@ -31,6 +31,9 @@ use super::{Coordinator, RoundError};
 
 /// Most records that are read, or replicated to the other owners, at the same time.
 pub(super) const AT_ONCE: usize = 256;
+
+/// Most records of an update that are read only because this node was away. Larger updates need their time for writing.
+const MOST_MISSED: usize = 4 * AT_ONCE;
 
 impl Coordinator {
     /// Makes an update as one of the owners of its keys. If this fails because the placement is stale, nothing was
@@ -59,9 +62,13 @@ impl Coordinator {
         placement: &Arc<Placement>,
         placed: &Placed,
     ) -> Result<Updated, RoundError> {
-        let placed = &self.place_insertions(placement, placed).await?;
         let mut seen = Seen::new(placed.short_pops);
+        if self.0.membership.absence().is_behind(self.0.clock.now()) {
+            Box::pin(self.read_missed(placement, placed, &mut seen)).await?;
+        }
+        let placed = &self.place_insertions(placement, placed).await?;
         let mut first = surely_unsure(&placed.steps);
+        first.retain(|unsure| !matches!(unsure, Unsure::Record(it) if seen.knows(it)));
         self.give_elements(placement, placed, &mut first, &mut seen)
             .await?;
         self.clear_up(placement, placed, &first, &mut seen).await?;
@@ -105,6 +112,36 @@ impl Coordinator {
                     return Ok(Updated::Done(answers));
                 }
             }
+        }
+    }
+
+    /// Reads the records that the update names, because this node was away and may have missed changes of them.
+    ///
+    /// This may take a quarter of the time that is left. If it fails, the update goes on without it, so that a
+    /// restart makes no update fail that needs no read quorum otherwise.
+    async fn read_missed(
+        &self,
+        placement: &Arc<Placement>,
+        placed: &Placed,
+        seen: &mut Seen,
+    ) -> Result<(), RoundError> {
+        // What the update can't do without has all the time: it would only be read again.
+        let mut needed = surely_unsure(&placed.steps);
+        needed.retain(|unsure| matches!(unsure, Unsure::Record(_)));
+        self.clear_up(placement, placed, &needed, seen).await?;
+        let keys = placed.steps.iter().map(|step| &step.address);
+        let members = placed.steps.iter().flat_map(|step| &step.members);
+        let others = keys.chain(members).filter(|it| !seen.knows(it));
+        let records: Vec<_> = others
+            .take(MOST_MISSED)
+            .cloned()
+            .map(Unsure::Record)
+            .collect();
+        let now = self.0.clock.now();
+        let until = now + placed.deadline.saturating_duration_since(now) / 4;
+        match timeout_at(until, self.clear_up(placement, placed, &records, seen)).await {
+            Ok(Err(stale @ RoundError::Stale(_))) => Err(stale),
+            _ => Ok(()),
         }
     }
 

@@ -131,6 +131,9 @@ impl Membership {
         let mut gossip = Gossip::new(id, facts, parts.options.clone(), seed);
         gossip.remember(&parts.own.remembered);
         gossip.settled(parts.own.settled_generation);
+        if parts.own.generation > 1 {
+            parts.view.absence().ended(parts.clock.now());
+        }
         let membership = Self(Arc::new(Inner {
             id,
             gossip: Mutex::new(gossip),
@@ -240,6 +243,12 @@ impl Membership {
     pub fn sightings(&self) -> Vec<Sighting> {
         let now = self.now();
         self.0.gossip.lock().sightings(now)
+    }
+
+    /// Notes that another node has hints for this one.
+    pub(crate) fn hints_offered(&self) {
+        let MembershipParts { view, clock, .. } = &self.0.parts;
+        view.absence().hints_offered(clock.now());
     }
 
     /// Returns the other node that holds the latest document of keyspaces, and that document's version.
@@ -405,6 +414,9 @@ impl Membership {
     fn show(&self, gossip: &Gossip, notices: &[Notice]) {
         let MembershipParts { view, metrics, .. } = &self.0.parts;
         for notice in notices {
+            if matches!(notice, Notice::Refuted | Notice::Alone(false)) {
+                view.absence().ended(self.0.parts.clock.now());
+            }
             match notice {
                 Notice::Liveness(node, liveness) => {
                     tracing::info!(peer = %node, ?liveness, "a node's liveness changed");

@@ -78,7 +78,7 @@ pub enum Notice {
     Accused(NodeId),
     /// A suspicion was not refuted in time, so this node declared that node down.
     DeclaredDown(NodeId),
-    /// This node refuted an accusation against itself.
+    /// This node refuted an accusation against itself, or its own report that it is down.
     Refuted,
     /// Whether this node hears from no other node (`true`), or does so again (`false`).
     Alone(bool),
@@ -438,6 +438,18 @@ mod tests {
         gossip.set_members(members.iter().copied());
         gossip.tick(Duration::from_secs(100), facts);
         gossip.take_notices()
+    }
+
+    #[test]
+    fn a_node_whose_disk_has_hung_notices_its_return() {
+        let sound = NodeFacts::default();
+        let disk = DiskState::Hung;
+        let mut gossip = Gossip::new(OWN, sound, GossipOptions::default(), 7);
+        gossip.set_members([OWN, OTHER]);
+        gossip.tick(Duration::ZERO, NodeFacts { disk, ..sound });
+        assert!(!gossip.take_notices().contains(&Notice::Refuted));
+        gossip.tick(Duration::from_secs(1), sound);
+        assert!(gossip.take_notices().contains(&Notice::Refuted));
     }
 
     #[test]

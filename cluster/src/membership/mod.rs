@@ -3,6 +3,7 @@
 //! | module | owns |
 //! |---|---|
 //! | [`view`] | the current belief, in the form that the rest of the node queries |
+//! | [`absence`] | whether this node may still lack what it missed while it was away (pure) |
 //! | [`facts`] | what a node reports about itself |
 //! | [`gossip`] | one node's side of the protocol (pure) |
 //! | [`rumor`] | what gossip says about a node, and how two such statements are merged (pure) |
@@ -20,6 +21,7 @@
 //! Leaves to others: the placement (`placement`), what is done for a node that is down (`hints`). The
 //! protocol for people: `docs/protocol/membership.md`.
 
+mod absence;
 mod driver;
 mod facts;
 mod gossip;

@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
 use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::absence::Absence;
 
 /// The believed state of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,6 +48,7 @@ struct Inner {
     changes: Watched<u64>,
     /// Earliest protocol version that any of these nodes speaks, as far as they have reported it.
     spoken: AtomicU32,
+    absence: Mutex<Absence>,
 }
 
 impl Default for Inner {
@@ -53,6 +57,7 @@ impl Default for Inner {
             nodes: ArcSwap::default(),
             changes: Watched::new(0),
             spoken: AtomicU32::new(u32::MAX),
+            absence: Mutex::default(),
         }
     }
 }
@@ -88,6 +93,11 @@ impl MembershipView {
     /// Sets the earliest protocol version that any other node speaks.
     pub(super) fn set_spoken(&self, version: u32) {
         self.0.spoken.store(version, Ordering::Release);
+    }
+
+    /// Locks what is known of this node's own last absence.
+    pub(crate) fn absence(&self) -> MutexGuard<'_, Absence> {
+        self.0.absence.lock()
     }
 
     /// Returns a counter that grows whenever the liveness of any node changes.

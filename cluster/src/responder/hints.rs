@@ -6,12 +6,12 @@ use annulus_proto::peer::v1::{
     DeliverHints, DeliverHintsReply, HintCredit, HintCreditReply, KeepSloppy, KeepSloppyReply,
     SloppyRoom, SloppyRoomReply, reply,
 };
-use annulus_ring::{NodeId, Placement};
+use annulus_ring::Placement;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::Responder;
 use crate::hints::KeepFor;
+use crate::membership::wire::read_node;
 use crate::peer::hint_calls::{read_delivered, write_outcome};
 use crate::peer::{Grant, wire};
 
@@ -20,6 +20,7 @@ const MAX_HINTS: usize = 256;
 
 impl Responder {
     pub(super) fn hint_credit(&self, asked: HintCredit) -> reply::Body {
+        self.0.membership.hints_offered();
         let wait_ms = match self.hints().ask_credit(asked.bytes) {
             Grant::Send => 0,
             Grant::Wait(wait) => u32::try_from(wire::milliseconds(wait))
@@ -66,11 +67,10 @@ impl Responder {
             let reason = "does not allow sloppy writes on this node";
             return Err(FieldRefused::invalid("keyspace", reason).into());
         }
-        let target = Uuid::from_slice(&kept.target)
-            .map_err(|error| FieldRefused::invalid("target", error.to_string()))?;
+        let target = read_node(&kept.target)
+            .ok_or_else(|| FieldRefused::invalid("target", "is no node's id"))?;
         let state = KeyState::decode(&kept.state)
             .map_err(|error| FieldRefused::invalid("state", error.to_string()))?;
-        let target = NodeId(target);
         let kept = KeepFor {
             target,
             address,

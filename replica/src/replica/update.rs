@@ -183,7 +183,8 @@ impl Seen {
         self.elements[usize::from(end == End::Right)].get(list.stored())
     }
 
-    pub(super) fn knows(&self, address: &KeyAddress) -> bool {
+    /// Returns whether the record was read from a read quorum.
+    pub fn knows(&self, address: &KeyAddress) -> bool {
         self.records.contains(address.stored())
     }
 

@@ -1,6 +1,7 @@
 //! `/v1/types/…`: typed values that several nodes change concurrently.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use annulus_node::config::EngineKind;
 use serde_json::{Value, json};
@@ -34,6 +35,39 @@ async fn what_all_nodes_add_at_a_time_counts_once_each() {
         let found = ring.get(node, "/v1/types/hits").await;
         let expected = json!({"type": "counter", "value": 2 * ROUNDS + 100});
         assert_eq!(found.body, expected, "node {node}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_owner_goes_on_from_the_changes_that_it_has_missed() {
+    // Enough that the restarted node is the first owner of some.
+    const KEYS: usize = 12;
+    let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |config| {
+        config.hints.replay_jitter = Duration::from_secs(60);
+    })
+    .await;
+    let add = || json!({"counter": {"add": 1}});
+    let add_to_all = async |ring: &Cluster, node, sum: u64| {
+        for key in 0..KEYS {
+            let counter = change(ring, node, &format!("counter{key}"), add()).await;
+            assert_eq!(counter.body["value"], sum);
+            let field = json!({"map": {"add": {"n": 1}}});
+            let map = change(ring, node, &format!("map{key}"), field).await;
+            assert_eq!(map.body["value"]["n"], sum);
+        }
+    };
+    add_to_all(&ring, 0, 1).await;
+    ring.stop(1).await;
+    add_to_all(&ring, 0, 2).await;
+    for key in 0..KEYS {
+        change(&ring, 0, &format!("reset{key}"), add()).await;
+    }
+    ring.restart(1).await;
+    add_to_all(&ring, 1, 3).await;
+    for key in (0..KEYS).map(|key| format!("reset{key}")) {
+        change(&ring, 1, &key, json!({"counter": {"set": 0}})).await;
+        let found = ring.get(1, &format!("/v1/types/{key}")).await;
+        assert_eq!(found.body["value"], 0);
     }
 }
 

@@ -129,6 +129,11 @@ impl Cluster {
         self.network.until_stuck(requests).await;
     }
 
+    /// Returns how many requests between nodes were made to wait.
+    pub fn stuck(&self) -> usize {
+        *self.network.stuck.lock()
+    }
+
     /// From now on every reply is changed on its way.
     pub fn lie(&self, liar: AnyMessage) {
         *self.network.liar.lock() = Some(liar);

@@ -97,3 +97,47 @@ async fn it_counts_no_members_of_a_deleted_key() {
     let back = missed(&cluster, ten("old"), then).await;
     assert!(!update(back, "quorum", step(Change::Add(1))).await.existed);
 }
+
+#[tokio::test]
+async fn after_an_absence_it_continues_no_field_of_a_deleted_key() {
+    let cluster = Cluster::start(3).await;
+    let back = missed(&cluster, ten("f"), [step(Change::Delete)]).await;
+    back.view.absence().ended(SystemClock.now());
+    let added = update(back, "quorum", field("f", MemberWrite::Add(1))).await;
+    assert_eq!(added.members[0].value, Some(Scalar::Number(1)));
+}
+
+#[tokio::test]
+async fn after_an_absence_it_needs_no_more_owners_than_otherwise() {
+    for fault in [Fault::Down, Fault::Hangs] {
+        let cluster = Cluster::start(3).await;
+        let back = missed(&cluster, step(Change::Add(1)), []).await;
+        back.view.absence().ended(SystemClock.now());
+        for other in &cluster.owners(&Ask::key("k").typed()).0[1..] {
+            cluster.fail(*other, fault);
+        }
+        let added = update(back, "one", step(Change::Add(1))).await;
+        assert_eq!(added.value, Some(Scalar::Number(2)));
+    }
+}
+
+#[tokio::test]
+async fn after_an_absence_it_gives_up_no_read_that_it_needs() {
+    let cluster = Cluster::start(3).await;
+    let (owners, _) = cluster.owners(&Ask::key("k").typed());
+    let back = &cluster.nodes[owners[0]];
+    back.view.absence().ended(SystemClock.now());
+    for other in &owners[1..] {
+        cluster.fail(*other, Fault::Hangs);
+    }
+    let delete = Update {
+        keyspace: Ask::key("k").typed().keyspace,
+        steps: vec![step(Change::Delete)],
+        read: Some("all".parse().unwrap()),
+        write: None,
+        short_pops: false,
+        deadline: SystemClock.now() + Duration::from_millis(200),
+    };
+    back.coordinator.update_for_peer(delete).await.unwrap_err();
+    assert!(cluster.stuck() <= 2, "each owner is asked once");
+}

@@ -54,7 +54,7 @@ pub struct Network {
     /// Number of requests that arrived, and the bytes of those and of their replies.
     pub(super) traffic: Mutex<(usize, usize)>,
     /// Number of requests that were made to wait.
-    stuck: Mutex<usize>,
+    pub(super) stuck: Mutex<usize>,
 }
 
 impl Network {

@@ -3,7 +3,7 @@
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 
-use super::{Action, Gossip};
+use super::{Action, Gossip, Notice};
 use crate::membership::facts::NodeFacts;
 use crate::membership::members::Place;
 use crate::membership::rumor::{MemberStatus, Rumor};
@@ -102,6 +102,7 @@ impl Gossip {
                 liveness: Liveness::Down,
             }
         } else {
+            self.notices.push(Notice::Refuted);
             MemberStatus {
                 refutations: refutations.saturating_add(1),
                 liveness: Liveness::Alive,
