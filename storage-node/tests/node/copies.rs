@@ -10,7 +10,8 @@ use serde_json::json;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until};
+use crate::sites::{Two, figure};
 
 const PARTITIONS: u32 = 16;
 
@@ -113,4 +114,25 @@ async fn copies_are_closed_to_callers_of_another_placement() {
     let refused = copies.merge_states(brought).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
     assert!(refused.message().contains("orders"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_restored_at_a_site_counts_in_its_lag_and_reaches_the_others() {
+    let lost = Cluster::start(1, EngineKind::Memory).await;
+    lost.put_kv(0, "/kv/k", "one", &json!(null)).await;
+    let two = Two::start(1, |own, config| config.sites.join = own == 1).await;
+    let [fra, ams] = &two.clusters;
+    // Once it has joined, the first comparisons are over.
+    until(async || ams.get(0, "/kv/k").await.status == 404).await;
+    two.until_even().await;
+    two.cut(true);
+    let mut there = copies(fra, 0).await;
+    for partition in 0..PARTITIONS {
+        let (records, _) = records(&lost, 0, partition).await;
+        let brought = MergeStatesRequest { epoch: 1, records };
+        there.merge_states(brought).await.unwrap();
+    }
+    assert!(figure(fra, 0, "lag_seconds").await > 0.0);
+    two.cut(false);
+    until(async || ams.get(0, "/kv/k").await.status == 200).await;
 }

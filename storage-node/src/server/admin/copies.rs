@@ -157,13 +157,22 @@ impl CopiesService {
                 return Ok(false); // it is deleted, and this ring has nothing that it could hide
             }
         }
+        let notes = self.status.sources().coordinator.site_notes();
+        let (is_shared, partition) = (notes.ships(address.keyspace()), address.partition());
         let merge = Merge {
             address: address.with_member(member),
             state,
             deadline,
             fence: epoch,
         };
-        Ok(self.status.replica().merge(merge).await?.changed)
+        let merged = self.status.replica().merge(merge).await?;
+        if is_shared {
+            // No owner has minted this state, so none has noted it.
+            for site in notes.sites() {
+                site.may_lack_all(partition, self.status.now());
+            }
+        }
+        Ok(merged.changed)
     }
 }
 
