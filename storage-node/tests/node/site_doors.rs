@@ -194,3 +194,21 @@ async fn a_site_that_joins_does_not_open_without_a_keyspace_that_the_other_does_
     };
     until(tells).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_tells_of_a_site_that_refuses_a_keyspace_or_is_not_reached() {
+    let two = Two::start(1, |own, config| {
+        config.sites.compare_interval = std::time::Duration::from_secs(1);
+        if own == 1 {
+            config.sites.keyspaces.remove("data");
+        }
+    });
+    let two = two.await;
+    let tells = async |text: &str| {
+        let state = two.clusters[0].get(0, "/v1/cluster").await;
+        state.body["problems"].to_string().contains(text)
+    };
+    until(async || tells("site ams does not take all shared keyspaces").await).await;
+    two.cut(true);
+    until(async || tells("site ams is not reached").await).await;
+}

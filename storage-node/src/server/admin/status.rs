@@ -188,6 +188,20 @@ impl StatusSource {
         self.0.coordinator.site_notes().gate().progress()
     }
 
+    /// Says which other sites don't get this node's writes; `None`: all do.
+    pub(crate) fn sites_behind(&self) -> Option<String> {
+        let (now, mut behind) = (self.now(), Vec::new());
+        for site in self.0.coordinator.site_notes().sites() {
+            let name = site.name();
+            if site.is_away(now) {
+                behind.push(format!("site {name} is not reached"));
+            } else if site.lag(now).refused > 0 {
+                behind.push(format!("site {name} does not take all shared keyspaces"));
+            }
+        }
+        (!behind.is_empty()).then(|| behind.join("; "))
+    }
+
     /// Returns a problem of this node's clock that is a reason for clients to use another node, although this one
     /// serves; `None` if there is none.
     pub(crate) fn clock_problem(&self) -> Option<ClockDoubt> {

@@ -131,6 +131,9 @@ pub(super) struct Own {
     /// What the node waits for while its site joins others. It is only shown as a problem.
     #[serde(skip)]
     pub(super) joining: Option<String>,
+    /// Which other sites don't get this node's writes. It is only shown as a problem.
+    #[serde(skip)]
+    pub(super) sites_behind: Option<String>,
     /// Hints that the node keeps for unreachable nodes, by name.
     pub(super) hints: BTreeMap<String, Kept>,
 }
@@ -168,6 +171,7 @@ impl Document {
                 clock_problem: seen.own.clock_problem.as_deref(),
                 certificate_expired: seen.own.certificate_expired,
                 joining: seen.own.joining.as_deref(),
+                sites_behind: seen.own.sites_behind.as_deref(),
             })
         });
         Self {

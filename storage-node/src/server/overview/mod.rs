@@ -243,6 +243,7 @@ impl Overview {
             clock_problem: clock_problem.map(|doubt| doubt.to_string()),
             certificate_expired: self.0.status.certificate_expired(),
             joining: self.0.status.joining(),
+            sites_behind: self.0.status.sites_behind(),
             hints: placement.map_or_else(BTreeMap::new, |placement| self.hints(placement)),
         }
     }

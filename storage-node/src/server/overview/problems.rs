@@ -94,6 +94,8 @@ pub(super) struct Situation<'a> {
     pub(super) certificate_expired: Option<&'a str>,
     /// What this node waits for while its site joins others.
     pub(super) joining: Option<&'a str>,
+    /// Which other sites don't get this node's writes.
+    pub(super) sites_behind: Option<&'a str>,
 }
 
 /// Returns the state of the cluster in one word. `refusing` is the number of partitions that can't be written, and
@@ -124,6 +126,7 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
         situation.clock(),
         situation.certificate(),
         situation.joining(),
+        situation.sites(),
     ];
     let mut all: Vec<_> = all.into_iter().flatten().collect();
     all.sort_by_key(|problem| problem.severity);
@@ -241,6 +244,12 @@ impl Situation<'_> {
             format!("So far: {}. ", self.joining?),
         );
         Some(self.problem("AnnulusSiteJoining", title.to_owned(), &facts, &[]))
+    }
+
+    /// Returns the problem that other sites don't get this node's writes, if there are any.
+    fn sites(&self) -> Option<Problem> {
+        let title = self.sites_behind?.to_owned();
+        Some(self.problem("AnnulusSiteBehind", title, "", &[]))
     }
 
     /// Returns a problem of a kind from the table. `facts` is what else is known. If `nodes` are given, the problem
