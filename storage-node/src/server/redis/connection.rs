@@ -350,7 +350,7 @@ impl Talk {
         if !command.takes(words.len()) {
             return Err(Failure::argument_count(command.name));
         }
-        if !command.is_for_all() {
+        if !command.is_for_all() && !self.session.queue.is_ended_by(command) {
             self.session.edge.know()?;
         }
         self.session.check_listening(command.name)?;

@@ -83,6 +83,12 @@ impl Queue {
         self.0.lock().commands.is_some()
     }
 
+    /// Whether the command ends an open transaction. It does so even if the client's login has expired, which can't be
+    /// renewed in a transaction. `EXEC` is then refused when it opens the keyspace.
+    pub(super) fn is_ended_by(&self, command: &Command) -> bool {
+        matches!(command.name, "exec" | "discard") && self.is_open()
+    }
+
     /// Returns the bytes that the queued commands take.
     pub(super) fn bytes(&self) -> usize {
         self.0.lock().bytes

@@ -178,3 +178,24 @@ async fn who_is_no_user_any_more_hears_no_further_message() {
     speaker.ask("publish news secret").await;
     assert!(listener.is_closed().await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whose_login_ends_in_a_transaction_can_leave_it_and_log_in_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    let only = |name: &str| access(vec![user(name, (true, true))]);
+    for (end, begins) in [("exec", "!NOAUTH "), ("discard", "OK")] {
+        operator.install_access(only("old")).await.unwrap();
+        let mut redis = Redis::connect_encrypted(&kept.certificate, addresses.redis).await;
+        assert_eq!(redis.ask("auth old secret").await, "OK");
+        redis.talk(&[("multi", "OK"), ("set a 1", "QUEUED")]).await;
+        operator.install_access(only("new")).await.unwrap();
+        let answer = redis.ask(end).await;
+        assert!(answer.starts_with(begins), "{end}: {answer}");
+        assert_eq!(redis.ask("auth new secret").await, "OK", "{end}");
+        assert_eq!(redis.ask("get a").await, "nil", "{end}");
+    }
+}
