@@ -447,3 +447,19 @@ async fn the_scripts_of_a_transaction_share_their_time() {
     assert_eq!(answer.matches("took too long").count(), 2, "{answer}");
     assert_eq!(redis.ask("exists k").await, "0");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_that_a_script_returns_keeps_its_changes_and_one_that_it_raises_does_not() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let mut redis = client(&ring, 0).await;
+    for (end, answer) in [
+        ("return redis.error_reply('LIMIT no')", "!LIMIT no"),
+        ("error(redis.error_reply('LIMIT no'))", "!LIMIT no"),
+        ("error({err = true})", "!ERR "),
+    ] {
+        let script = format!("redis.call('incr', KEYS[1]) {end}");
+        let answered = eval(&mut redis, &script, &["tries"], &[]).await;
+        assert!(answered.starts_with(answer), "{end}: {answered}");
+        assert_eq!(redis.ask("get tries").await, "1", "{end}");
+    }
+}

@@ -46,17 +46,20 @@ pub(super) struct Script {
     pub(super) only_reads: bool,
 }
 
+/// The answer of a script. `Err`: it has failed, and its changes don't count. An error that it returns is no failure.
+pub(super) type Ended = Result<Reply, Reply>;
+
 /// Runs a script and returns its answer. `ask` carries out a command; `is_over` says when to give up.
 pub(super) fn run(
     script: &Script,
     ask: impl Fn(Vec<Bytes>) -> Reply + 'static,
     is_over: Rc<dyn Fn() -> bool>,
-) -> Reply {
+) -> Ended {
     let given_up = is_over.clone();
     match try_run(script, ask, is_over) {
-        _ if given_up() => took_too_long(),
-        Ok(reply) => reply,
-        Err(error) => Reply::Error(format!("ERR {}", first_line(&error))),
+        _ if given_up() => Err(took_too_long()),
+        Ok(ended) => ended,
+        Err(why) => Err(error(&first_line(&why))),
     }
 }
 
@@ -75,7 +78,7 @@ fn try_run(
     script: &Script,
     ask: impl Fn(Vec<Bytes>) -> Reply + 'static,
     is_over: Rc<dyn Fn() -> bool>,
-) -> mlua::Result<Reply> {
+) -> mlua::Result<Ended> {
     let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::default())?;
     lua.set_memory_limit(MOST_MEMORY)?;
@@ -123,12 +126,15 @@ fn try_run(
     let prelude: Function = lua.load(PRELUDE).set_name("@prelude").into_function()?;
     let (keys, arguments) = (list(&lua, &script.keys)?, list(&lua, &script.arguments)?);
     let null = Value::NULL;
-    let result: Value = prelude.call((
+    let (is_done, result): (bool, Value) = prelude.call((
         ask, sha1hex, encode, decode, null, ends, keys, arguments, body,
     ))?;
     let mut left = MOST_IN_ANSWER;
-    Ok(to_reply(&result, DEEPEST, &mut left)
-        .unwrap_or_else(|| error("the script's answer is too large")))
+    Ok(match to_reply(&result, DEEPEST, &mut left) {
+        Some(reply) if is_done => Ok(reply),
+        Some(raised) => Err(raised),
+        None => Err(error("the script's answer is too large")),
+    })
 }
 
 fn error(text: &str) -> Reply {
@@ -206,8 +212,8 @@ fn to_reply(value: &Value, deepest: usize, left: &mut usize) -> Option<Reply> {
         }
         Value::Table(table) => {
             let field = |name: &str| {
-                let text = table.raw_get::<LuaString>(name).ok()?;
-                Some(text.to_string_lossy())
+                let value = table.raw_get::<Value>(name).ok()?;
+                Some(value.as_string()?.to_string_lossy())
             };
             if let Some(error) = field("err") {
                 *left = left.checked_sub(error.len())?;
@@ -257,7 +263,7 @@ mod tests {
             b"none" => Reply::Null,
             _ => Reply::list(words),
         };
-        run(&script, echo, Rc::new(is_over))
+        run(&script, echo, Rc::new(is_over)).unwrap_or_else(|raised| raised)
     }
 
     #[test]
@@ -308,9 +314,25 @@ mod tests {
             Reply::word("ERR no way")
         );
         assert_eq!(
-            answer("local ok, e = pcall(redis.call, 'fail') return e.err"),
+            answer("local ok, e = pcall(redis.call, 'fail') return e"),
             Reply::word("ERR no way")
         );
+    }
+
+    #[test]
+    fn errors_are_texts_and_nothing_else_is_an_error() {
+        for text in ["error({err = true})", "return redis.error_reply({})"] {
+            assert!(matches!(answer(text), Reply::Error(_)), "{text}");
+        }
+        for text in [
+            "local _, e = pcall(redis.call, 'fail') return type(e)",
+            "local _, e = pcall(cjson.decode, 'x') return type(e)",
+            "local _, kind = xpcall(cjson.encode, type, type) return kind",
+        ] {
+            assert_eq!(answer(text), Reply::word("string"), "{text}");
+        }
+        assert_eq!(answer("return {err = 0}"), Reply::List(Vec::new()));
+        assert_eq!(answer("return redis.error_reply('-ERR no')"), error("no"));
     }
 
     #[test]

@@ -226,10 +226,11 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
         let ends_at = *draft.scripts_end.get_or_init(|| ends_at);
         let before = draft.state().await;
         let place = door.scripts.place(until).await?;
-        let reply = attempt(call, script, draft, (place, ends_at)).await?;
-        if matches!(reply, Reply::Error(_)) {
+        let ended = attempt(call, script, draft, (place, ends_at)).await?;
+        if ended.is_err() {
             draft.go_back(before).await;
         }
+        let (Ok(reply) | Err(reply)) = ended;
         return Ok(reply);
     }
     let first = keys.first().and_then(|key| Key::new(key.clone()).ok());
@@ -238,12 +239,13 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
     let until = call.store.patience();
     loop {
         let draft = Arc::new(Draft::default());
-        let reply = attempt(call, script.clone(), &draft, (place.clone(), ends_at)).await?;
-        if matches!(reply, Reply::Error(_)) {
+        let ended = attempt(call, script.clone(), &draft, (place.clone(), ends_at)).await?;
+        if ended.is_err() {
             // It changes nothing, but may have failed because of others' changes.
             draft.undo().await;
         }
         if draft.write(&call.store, &[]).await? == Written::Done {
+            let (Ok(reply) | Err(reply)) = ended;
             return Ok(reply);
         }
         call.store.check_patience(until)?;
@@ -259,7 +261,7 @@ async fn attempt(
     script: Script,
     draft: &Arc<Draft>,
     (place, ends_at): (Place, Instant),
-) -> Answered {
+) -> Result<lua::Ended, Failure> {
     let (sender, mut line) = mpsc::unbounded_channel::<Asked>();
     let (clock, is_left) = (
         call.store.door.clock.clone(),
@@ -293,18 +295,19 @@ async fn attempt(
         call.store.drop_rooms();
     }
     drop(line); // a script that still asks is told that it has ended
-    let Ok(reply) = timeout_at(ends_at, running).await else {
-        return Ok(lua::took_too_long());
+    let Ok(ended) = timeout_at(ends_at, running).await else {
+        return Ok(Err(lua::took_too_long()));
     };
-    let reply = reply.map_err(|error| Failure::new(&error))?;
+    let ended = ended.map_err(|error| Failure::new(&error))?;
+    let (Ok(reply) | Err(reply)) = &ended;
     call.store.reserve(reply.weight())?;
-    Ok(reply)
+    Ok(ended)
 }
 
 /// Runs a script on a new thread with a large stack. Returns where its answer arrives.
 fn on_own_thread(
-    run: impl FnOnce() -> Reply + Send + 'static,
-) -> Result<oneshot::Receiver<Reply>, Failure> {
+    run: impl FnOnce() -> lua::Ended + Send + 'static,
+) -> Result<oneshot::Receiver<lua::Ended>, Failure> {
     let (answer, answered) = oneshot::channel();
     let thread = std::thread::Builder::new().name("script".to_owned());
     #[expect(

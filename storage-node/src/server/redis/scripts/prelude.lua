@@ -1,4 +1,4 @@
--- Runs a script with what Redis gives to scripts, and returns its result; after an error {err = text}.
+-- Runs a script with what Redis gives to scripts, and returns as `pcall` does: true and its result, or false and {err = text}.
 local send, sha1hex, encode, decode, null, isOver, keys, arguments, script = ...
 local error, pcall, select, tostring, type, xpcall = error, pcall, select, tostring, type, xpcall
 
@@ -29,15 +29,33 @@ function table.sort(items, isLess)
 end
 table.move = nil -- it can't be interrupted, and Lua 5.1 does not have it
 
+-- The node's functions fail with objects, but scripts expect texts.
+local function failingWithText(native)
+  return function(value)
+    local isDone, result = pcall(native, value)
+    if isDone then return result end
+    error((tostring(result):match('[^\n]*'):gsub('^runtime error: ', '')), 0)
+  end
+end
+
+local function isErrorReply(value)
+  return type(value) == 'table' and type(value.err) == 'string'
+end
+
+local function errorReply(text)
+  if type(text) ~= 'string' then return {err = 'ERR wrong number or type of arguments'} end
+  return {err = (text:gsub('^%-', ''))}
+end
+
 redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   pcall = ask,
-  sha1hex = sha1hex,
+  sha1hex = failingWithText(sha1hex),
   log = function() end,
   set_repl = function() end,
   replicate_commands = function() return true end,
-  error_reply = function(text) return {err = text} end,
+  error_reply = errorReply,
   status_reply = function(text) return {ok = text} end,
   setresp = function(version) if version ~= 2 then error({err = 'ERR scripts get answers in version 2 of the protocol'}, 0) end end,
 }
@@ -53,10 +71,16 @@ local function unlessOver(...)
   if isOver() then error('the script took too long', 0) end
   return ...
 end
-_G.pcall = function(...) return unlessOver(pcall(...)) end
+
+-- As with Redis, `pcall` returns the error of a command as text.
+local function withErrorAsText(isDone, ...)
+  if not isDone and isErrorReply((...)) then return false, (...).err end
+  return isDone, ...
+end
+_G.pcall = function(...) return withErrorAsText(unlessOver(pcall(...))) end
 _G.xpcall = function(...) return unlessOver(xpcall(...)) end
 
-cjson = {encode = encode, decode = decode, null = null}
+cjson = {encode = failingWithText(encode), decode = failingWithText(decode), null = null}
 KEYS, ARGV = keys, arguments
 
 for _, name in ipairs({'collectgarbage', 'coroutine', 'loadstring', 'newproxy', 'print', 'require'}) do
@@ -72,6 +96,6 @@ setmetatable(_G, {
 })
 
 local isDone, result = pcall(script)
-if isDone then return result end
-if type(result) == 'table' and result.err then return {err = result.err} end
-return {err = 'ERR ' .. tostring(result):match('[^\n]*')}
+if isDone then return true, result end
+if isErrorReply(result) then return false, {err = result.err} end
+return false, {err = 'ERR ' .. tostring(result):match('[^\n]*')}
