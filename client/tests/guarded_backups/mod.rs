@@ -190,3 +190,18 @@ async fn a_damaged_list_is_not_taken_over_into_the_next_backup() {
     assert!(!first["keys"].is_null());
     assert_eq!(second["keys"], first["keys"]);
 }
+
+#[test]
+fn a_restore_names_the_rules_that_it_does_not_bring_back() {
+    let [old, new, backups] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(old.path(), 1, &["--partitions", "8"]);
+    let set = ["keyspace", "set", "data", "--default-ttl", "2h"];
+    ring.annulus(1, &set).ok();
+    ring.annulus(1, &["backup", "create", place]).ok();
+    let ring = DevRing::start(new.path(), 1, &["--partitions", "8"]);
+    let said = ring.annulus(1, &["backup", "restore", place]).ok().stderr;
+    assert!(said.contains("keyspace data keeps its rules"), "{said}");
+    assert!(said.contains("default_ttl 7200"), "{said}");
+    assert!(!said.contains("keyspace kv"), "{said}");
+}

@@ -5,6 +5,7 @@ use annulus_client::{Client, KeyspaceName};
 use anyhow::Context as _;
 
 use crate::exit::UsageError;
+use crate::output::say;
 
 /// Returns the keyspaces of a cluster, by name.
 pub(super) async fn all(client: &Client) -> anyhow::Result<Vec<Kept>> {
@@ -28,7 +29,9 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
                 );
                 return Err(UsageError(why).into());
             }
-            Some(held) if held.rules.conflict == wanted.rules.conflict || !is_known => {}
+            Some(held) if held.rules.conflict == wanted.rules.conflict || !is_known => {
+                warn_of_other_rules(held, wanted)?;
+            }
             None if is_known => missing.push(wanted),
             _ => {
                 let (name, policy) = (&wanted.name, wanted.rules.conflict.as_deref());
@@ -45,6 +48,25 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
         let name = KeyspaceName::new(&wanted.name)?;
         let created = client.create_keyspace(&name, wanted.rules.clone()).await;
         created.with_context(|| format!("create keyspace {name} with the rules that it had; if they don't fit this cluster, create it with others first"))?;
+    }
+    Ok(())
+}
+
+/// Names the rules of the backup that an existing keyspace lacks. Even a new cluster has `kv`, `data` and `types`.
+fn warn_of_other_rules(held: &Kept, wanted: &Kept) -> anyhow::Result<()> {
+    let (now, then) = (serde_json::to_value(held)?, serde_json::to_value(wanted)?);
+    let mut others = Vec::new();
+    for (rule, value) in then.as_object().into_iter().flatten() {
+        if rule != "stored" && !value.is_null() && now.get(rule) != Some(value) {
+            others.push(format!("{rule} {value}"));
+        }
+    }
+    if !others.is_empty() {
+        let (name, others) = (&held.name, others.join(", "));
+        say(format_args!(
+            "warning: keyspace {name} keeps its rules, but had {others} in the backup: `annulus keyspace set {name}` \
+             changes them"
+        ));
     }
     Ok(())
 }

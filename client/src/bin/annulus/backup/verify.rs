@@ -26,7 +26,7 @@ pub(super) struct Verify {
 #[derive(Serialize)]
 struct Answer {
     id: String,
-    /// Number of keys that were read, deleted ones included.
+    /// Number of keys and members of collections that were read, deleted ones included.
     records: u64,
     damaged: Vec<Damage>,
 }
@@ -52,7 +52,7 @@ pub(super) async fn run(format: Format, command: Verify) -> anyhow::Result<Exit>
     };
     output::print(format, &answer, |answer| {
         let (id, records) = (&answer.id, text::show_count(answer.records, true));
-        format!("{id}: {records} keys read, deleted ones included")
+        format!("{id}: {records} keys and members of collections read, deleted ones included")
     })?;
     Ok(report(&answer.damaged, "are damaged"))
 }
