@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_tls::{Dialer, Target};
 use futures::future::BoxFuture;
 use tokio::io::{
@@ -54,8 +55,19 @@ impl Redis {
 
     /// Sends commands, and checks that each gets the expected answer.
     pub(super) async fn talk(&mut self, rows: &[(&str, &str)]) {
+        let began = SystemClock.now();
         for (line, expected) in rows {
-            assert_eq!(self.ask(line).await, *expected, "{line}");
+            let answer = self.ask(line).await;
+            if line.starts_with("ttl ")
+                && let (Ok(left), Ok(given)) = (answer.parse::<f64>(), expected.parse::<f64>())
+                && given > 0.0
+            {
+                // A time to live runs down meanwhile.
+                let least = (given - began.elapsed().as_secs_f64()).round();
+                assert!((least..=given).contains(&left), "{line}: {left}");
+            } else {
+                assert_eq!(answer, *expected, "{line}");
+            }
         }
     }
 
