@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::agreed::{print_bar, rate};
 use crate::bench::{self, PORT_OF_NODE_1, REDIS_OF_NODE_1};
+use crate::in_turns::Spread;
 use crate::steps::{now, output};
 
 /// Connections and keys: those of `annulus bench`, for the comparison with gRPC.
@@ -86,14 +87,11 @@ fn measure(annulus: &Path) -> Result<()> {
     }
     println!("\n{:44} {:>9} {:>9}", "", "measured", "bar");
     for (test, mix) in [("set", "put"), ("get", "get")] {
-        let options = ["-d", VALUE_BYTES, "-t", test, "-n", MANY_COMMANDS];
-        let redis = benchmark(REDIS_OF_NODE_1, &options)?;
-        let mut grpc = Command::new(annulus);
-        grpc.args(["--endpoint", PORT_OF_NODE_1, "-o", "json", "bench"])
-            .args(["--mix", mix, "--concurrency", CLIENTS]);
-        let ratio = redis[0].rate / rate(&output(&mut grpc)?)?;
+        let [ratio, to_calls] = beside_grpc(annulus, test, mix)?;
         let what = format!("{test}, to gRPC with as many clients");
         print_bar(&what, ratio, 1.0, ratio >= 1.0);
+        let what = format!("{test}, to single gRPC calls");
+        println!("{what:44} {to_calls:9.2}");
     }
     for keys in ["1", KEYS] {
         let ratio = pipelined(keys)?;
@@ -113,8 +111,24 @@ fn pipelined(keys: &str) -> Result<f64> {
         let piped = benchmark(REDIS_OF_NODE_1, &[&get[..], &["-P", "16"]].concat())?;
         ratios.push(piped[0].rate / alone[0].rate);
     }
-    ratios.sort_by(f64::total_cmp);
-    Ok(ratios[ROUNDS / 2])
+    Ok(Spread::of(ratios).median)
+}
+
+/// Returns the median ratios of a command's rate to that of gRPC: with the client library's batches, and without.
+fn beside_grpc(annulus: &Path, test: &str, mix: &str) -> Result<[f64; 2]> {
+    let options = ["-d", VALUE_BYTES, "-t", test, "-n", MANY_COMMANDS];
+    let mut ratios = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        let redis = benchmark(REDIS_OF_NODE_1, &options)?;
+        for (ratios, option) in ratios.iter_mut().zip([None, Some("--no-batching")]) {
+            let mut grpc = Command::new(annulus);
+            grpc.args(["--endpoint", PORT_OF_NODE_1, "-o", "json", "bench"])
+                .args(["--mix", mix, "--concurrency", CLIENTS])
+                .args(option);
+            ratios.push(redis[0].rate / rate(&output(&mut grpc)?)?);
+        }
+    }
+    Ok(ratios.map(|ratios| Spread::of(ratios).median))
 }
 
 /// Result of one test.
