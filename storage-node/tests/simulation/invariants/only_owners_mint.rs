@@ -40,7 +40,11 @@ impl OnlyOwnersMint {
             let seen = self.seen.get_mut(wrote.stored_key);
             let is_new = seen.expect("it was put there").insert(sibling.dot);
             let is_minted_here = is_new && *node == wrote.node;
-            let owns = !is_minted_here || may_mint(around, *node, PartitionId(partition));
+            let owns = !is_minted_here
+                || may_mint(around, *node, PartitionId(partition))
+                || around
+                    .1
+                    .is_some_and(|layout| is_on_another_disk(layout, wrote, sibling.dot));
             if !owns || *minted_for != partition {
                 let what = format!(
                     "{node} minted {} in partition {partition} and does not own it",
@@ -51,6 +55,19 @@ impl OnlyOwnersMint {
         }
         Ok(())
     }
+}
+
+/// Returns whether another node has the dot already. Nobody observes a write that reaches a disk during a crash, and a
+/// node that lost its own dot in that crash may get it back when it is no owner any more.
+fn is_on_another_disk(layout: &Layout, wrote: &Wrote<'_>, dot: Dot) -> bool {
+    let own = layout.position_of(wrote.node);
+    let others = layout
+        .disks()
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| *at != own);
+    let mut states = others.filter_map(|(_, disk)| disk.durable_state(wrote.stored_key).ok()?);
+    states.any(|state| state.siblings().iter().any(|sibling| sibling.dot == dot))
 }
 
 /// Returns whether the node may mint for the key. In partitions without moves, the owners are always the same.
