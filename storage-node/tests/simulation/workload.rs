@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use annulus_node::simulation::{Done, Seen, SimCluster, SimNode};
-use annulus_proto::model::{Key, KeyspaceName, RequestError};
+use annulus_proto::model::{Consistency, Key, KeyspaceName, RequestError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -131,6 +131,7 @@ impl Session for Client {
         let node = self.asker.choose_of(&members, cluster.nodes());
         let asked_under = node.kept_epoch();
         let was_right = knows_the_time(cluster, node);
+        let may_be_older = self.arena.loses_disks && node.vouches() && !node.is_judged();
         let answer = ask(node, asked).await;
         look_at_disks(
             (cluster.layout(), asked_under),
@@ -149,6 +150,10 @@ impl Session for Client {
         // A node that has not heard from enough others uses its own clock to hide expired values, so the answer is
         // ignored if that clock is wrong.
         if *what == What::Get && !(was_right && knows_the_time(cluster, node)) {
+            return Answer::Unknown;
+        }
+        // A node that hears nobody serves alone, and can't know whether its disk is an older copy.
+        if *what == What::Get && asked.terms.read == Some(Consistency::One) && may_be_older {
             return Answer::Unknown;
         }
         if self.asker.misses_answer() {
