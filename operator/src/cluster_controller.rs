@@ -30,6 +30,7 @@ mod make_room;
 mod ownership;
 mod pod_state;
 mod pod_templates;
+mod reach;
 mod relocating;
 mod repairs;
 mod revisions;

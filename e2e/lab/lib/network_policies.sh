@@ -26,3 +26,17 @@ ignore_policies() { # N
   stop "$1" network-policies
   for chain in INPUT FORWARD OUTPUT; do inside "$1" iptables --flush "$chain"; done
 }
+
+# Drops what a pod sends to this port, and what is sent to its own, between machines and also in connections that stand.
+block_port() { # ADDRESS:PORT|none
+  local n
+  need_cluster
+  [[ $1 =~ ^(none|[0-9.]+:[0-9]+)$ ]] || die "block ADDRESS:PORT or none?"
+  for n in $(node_numbers); do
+    inside "$n" nft 'add table ip blocked; delete table ip blocked'
+    [ "$1" = none ] || inside "$n" nft "add table ip blocked
+      add chain ip blocked passing { type filter hook forward priority -10; }
+      add rule ip blocked passing ip saddr ${1%:*} tcp dport ${1#*:} drop
+      add rule ip blocked passing ip daddr ${1%:*} tcp dport ${1#*:} drop"
+  done
+}

@@ -32,6 +32,11 @@ impl Netns {
         self.call(["policies", if on { "on" } else { "off" }])
     }
 
+    /// Drops the packets to a port, from and to one pod (`ip:port`). `None` lets all pass again.
+    pub fn block(&self, address: Option<&str>) -> Result<()> {
+        self.call(["block", address.unwrap_or("none")])
+    }
+
     /// Kills the API server. Pods, kubelets and DNS go on.
     pub fn stop_api(&self) -> Result<()> {
         self.call(["stop-api"])

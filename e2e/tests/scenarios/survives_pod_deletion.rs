@@ -1,14 +1,15 @@
 //! Deletes pods, which is routine in Kubernetes. Writers at quorum may see only retryable errors, and no acknowledged
-//! write may be lost.
+//! write may be lost. Then a pod is cut off from the others, which the status must say.
 
 use std::time::Duration;
 
 use annulus_e2e::{
+    cluster::Lab,
     kvcluster::{FOUNDING, KvCluster, three_nodes},
     namespace::with_namespace,
     workload::{Workload, read_back},
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use kube::api::DeleteParams;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -48,7 +49,8 @@ async fn acknowledged_writes_survive_the_deletion_of_pods() -> Result<()> {
         );
 
         cluster.await_ready(RECOVERY).await?;
-        read_back(&cluster.all_endpoints(3).await?, &account.acknowledged).await
+        read_back(&cluster.all_endpoints(3).await?, &account.acknowledged).await?;
+        a_pod_that_is_cut_off_is_named(&cluster).await
     })
     .await
 }
@@ -64,4 +66,23 @@ async fn delete_pods_in_turn(cluster: &KvCluster) -> Result<()> {
         cluster.replace_pod(&victim.pod, &how).await?;
     }
     Ok(())
+}
+
+/// Blocks the port between nodes for one pod. It stays ready, and answers the operator. This needs nodes that have run
+/// for a minute, as these have.
+async fn a_pod_that_is_cut_off_is_named(cluster: &KvCluster) -> Result<()> {
+    let Lab::Netns(lab) = Lab::detect()? else {
+        eprintln!("left out: only the lab can block a port");
+        return Ok(());
+    };
+    let victim = cluster.all_endpoints(3).await?.remove(0);
+    lab.block(Some(&victim.address(9602)))?;
+    let told = cluster.await_condition("Degraded", "True", RECOVERY).await;
+    lab.block(None)?;
+    let told = told?;
+    ensure!(
+        told.reason == "NodesDisconnected" && told.message.contains(&victim.pod),
+        "{told:?}"
+    );
+    cluster.await_ready(RECOVERY).await
 }

@@ -22,6 +22,7 @@ use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, problem};
+use crate::cluster_controller::reach::reach;
 use crate::cluster_controller::silence::{silent, unheard};
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster, copies};
 use crate::cluster_controller::write_error::WriteError;
@@ -228,6 +229,7 @@ fn ring_facts(
         availability: availability(ring, &serving, quorum),
         refusing: availability(ring, &with_room, write_copies(ring, valid)).below_quorum,
         doubtful: doubtful(ring, world, &serving, quorum),
+        reach: reach(ring, world, &serving, quorum),
         spread: zone_spread(ring),
         machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
         zones_away: zones_away(ring, world, &serving),

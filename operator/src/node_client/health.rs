@@ -1,13 +1,13 @@
-//! What a node reports about its own problems, and about the disks of other nodes.
+//! What a node reports about its own problems, and about other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_proto::admin::v1::{GetStatusResponse, RepairsNeeded};
+use annulus_proto::admin::v1::{GetStatusResponse, PeerStatus, RepairsNeeded};
 use annulus_ring::NodeId;
 
-/// Time after its start, in milliseconds, during which a node's doubts about its clock are ignored. A node compares its
-/// clock with the others' for some seconds after each start.
-const CLOCK_COMPARED_MS: u64 = 60_000;
+/// Time after its start, in milliseconds, during which a node's doubts about its clock and its missing connections are
+/// no fault. It compares clocks for some seconds, and DNS may name its former address for half a minute.
+const SETTLED_AFTER_MS: u64 = 60_000;
 
 /// Problems that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub(crate) struct Health {
     pub(crate) certificate_expired: bool,
     /// Number of its copies that lack some keys, because they are being repaired or filled by a move.
     pub(crate) unsound: u32,
+    /// Whether it has run for long enough to have found the other nodes.
+    pub(crate) has_settled: bool,
+    /// Other members that it has no connection to.
+    pub(crate) disconnected: BTreeSet<NodeId>,
     /// Other nodes whose disks hang, as those nodes reported last.
     pub(crate) hung: BTreeSet<NodeId>,
     /// Other nodes that lack writes which nobody keeps for them, with the number of partitions concerned.
@@ -42,7 +46,11 @@ pub(crate) enum Room {
 
 impl Health {
     pub(super) fn of(answer: &GetStatusResponse) -> Self {
-        let hung = answer.peers.iter().filter(|peer| peer.disk == "hung");
+        let peers = |is_meant: fn(&&PeerStatus) -> bool| {
+            let meant = answer.peers.iter().filter(is_meant);
+            meant.filter_map(|peer| peer.node_id.parse().ok()).collect()
+        };
+        let has_settled = answer.uptime_ms >= SETTLED_AFTER_MS;
         Self {
             room: match answer.disk_room.as_str() {
                 "no_values" => Room::Full,
@@ -51,12 +59,12 @@ impl Health {
             },
             disk_slow: answer.disk_slow,
             // Without a placement it knows nobody to compare its clock with.
-            clock_wrong: !answer.clock_problem.is_empty()
-                && answer.epoch > 0
-                && answer.uptime_ms >= CLOCK_COMPARED_MS,
+            clock_wrong: !answer.clock_problem.is_empty() && answer.epoch > 0 && has_settled,
             certificate_expired: !answer.certificate_expired.is_empty(),
             unsound: answer.vnodes_unsound,
-            hung: hung.filter_map(|peer| peer.node_id.parse().ok()).collect(),
+            has_settled,
+            disconnected: peers(|peer| !peer.connected),
+            hung: peers(|peer| peer.disk == "hung"),
             repairs: answer.repairs.iter().filter_map(needed).collect(),
         }
     }
@@ -69,7 +77,6 @@ fn needed(repairs: &RepairsNeeded) -> Option<(NodeId, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use annulus_proto::admin::v1::PeerStatus;
     use uuid::Uuid;
 
     use super::*;
@@ -92,8 +99,9 @@ mod tests {
         let health = Health::of(&answer);
         assert_eq!(health.room, Room::Full);
         assert_eq!(health.hung, BTreeSet::from([NodeId(Uuid::from_u128(7))]));
+        assert_eq!(health.disconnected, health.hung);
         assert!(!health.clock_wrong, "it has just started");
-        answer.uptime_ms = CLOCK_COMPARED_MS;
+        answer.uptime_ms = SETTLED_AFTER_MS;
         assert!(Health::of(&answer).clock_wrong);
         answer.epoch = 0;
         assert!(!Health::of(&answer).clock_wrong, "it waits to join");

@@ -110,6 +110,9 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     if let Some(full) = facts.ailing(|ailment| ailment == Ailment::DiskFull) {
         return Some(full);
     }
+    if let Some(fault) = ring.reach.fault() {
+        return Some(fault);
+    }
     if let Some(moving) = &facts.moving {
         return Some((change_of(moving.kind), under_way(moving)));
     }
@@ -121,6 +124,9 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     }
     if !facts.growing.is_empty() {
         return Some((Reason::GrowingDisks, listed(&facts.growing)));
+    }
+    if !ring.reach.connecting.is_empty() {
+        return Some((Reason::Connecting, listed(&ring.reach.connecting)));
     }
     facts
         .retrying
@@ -184,6 +190,12 @@ fn available(facts: &Facts) -> Verdict {
                 facts.not_serving().1
             ),
         ),
+        Some(ring) if ring.reach.below_quorum > 0 => {
+            let (below, all) = (ring.reach.below_quorum, ring.availability.partitions);
+            let apart = listed(&ring.reach.apart);
+            let text = format!("{below} of {all} partitions are below their quorum: {apart}");
+            verdict(false, Reason::NodesDisconnected, text)
+        }
         Some(ring) if ring.refusing > 0 => {
             let (refusing, all) = (ring.refusing, ring.availability.partitions);
             let full = facts.ailing(|ailment| ailment == Ailment::DiskFull);
@@ -242,7 +254,11 @@ fn degraded(facts: &Facts) -> Verdict {
     if let Some((reason, message)) = facts.lost_disks() {
         return verdict(true, reason, message);
     }
-    match (&facts.ring, facts.ailing(|_| true)) {
+    // An expired certificate is a cause of missing connections, and so says more.
+    let grave = facts.ailing(|it| it <= Ailment::CertificateExpired);
+    let apart = facts.ring.as_ref().and_then(|ring| ring.reach.fault());
+    let apart = apart.filter(|_| grave.is_none());
+    match (&facts.ring, apart.or_else(|| facts.ailing(|_| true))) {
         (None, _) => verdict(false, Reason::NotFounded, "there is no ring yet"),
         (Some(_), _) if !facts.all_ready() => {
             let (reason, message) = facts.not_serving();

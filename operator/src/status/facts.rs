@@ -75,6 +75,8 @@ pub(crate) struct RingFacts {
     /// Number of partitions whose quorum is not certain, because it depends on nodes that serve but are repairing
     /// copies or do not answer the operator.
     pub(crate) doubtful: usize,
+    /// Connections that members lack though they serve.
+    pub(crate) reach: Reach,
     /// Spread of copies over zones.
     pub(crate) spread: ZoneSpread,
     /// Copies of the same partition that share a machine.
@@ -87,6 +89,28 @@ pub(crate) struct RingFacts {
     pub(crate) overdue: Vec<String>,
     /// Members that have not answered for a while, whether their pods are ready or not.
     pub(crate) unheard: Vec<String>,
+}
+
+/// Connections that serving members lack. Each text names a member, and whom it does not reach.
+#[derive(Clone, Debug)]
+pub(crate) struct Reach {
+    /// Those to or from a node that has just started.
+    pub(crate) connecting: Vec<String>,
+    /// All others.
+    pub(crate) apart: Vec<String>,
+    /// Number of partitions whose quorum even the best connected member does not reach because of these.
+    pub(crate) below_quorum: usize,
+}
+
+impl Reach {
+    /// Describes the missing connections that no start explains; `None` if there are none.
+    pub(crate) fn fault(&self) -> Option<(Reason, String)> {
+        (!self.apart.is_empty()).then(|| (Reason::NodesDisconnected, listed(&self.apart)))
+    }
+
+    fn is_whole(&self) -> bool {
+        self.connecting.is_empty() && self.apart.is_empty()
+    }
 }
 
 impl Facts {
@@ -187,10 +211,9 @@ impl Facts {
 
     /// Whether the cluster is in its desired state, and nothing is under way.
     pub(crate) fn steady(&self) -> bool {
-        let settled = self
-            .ring
-            .as_ref()
-            .is_some_and(|ring| ring.pending.is_empty() && ring.availability.below_full == 0);
+        let settled = self.ring.as_ref().is_some_and(|ring| {
+            ring.pending.is_empty() && ring.availability.below_full == 0 && ring.reach.is_whole()
+        });
         settled
             && self.all_ready()
             && self.stalled.is_none()

@@ -67,7 +67,9 @@ impl ConditionType {
 
     fn meaning(self) -> &'static str {
         match self {
-            Self::Ready => "All nodes serve, and the cluster is as its spec asks.",
+            Self::Ready => {
+                "All nodes serve and reach each other, and the cluster is as its spec asks."
+            }
             Self::Reconciling => "The operator is working towards the spec.",
             Self::Stalled => {
                 "Something cannot be done until a person changes it. All that does not depend on it goes on."
@@ -151,6 +153,8 @@ reasons! {
     HandingOver, Silent, "Nodes are being given the recorded placement.", "Wait.";
     NodesNotReady, Warning, "Some nodes do not serve. Their pods are being recreated or restarted.", "If it lasts, see to what the message says of each, or describe its pod.";
     ZoneAway, Warning, "No node of a zone answers, and the zone has several. The operator takes this for an outage that ends, and replaces no disk.", "Bring back the machines of the zone that the message names, and lose no node elsewhere. If its disks never return, [name them](scaling.md#a-lost-disk).";
+    Connecting, Silent, "A node has started less than a minute ago, and is not connected to all others yet.", "Wait.";
+    NodesDisconnected, Warning, "Nodes run, but do not reach each other. Requests fail at those that reach too few copies.", "Let all nodes reach port 9602 of each other: see the namespace's NetworkPolicies, the cluster's DNS, and the network of the machine whose node is named first. Its log has the error, behind `peer can't be reached`.";
     NodesSilent, Warning, "Nodes do not answer the operator, though Kubernetes finds them ready. How they are is not known; requests may go on.", "Let the operator reach port 9603 of all nodes: see the namespace's NetworkPolicies, and exclude that port from a service mesh. The message says since when, and how it fails.";
     NotFounded, Silent, "There is no ring yet.", "Wait until the ring is founded.";
     RingFounded, Normal, "The first placement was recorded.", "None needed.";

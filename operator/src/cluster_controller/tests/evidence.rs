@@ -6,6 +6,19 @@ use super::*;
 use crate::node_client::Room;
 
 impl Lab {
+    /// Cuts the nodes with these numbers off from all others, and returns the cluster's summary after a run.
+    async fn cut_off(&self, numbers: &[char]) -> String {
+        let nodes: Vec<FakeNode> = self.nodes.0.lock().values().cloned().collect();
+        self.every_node(|node| {
+            let others = nodes.iter().filter(|it| it.id != node.id);
+            let missed =
+                others.filter(|it| it.name.ends_with(numbers) || node.name.ends_with(numbers));
+            node.health.disconnected = missed.map(|it| it.id).collect();
+        });
+        self.run().await.unwrap();
+        self.cluster().status.unwrap().summary
+    }
+
     /// Returns what the operation in progress waits for.
     fn waits_for(&self) -> String {
         let operation = self.cluster().status.unwrap().operation;
@@ -335,4 +348,40 @@ async fn what_people_would_ask_about_makes_one_event_each() {
         lab.run().await.unwrap();
     }
     assert_eq!(lab.api.take_events(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn nodes_that_do_not_reach_each_other_are_no_ready_cluster() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.health.has_settled = true);
+    assert_eq!(lab.cut_off(&['2']).await, "Degraded");
+    let disconnected = ("False".into(), "NodesDisconnected".into());
+    assert_eq!(lab.condition("Ready"), disconnected);
+    let message = lab.message("Degraded");
+    let first =
+        "orders-default-2 does not reach 2 nodes, orders-default-0 does not reach orders-default-2";
+    assert!(message.starts_with(first), "{message}");
+
+    assert_eq!(lab.cut_off(&['1', '2']).await, "Unavailable");
+    assert_eq!(lab.condition("Available"), disconnected);
+    assert_eq!(lab.cut_off(&[]).await, "Ready");
+}
+
+#[tokio::test]
+async fn a_node_that_has_just_started_is_waited_for_without_a_warning() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.health.has_settled = !node.name.ends_with('2'));
+    assert_eq!(lab.cut_off(&['2']).await, "Converging");
+    assert_eq!(lab.condition("Ready").1, "Connecting");
+}
+
+#[tokio::test]
+async fn the_network_is_not_blamed_for_a_node_that_may_have_died() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| {
+        node.health.has_settled = true;
+        node.is_silent = node.name.ends_with('2');
+    });
+    lab.cut_off(&['2']).await;
+    assert_ne!(lab.condition("Degraded").1, "NodesDisconnected");
 }
