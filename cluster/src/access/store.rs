@@ -112,11 +112,14 @@ impl AccessStore {
         document.token_issuer = document.token_issuer.or_else(former);
         let content = document.encode_to_vec();
         let rules = Rules::read(document)?;
-        self.0.is_stored.store(false, Ordering::SeqCst);
+        // Whoever repeats an issue must not make the node seem to have none, which would bring further repetitions.
+        let is_repeated = self.issue() == rules.issue();
+        self.0.is_stored.store(is_repeated, Ordering::SeqCst);
         self.0.rules.store(Some(Arc::new(rules)));
         self.0.was_told.store(true, Ordering::Relaxed);
         if let Some(path) = self.0.file.clone() {
             let written = write(path.clone(), content).await;
+            self.0.is_stored.store(written.is_ok(), Ordering::SeqCst);
             written.map_err(|error| AccessError::File { path, error })?;
         }
         self.0.is_stored.store(true, Ordering::SeqCst);
@@ -173,6 +176,9 @@ mod tests {
         store.install(document("1", &["a", "b"])).await.unwrap();
         store.install(document("2", &["a", "a"])).await.unwrap_err();
         assert_eq!((issue(), store.issue()), ("1".to_owned(), "1".to_owned()));
+        let again = store.install(document("1", &["a", "b"]));
+        let (again, meanwhile) = futures::join!(again, async { store.issue() });
+        assert_eq!((again.is_ok(), &*meanwhile), (true, "1"));
         std::fs::write(directory.path().join(FILE), b"\xff").unwrap();
         assert_eq!(issue(), "", "the operator hands it over again");
     }
