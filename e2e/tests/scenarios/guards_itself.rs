@@ -108,8 +108,9 @@ async fn only_ports_for_clients_are_open(cluster: &KvCluster, lab: &Netns) -> Re
     let between_nodes = nodes[1].address(9602);
     let to_nodes = ["--endpoint", &between_nodes, "get", "x"];
     let said = application::run(cluster, "orders-app", &to_nodes, |_| {}).await?;
+    // Either way there was no TCP connection. The kernel limits the rate of rejections, and drops the rest in silence.
     ensure!(
-        said.contains("refused"),
+        said.contains("refused") || said.contains("no address of the name answers"),
         "a pod at the port of nodes: {said}"
     );
     Ok(())
