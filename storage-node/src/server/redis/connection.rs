@@ -348,7 +348,12 @@ impl Talk {
         }
         let command = table::find(&words[0]).ok_or_else(|| table::unknown(&words))?;
         if !command.takes(words.len()) {
-            return Err(Failure::argument_count(command.name));
+            let failure = Failure::argument_count(command.name);
+            if command.name == "exec" && self.session.queue.is_open() {
+                self.session.queue.clear(); // as in Redis: the client takes the transaction for ended
+                return Err(failure.of_transaction());
+            }
+            return Err(failure);
         }
         if !command.is_for_all() && !self.session.queue.is_ended_by(command) {
             self.session.edge.know()?;

@@ -112,6 +112,11 @@ async fn nothing_is_done_of_a_transaction_that_cannot_be_done_at_once() {
             ("incr a", "QUEUED"),
             ("discard", "OK"),
             ("multi", "OK"),
+            (
+                "exec now",
+                "!EXECABORT nothing was done: ERR wrong number of arguments for 'exec' command",
+            ),
+            ("multi", "OK"),
             ("reset", "RESET"),
             ("incr a", "1"),
         ])
