@@ -1,7 +1,7 @@
 //! Sites: other clusters that hold the same keyspaces. Decides when a cluster can take part, and builds the Service by
 //! which the others reach it.
 
-use annulus_proto::model::KeyspaceName;
+use annulus_proto::model::{KeyspaceName, is_address};
 use annulus_tls::are_authorities;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::Api;
@@ -57,9 +57,19 @@ fn check_others(sites: &Sites) -> Result<(), InvalidSpec> {
     {
         return refuse("sites.keyspaces", name, "the name of one keyspace");
     }
-    for other in &sites.others {
+    for (at, other) in sites.others.iter().enumerate() {
         if other.name == sites.name {
             return refuse("sites.others", &other.name, "another site than this one");
+        }
+        if sites.others[..at].iter().any(|it| it.name == other.name) {
+            return refuse("sites.others", &other.name, "a site that is named once");
+        }
+        if let Some(wrong) = other.addresses.iter().find(|it| !is_address(it)) {
+            return refuse(
+                "sites.others",
+                wrong,
+                "an address such as orders.example:9606",
+            );
         }
         if !are_authorities(&other.authority) {
             let expected =
@@ -89,6 +99,8 @@ fn check_homes(sites: &Sites) -> Result<(), InvalidSpec> {
                 &home.keyspace,
                 "a keyspace that has no other home and is not in sites.keyspaces",
             )
+        } else if !is_address(&home.address) {
+            (&home.address, "an address such as orders.example:9600")
         } else {
             continue;
         };
@@ -157,6 +169,23 @@ mod tests {
         assert!(!is_accepted("fra", authority(), "kv"));
         assert!(!is_accepted("ams", authority().replace('\n', " "), "kv"));
         assert!(!is_accepted("ams", authority(), "session-*"));
+    }
+
+    #[test]
+    fn each_site_is_named_once_with_addresses_that_can_be_dialled() {
+        let is_accepted = |name: &str, address: &str, home: &str| {
+            let other =
+                |name| json!({"name": name, "addresses": [address], "authority": authority()});
+            let homes = json!([{"keyspace": "locks", "site": "ams", "address": home}]);
+            let sites =
+                json!({"name": "fra", "others": [other("ams"), other(name)], "homes": homes});
+            let sites = serde_json::from_value(sites).unwrap();
+            valid_sites(Some(&sites), Encryption::Required).is_ok()
+        };
+        assert!(is_accepted("zrh", "a:1", "a:2"));
+        assert!(!is_accepted("ams", "a:1", "a:2"));
+        assert!(!is_accepted("zrh", "https://a:1", "a:2"));
+        assert!(!is_accepted("zrh", "a:1", "a:96000"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Domain types of requests: the meaning of the wire's fields, and their limits.
 
+mod address;
 mod condition;
 mod consistency;
 mod duration;
@@ -10,6 +11,7 @@ mod refused;
 mod request_error;
 mod time_to_live;
 
+pub use address::is_address;
 pub use condition::Condition;
 pub use consistency::Consistency;
 pub use duration::{MAX_DURATION, parse_duration};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_cluster::site_notes::{Gate, Home, SiteNotes};
 use annulus_cluster::sites::Settings;
-use annulus_proto::model::KeyspaceName;
+use annulus_proto::model::{KeyspaceName, is_address};
 use annulus_replica::replica::Replica;
 use serde::Deserialize;
 
@@ -87,10 +87,11 @@ impl Sites {
         if self.others.contains_key(&self.name) {
             return field("others", "has this site itself");
         }
-        let leads_nowhere = |addresses: &Vec<String>| {
-            addresses.is_empty() || addresses.iter().any(|address| !address.contains(':'))
-        };
-        if self.others.values().any(leads_nowhere) {
+        if let Some(wrong) = self.others.values().flatten().find(|it| !is_address(it)) {
+            let reason = format!("{wrong:?} is no address such as orders.example:9606");
+            return field("others", &reason);
+        }
+        if self.others.values().any(Vec::is_empty) {
             let reason = "must have an address such as orders.example:9606 for each site";
             return field("others", reason);
         }
@@ -127,7 +128,7 @@ impl Sites {
             "is shared, so it can't have a home"
         } else if home.site != self.name && !self.others.contains_key(&home.site) {
             "must have its home at this site or one of the others"
-        } else if !home.address.contains(':') {
+        } else if !is_address(&home.address) {
             "must have an address such as orders.example:9600"
         } else {
             return None;
@@ -190,6 +191,9 @@ mod tests {
         assert!(refused.contains("sites.keyspaces"), "{refused}");
         let refused = refusal(|sites| (sites.join, sites.others) = (true, BTreeMap::new()));
         assert!(refused.contains("sites.others"), "{refused}");
+        let url = BTreeMap::from([("ams".to_owned(), vec!["https://ams:9606".to_owned()])]);
+        let refused = refusal(|sites| sites.others = url);
+        assert!(refused.contains("https://ams:9606"), "{refused}");
         for (keyspace, site) in [("kv", "ams"), ("locks", "zrh")] {
             let (site, address) = (site.to_owned(), "far.example:9600".to_owned());
             let homes = BTreeMap::from([(keyspace.to_owned(), Home { site, address })]);
