@@ -130,7 +130,7 @@ fn frames(placement: &Placement, node: NodeId, bodies: Vec<request::Body>) -> Ve
         cluster_id: placement.cluster_id().to_string(),
         from: Uuid::nil().to_string(),
         to: node.to_string(),
-        cluster_name: String::new(),
+        ..Hello::default()
     };
     let mut frames = vec![RequestFrame {
         hello: Some(hello),

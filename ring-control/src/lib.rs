@@ -15,6 +15,7 @@
 
 mod adopting;
 mod availability;
+mod cuts;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 mod founding;
@@ -26,6 +27,7 @@ mod view;
 
 pub use adopting::strangers;
 pub use availability::{Availability, NO_ZONE, ZoneSpread, availability, zone_spread};
+pub use cuts::Cuts;
 pub use founding::{FoundingError, found};
 pub use machine_spread::{MachineSpread, machine_spread};
 pub use moving::{Kind, Losses, Moving, Phase, PlanSummary, Remaining, is_displaced, losses};

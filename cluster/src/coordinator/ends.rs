@@ -224,7 +224,9 @@ impl Coordinator {
                 pushes: self.0.replica.pushes(list, end),
             };
             let now = (self.0.clock.now(), state);
-            if let Some(found) = known.take(most, now) {
+            // An owner beyond a cut pops from the same list, and this one does not hear of it.
+            let hears_all = self.0.membership.cut_off_from(now.0).is_empty();
+            if hears_all && let Some(found) = known.take(most, now) {
                 return Ok(found);
             }
             // Those that others pop at this moment may still be there. A pop of one element waits for them instead of

@@ -10,6 +10,9 @@ use tokio::time::Instant;
 /// Time without hints after which a node has caught up. By default, senders pause for a minute at most.
 const QUIET: Duration = Duration::from_secs(75);
 
+/// Time within which a node that is reached again offers its first hints, by default.
+const FIRST_HINTS: Duration = Duration::from_secs(10);
+
 /// Longest time for which a node is behind. An overloaded node gets hints all the time, and must not have more work for
 /// that.
 const LONGEST: Duration = Duration::from_secs(15 * 60);
@@ -26,6 +29,12 @@ impl Absence {
     pub(crate) fn ended(&mut self, now: Instant) {
         self.ended_at = Some(now);
         self.behind_until = Some(now + QUIET);
+    }
+
+    /// Notes that this node may be missing the writes of another one. Mostly that one has just died, and no hints follow.
+    pub(crate) fn may_miss(&mut self, now: Instant) {
+        self.ended_at = Some(now);
+        self.behind_until = self.behind_until.max(Some(now + FIRST_HINTS));
     }
 
     /// Notes that another node has hints for this one. That alone shows no absence.

@@ -32,7 +32,7 @@ use super::recognition::Verdict;
 use super::rumor::Rumor;
 use super::view::{Liveness, MembershipView};
 use super::wire;
-use crate::peer::{PeerFailure, Peers};
+use crate::peer::{PeerFailure, Peers, Reachability};
 use crate::placement::PlacementStore;
 
 /// First pause before nodes that did not answer are asked for the time again. It doubles with each retry.
@@ -309,7 +309,8 @@ impl Membership {
             let parts = &self.0.parts;
             parts.tasks.spawn((parts.own.remember)(record));
         }
-        let spoken = gossip.sightings(now).into_iter().filter_map(|seen| {
+        let sightings = gossip.sightings(now);
+        let spoken = sightings.iter().filter_map(|seen| {
             let facts = seen.facts.filter(|_| seen.liveness != Liveness::Down)?;
             Some(facts.speaks.max(1))
         });
@@ -319,7 +320,23 @@ impl Membership {
         metrics.local_health.set(gossip.local_health().into());
         metrics.count_peers(gossip.beliefs().map(|(_, liveness)| liveness));
         drop(gossip);
+        self.note_unreached(&sightings);
         self.report_clock();
+    }
+
+    /// Compares what gossip says of the other nodes with this node's own connections to them.
+    fn note_unreached(&self, sightings: &[Sighting]) {
+        let parts = &self.0.parts;
+        let running = sightings.iter().filter(|it| it.liveness != Liveness::Down);
+        let is_missed =
+            |node: &NodeId| parts.peers.reachability(*node) == Reachability::Unreachable;
+        let (missed, now) = (
+            running.map(|it| it.node).filter(is_missed),
+            parts.clock.now(),
+        );
+        parts.view.set_unreached(missed, now);
+        let lasting = i64::try_from(parts.view.cut_off_from(now).len());
+        parts.metrics.unreached.set(lasting.unwrap_or(i64::MAX));
     }
 
     /// Asks other nodes for the time without waiting for the next round: this node can't stamp writes until enough

@@ -27,6 +27,8 @@ metrics! {
     pub struct MembershipMetrics {
         /// Other nodes of the placement by what is believed of them.
         peers: Family<PeerLabels, Gauge> as "gossip_peers",
+        /// Other nodes that this one has not reached for 20 s though they run.
+        pub(super) unreached: Gauge as "gossip_peers_unreached",
         /// Messages sent to tell others and to probe them.
         pub(super) messages: Counter as "gossip_messages",
         /// Messages that no answer came to in time.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`view`] | the current belief, in the form that the rest of the node queries |
 //! | [`absence`] | whether this node may still lack what it missed while it was away (pure) |
+//! | [`unreached`] | the nodes that run, but that this one can't connect to (pure) |
 //! | [`facts`] | what a node reports about itself |
 //! | [`gossip`] | one node's side of the protocol (pure) |
 //! | [`rumor`] | what gossip says about a node, and how two such statements are merged (pure) |
@@ -36,6 +37,7 @@ mod rumor;
 mod runs;
 mod spreading;
 mod suspicion;
+mod unreached;
 mod view;
 pub mod wire;
 

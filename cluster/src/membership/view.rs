@@ -13,8 +13,10 @@ use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::absence::Absence;
+use super::unreached::Unreached;
 
 /// The believed state of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,6 +51,7 @@ struct Inner {
     /// Earliest protocol version that any of these nodes speaks, as far as they have reported it.
     spoken: AtomicU32,
     absence: Mutex<Absence>,
+    unreached: Mutex<Unreached>,
 }
 
 impl Default for Inner {
@@ -58,6 +61,7 @@ impl Default for Inner {
             changes: Watched::new(0),
             spoken: AtomicU32::new(u32::MAX),
             absence: Mutex::default(),
+            unreached: Mutex::default(),
         }
     }
 }
@@ -98,6 +102,22 @@ impl MembershipView {
     /// Locks what is known of this node's own last absence.
     pub(crate) fn absence(&self) -> MutexGuard<'_, Absence> {
         self.0.absence.lock()
+    }
+
+    /// Notes which nodes this one can't connect to though they do not count as down. They may be making changes that
+    /// it misses.
+    pub(crate) fn set_unreached(&self, nodes: impl Iterator<Item = NodeId>, now: Instant) {
+        if self.0.unreached.lock().note(nodes, now) {
+            self.absence().may_miss(now);
+        }
+        if !self.cut_off_from(now).is_empty() {
+            self.absence().ended(now); // after a long cut, senders of hints are in long pauses
+        }
+    }
+
+    /// Returns the nodes that this one has not reached for 20 s though they run.
+    pub fn cut_off_from(&self, now: Instant) -> Vec<NodeId> {
+        self.0.unreached.lock().lasting(now)
     }
 
     /// Returns a counter that grows whenever the liveness of any node changes.

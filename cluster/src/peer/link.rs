@@ -48,6 +48,10 @@ pub const WINDOW_BYTES: u32 = 8 << 20;
 /// Timeout for a connection, including its greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Makes a greeting fill two Ethernet packets; a callee reads 4 KiB at most. Over a path that silently drops full
+/// packets, a stream would otherwise be made, hang at its first large value, and be made again, without end.
+const PADDING: &[u8] = &[0; 3000];
+
 /// Pauses between attempts to connect.
 const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(100),
@@ -79,7 +83,9 @@ enum SessionError {
     NotPlaced,
     #[error("address {address:?}: {cause}")]
     Connect { address: String, cause: String },
-    #[error("no greeting within {CONNECT_TIMEOUT:?}")]
+    #[error(
+        "no greeting within {CONNECT_TIMEOUT:?}: it is silent, or packets are dropped, perhaps only full ones (MTU)"
+    )]
     Timeout,
     #[error("{0}")]
     Stream(#[from] Box<tonic::Status>),
@@ -247,7 +253,9 @@ impl Link {
             .await
             .map_err(Box::new)?
             .ok_or(SessionError::Ended)?;
-        let Welcome { node_id, speaks } = first.welcome.unwrap_or_default();
+        let Welcome {
+            node_id, speaks, ..
+        } = first.welcome.unwrap_or_default();
         if node_id != self.peer.to_string() {
             return Err(SessionError::OtherNode { found: node_id });
         }
@@ -279,6 +287,7 @@ impl Link {
             to: self.peer.to_string(),
             cluster_name: self.cluster_name.to_wire(),
             speaks: versions::own().peer,
+            padding: PADDING.into(),
         }
     }
 

@@ -11,6 +11,7 @@ const SETTLED_AFTER_MS: u64 = 60_000;
 
 /// Problems that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Health {
     /// Free space of its disk.
     pub(crate) room: Room,

@@ -125,8 +125,8 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     if !facts.growing.is_empty() {
         return Some((Reason::GrowingDisks, listed(&facts.growing)));
     }
-    if !ring.reach.connecting.is_empty() {
-        return Some((Reason::Connecting, listed(&ring.reach.connecting)));
+    if !ring.reach.missing.is_empty() {
+        return Some((Reason::Connecting, listed(&ring.reach.missing)));
     }
     facts
         .retrying
@@ -192,7 +192,7 @@ fn available(facts: &Facts) -> Verdict {
         ),
         Some(ring) if ring.reach.below_quorum > 0 => {
             let (below, all) = (ring.reach.below_quorum, ring.availability.partitions);
-            let apart = listed(&ring.reach.apart);
+            let apart = listed(&ring.reach.lasting);
             let text = format!("{below} of {all} partitions are below their quorum: {apart}");
             verdict(false, Reason::NodesDisconnected, text)
         }

@@ -94,10 +94,10 @@ pub(crate) struct RingFacts {
 /// Connections that serving members lack. Each text names a member, and whom it does not reach.
 #[derive(Clone, Debug)]
 pub(crate) struct Reach {
-    /// Those to or from a node that has just started.
-    pub(crate) connecting: Vec<String>,
-    /// All others.
-    pub(crate) apart: Vec<String>,
+    /// All of them.
+    pub(crate) missing: Vec<String>,
+    /// Those between nodes of which none has just started.
+    pub(crate) lasting: Vec<String>,
     /// Number of partitions whose quorum even the best connected member does not reach because of these.
     pub(crate) below_quorum: usize,
 }
@@ -105,11 +105,7 @@ pub(crate) struct Reach {
 impl Reach {
     /// Describes the missing connections that no start explains; `None` if there are none.
     pub(crate) fn fault(&self) -> Option<(Reason, String)> {
-        (!self.apart.is_empty()).then(|| (Reason::NodesDisconnected, listed(&self.apart)))
-    }
-
-    fn is_whole(&self) -> bool {
-        self.connecting.is_empty() && self.apart.is_empty()
+        (!self.lasting.is_empty()).then(|| (Reason::NodesDisconnected, listed(&self.lasting)))
     }
 }
 
@@ -212,7 +208,9 @@ impl Facts {
     /// Whether the cluster is in its desired state, and nothing is under way.
     pub(crate) fn steady(&self) -> bool {
         let settled = self.ring.as_ref().is_some_and(|ring| {
-            ring.pending.is_empty() && ring.availability.below_full == 0 && ring.reach.is_whole()
+            ring.pending.is_empty()
+                && ring.availability.below_full == 0
+                && ring.reach.missing.is_empty()
         });
         settled
             && self.all_ready()

@@ -155,7 +155,7 @@ async fn no_message_to_any_port_ends_a_node() {
             cluster_id,
             from: uuid::Uuid::from_u128(7).to_string(),
             to: node,
-            cluster_name: String::new(),
+            ..Hello::default()
         }),
         ..RequestFrame::default()
     };

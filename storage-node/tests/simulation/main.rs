@@ -48,6 +48,7 @@ mod mistakes;
 mod narrow_ways;
 mod operator;
 mod outside;
+mod partial_cut;
 mod plan;
 mod recording;
 mod replaced;

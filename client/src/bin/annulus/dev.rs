@@ -39,9 +39,9 @@ use crate::output::say;
 ///
 /// Node i listens on 127.0.0.1, its ports moved up by 100·i: node 1 on 9700 (client gRPC), 9701
 /// (client HTTP), 9702 (peers), 9703 (admin and metrics), 9704 (Redis), 9705 (Redis Cluster); node 2
-/// on 9800 to 9805. It prints one line `ready` when all nodes serve. SIGINT, SIGTERM and the end of the
-/// terminal (unless under `nohup`) drain it. Started again on the same directory, it goes on with the
-/// same data and identities.
+/// on 9800 to 9805. It prints one line `ready` when all nodes serve and reach each other.
+/// SIGINT, SIGTERM and the end of the terminal (unless under `nohup`) drain it. Started again on the
+/// same directory, it goes on with the same data and identities.
 ///
 /// Examples:
 ///   annulus dev

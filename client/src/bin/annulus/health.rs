@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use annulus_client::{Client, ClusterState, ErrorCode, GetOptions, Key, KeyspaceName};
 use annulus_ring::{NodeId, NodeIndex, PartitionId, Placement, partitions_below};
+use annulus_ring_control::Cuts;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 
@@ -18,6 +19,9 @@ const MAX_GROUPS: usize = 64;
 
 /// Number of concurrent reads.
 const READS_AT_ONCE: usize = 16;
+
+/// Most nodes whose missing connections a summary names.
+const CUTS_NAMED: usize = 3;
 
 /// Health state of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -58,6 +62,8 @@ pub(crate) struct NodeHealth<'a> {
     pub(crate) serves: bool,
     /// Partitions whose copies on this node do not answer reads: they are damaged, or still being filled.
     pub(crate) unsound: BTreeSet<PartitionId>,
+    /// Nodes that it is not connected to.
+    pub(crate) disconnected: BTreeSet<NodeId>,
     /// What it does with writes while it serves.
     pub(crate) writes: Writes,
     /// Whether the node has no problem.
@@ -77,11 +83,23 @@ impl Health {
         let below = unserved(placement, nodes, quorum).len();
         let refusing = unwritable(placement, nodes, quorum).len();
         let all = placement.partitions().get();
+        let serving = nodes.iter().filter(|node| node.serves);
+        let cuts = Cuts::among(
+            placement,
+            serving.clone().map(|it| (it.id, &it.disconnected)),
+        );
+        let unreached = cuts.below_quorum(&serving.map(|node| node.id).collect(), quorum);
+        let cuts: Vec<_> = cuts.in_words().into_iter().take(CUTS_NAMED).collect();
+        let cuts = cuts.join(", ");
         let (state, summary) = if below > 0 {
             let summary = format!(
                 "{below} of {all} partitions can't be read or written: fewer than {quorum} of their {owners} \
                  copies answer; see {unwell}"
             );
+            (State::Unavailable, summary)
+        } else if unreached > 0 {
+            let summary =
+                format!("{unreached} of {all} partitions can't be read or written: {cuts}");
             (State::Unavailable, summary)
         } else if refusing > 0 {
             let summary = format!(
@@ -89,6 +107,9 @@ impl Health {
                  are full, or no owner trusts its clock; see {unwell}"
             );
             (State::Unavailable, summary)
+        } else if !cuts.is_empty() {
+            let summary = format!("requests may fail at some nodes: {cuts}");
+            (State::Degraded, summary)
         } else if !away.is_empty() {
             let summary = format!("all keys can be read and written, without {away}");
             (State::Degraded, summary)
@@ -267,6 +288,7 @@ mod tests {
         let nodes = ring.nodes().iter().enumerate();
         let nodes = nodes.map(|(at, node)| NodeHealth {
             unsound: BTreeSet::new(),
+            disconnected: away.iter().map(|at| ring.nodes()[*at].id).collect(),
             writes: Writes::Stamps,
             id: node.id,
             name: &node.name,
@@ -286,6 +308,20 @@ mod tests {
         let health = Health::of(&ring, &nodes);
         assert_eq!(health.state, State::Unavailable);
         assert!(health.summary.starts_with("2 of 256"), "{health:?}");
+    }
+
+    #[test]
+    fn nodes_that_run_have_to_reach_each_other() {
+        let ring = founded(3);
+        let mut nodes = standings(&ring, &[], &[]);
+        nodes[2].disconnected = [nodes[0].id].into();
+        let expected = "degraded: requests may fail at some nodes: node-3 does not reach node-1";
+        assert_eq!(Health::of(&ring, &nodes).line(), expected);
+        for node in &mut nodes {
+            let all = ring.nodes().iter().map(|other| other.id);
+            node.disconnected = all.filter(|id| *id != node.id).collect();
+        }
+        assert_eq!(Health::of(&ring, &nodes).exit(), Exit::NoQuorum);
     }
 
     #[test]

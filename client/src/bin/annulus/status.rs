@@ -266,7 +266,10 @@ async fn standing<'a>(
         Some(status) if status.vnodes_unsound > 0 => admin::unsound(&node.addresses.admin).await,
         _ => BTreeSet::new(),
     };
+    let peers = status.iter().flat_map(|status| &status.peers);
+    let missed = peers.filter(|peer| !peer.connected);
     NodeHealth {
+        disconnected: missed.filter_map(|it| it.node_id.parse().ok()).collect(),
         id: node.id,
         name: &node.name,
         serves: status.is_some_and(|status| status.phase() == NodePhase::Serving),

@@ -141,3 +141,25 @@ async fn after_an_absence_it_gives_up_no_read_that_it_needs() {
     back.coordinator.update_for_peer(delete).await.unwrap_err();
     assert!(cluster.stuck() <= 2, "each owner is asked once");
 }
+
+#[tokio::test]
+async fn beyond_a_cut_it_pops_no_element_that_another_owner_has_popped() {
+    let cluster = Cluster::start(3).await;
+    let (owners, _) = cluster.owners(&Ask::key("k").typed());
+    let [first, other] = [0, 1].map(|at| &cluster.nodes[owners[at]]);
+    let long_ago = SystemClock.now() - Duration::from_secs(20);
+    first
+        .view
+        .set_unreached([other.placement.node()].into_iter(), long_ago);
+    let (end, values) = (End::Right, vec!["c".into(), "b".into(), "a".into()]);
+    update(first, "all", step(Change::Push { end, values })).await;
+    let pop = async |node| update(node, "quorum", step(Change::Pop { end, most: 1 })).await;
+    pop(first).await;
+    cluster.fail(owners[0], Fault::Down);
+    pop(other).await;
+    cluster.heal();
+    assert_eq!(
+        pop(first).await.members[0].value,
+        Some(Scalar::Text("c".into()))
+    );
+}

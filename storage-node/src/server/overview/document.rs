@@ -80,6 +80,9 @@ pub(super) struct SeenNode {
     /// When the node came to be in this state, in milliseconds since 1970; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) since_ms: Option<u64>,
+    /// Whether it runs, but is not reached by this node.
+    #[serde(skip)]
+    pub(super) is_unreached: bool,
     /// Names of up to four nodes that suspect it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     accusers: Vec<String>,
@@ -134,6 +137,9 @@ pub(super) struct Own {
     /// Which other sites don't get this node's writes. It is only shown as a problem.
     #[serde(skip)]
     pub(super) sites_behind: Option<String>,
+    /// Nodes that this one does not reach though they run. They are only shown as a problem.
+    #[serde(skip)]
+    pub(super) unreached: Vec<NodeId>,
     /// Hints that the node keeps for unreachable nodes, by name.
     pub(super) hints: BTreeMap<String, Kept>,
 }
@@ -256,6 +262,7 @@ impl Seen<'_> {
             vnodes_planned: self.planned.get(&node.id).copied(),
             liveness: liveness.as_str(),
             since_ms: self.chronicle.since_ms(node.id),
+            is_unreached: self.own.unreached.contains(&node.id),
             accusers: accusers
                 .unwrap_or_default()
                 .iter()

@@ -244,6 +244,7 @@ impl Overview {
             certificate_expired: self.0.status.certificate_expired(),
             joining: self.0.status.joining(),
             sites_behind: self.0.status.sites_behind(),
+            unreached: sources.membership.view().cut_off_from(sources.clock.now()),
             hints: placement.map_or_else(BTreeMap::new, |placement| self.hints(placement)),
         }
     }

@@ -113,6 +113,7 @@ pub(super) fn verdict(refusing: Option<u32>, problems: &[Problem]) -> Verdict {
 pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
     let all = [
         situation.absent(),
+        situation.unreached(),
         situation.suspect(),
         situation.disks(DiskState::Full, "AnnulusDiskFull", "disk is full"),
         situation.disks(
@@ -180,8 +181,25 @@ impl Situation<'_> {
         ))
     }
 
+    /// Returns the problem that this node does not reach others though they run, if there are any.
+    fn unreached(&self) -> Option<Problem> {
+        let is_down = |node: &SeenNode| node.liveness == Liveness::Down.as_str();
+        let those = self.that(|node| node.is_unreached && !is_down(node));
+        if those.is_empty() {
+            return None;
+        }
+        let title = format!("{} does not reach {}", self.asked, names(&those));
+        let facts = "They run, but connections to them fail: this node's log says why. ";
+        let mut problem = self.problem("AnnulusNodeCutOff", title, facts, &[]);
+        if those.len() + self.that(is_down).len() + 1 == self.nodes.len() {
+            problem.severity = Severity::Critical; // it reaches nobody
+        }
+        Some(problem)
+    }
+
     fn suspect(&self) -> Option<Problem> {
-        let suspects = self.that(|node| node.liveness == Liveness::Suspect.as_str());
+        let suspects =
+            self.that(|node| node.liveness == Liveness::Suspect.as_str() && !node.is_unreached);
         let does = match suspects.len() {
             0 => return None,
             1 => "does",

@@ -24,6 +24,7 @@ struct Told {
     disks: [DiskState; 4],
     cluster_name: &'static str,
     clock_problem: Option<String>,
+    unreached: Vec<NodeId>,
 }
 
 impl Default for Told {
@@ -35,6 +36,7 @@ impl Default for Told {
             disks: [DiskState::Ok; 4],
             cluster_name: "",
             clock_problem: None,
+            unreached: Vec::new(),
         }
     }
 }
@@ -79,6 +81,7 @@ impl Told {
             own_facts: NodeFacts::default(),
             own: Own {
                 clock_problem: self.clock_problem.clone(),
+                unreached: self.unreached.clone(),
                 ..Own::default()
             },
             down_after: Duration::from_secs(8),
@@ -271,4 +274,20 @@ fn suspects_disks_and_clocks_are_told_the_worst_first() {
         title,
         "node-2, node-3, node-4 and 1 more: disk is filling up"
     );
+}
+
+#[test]
+fn nodes_that_run_and_are_not_reached_are_a_problem() {
+    for (last, severity) in [(2, "warning"), (5, "critical")] {
+        let unreached = (2..=last).map(node).collect();
+        let document = Told {
+            unreached,
+            ..Told::default()
+        }
+        .document();
+        assert_eq!(document["verdict"], "degraded");
+        assert_eq!(document["problems"][0]["severity"], severity);
+        let title = document["problems"][0]["title"].as_str().unwrap();
+        assert!(title.starts_with("node-1 does not reach node-2"), "{title}");
+    }
 }

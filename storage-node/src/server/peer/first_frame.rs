@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use futures::StreamExt as _;
 
-/// Largest first message in bytes. A greeting takes a few hundred.
+/// Largest first message in bytes. A greeting takes a few hundred, and 3,000 of padding.
 const MOST_BYTES: u32 = 4 << 10;
 
 /// Length of gRPC's message prefix: one byte that says whether the message is compressed, four for its length.

@@ -155,7 +155,11 @@ impl Peer for PeerService {
         let (frames, receiver) = mpsc::channel(MAX_WAITING_FRAMES);
         let node_id = self.responder.placement().node().to_string();
         let welcome = ReplyFrame {
-            welcome: Some(Welcome { node_id, speaks }),
+            welcome: Some(Welcome {
+                node_id,
+                speaks,
+                padding: hello.padding,
+            }),
             replies: Vec::new(),
         };
         frames

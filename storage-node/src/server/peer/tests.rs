@@ -30,7 +30,9 @@ use annulus_ring::{NodeId, Placement, PlacementDocument, RingEpoch};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::BoxStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -484,6 +486,46 @@ async fn a_link_to_a_node_that_left_the_ring_ends() {
         matches!(asked, Err(PeerCallError::NotSent { .. })),
         "{asked:?}"
     );
+}
+
+/// Copies bytes until more than `most` come at once, and then hangs, as TCP does behind a packet that never passes.
+async fn pass_small(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, most: usize) {
+    let mut packet = vec![0; 1 << 16];
+    while let Ok(bytes @ 1..) = from.read(&mut packet).await {
+        if bytes > most || to.write_all(&packet[..bytes]).await.is_err() {
+            break;
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_path_that_drops_full_packets_carries_no_stream() {
+    const ANY: usize = usize::MAX;
+    for (there, back) in [(ANY, ANY), (1400, ANY), (ANY, 1400)] {
+        let (mut document, mut listeners) = listen(3).await;
+        let path = TcpSocket::new_v4().unwrap();
+        path.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let path = path.listen(1).unwrap();
+        let before = path.local_addr().unwrap().to_string();
+        let behind = std::mem::replace(&mut document.nodes[1].addresses.peer, before);
+        tokio::spawn(async move {
+            let (mut near, _) = path.accept().await.unwrap();
+            let far = TcpSocket::new_v4().unwrap();
+            let mut far = far.connect(behind.parse().unwrap()).await.unwrap();
+            let (near, far) = (near.split(), far.split());
+            tokio::join!(
+                pass_small(near.0, far.1, there),
+                pass_small(far.0, near.1, back)
+            )
+        });
+        let callee = Server::start(&document, 1, listeners.remove(1)).await;
+        let caller = Server::start(&document, 0, listeners.remove(0)).await;
+        let is_reached = caller.transport.reach(document.nodes[1].id, soon()).await;
+        assert_eq!(is_reached, there == back, "{there} {back}");
+        caller.shutdown.cancel();
+        callee.shutdown.cancel();
+    }
 }
 
 /// Connects as the second node, and sends these frames.

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::directory::{check_identities, readdressed};
 use super::files;
 use super::layout::{Layout, NodeOrdinal, node_name, ordinal_of};
-use super::local_ring::{LocalRing, Report, Reports, Rest, Shape};
+use super::local_ring::{LocalRing, Report, Reports, Rest, Shape, is_connected};
 use super::node_calls::{fetch_placement, install, install_access, report};
 use super::process::Process;
 use super::security::Security;
@@ -269,9 +269,16 @@ impl Driver {
             }
         }));
         let reports: Reports = reports.await.into_iter().collect();
+        let is_apart = self
+            .ring
+            .as_ref()
+            .is_some_and(|ring| !is_connected(ring, &reports));
         if supervisor.is_starting() && self.started.elapsed() >= self.tell_at {
             self.tell_at += TELL_EVERY;
             tell_who_is_missing(&reports);
+            if is_apart {
+                say("not all nodes reach each other yet");
+            }
         }
         self.tell_users(&reports).await;
         match self.advance(&reports).await {
@@ -279,6 +286,9 @@ impl Driver {
                 match self.to_run() {
                     Ok(nodes) => pending.push_back(Event::Wanted { nodes }),
                     Err(error) => say(format_args!("{error:#}")),
+                }
+                if is_apart {
+                    return Event::Tick;
                 }
                 let serves = |(node, report): (&NodeOrdinal, &Option<Report>)| {
                     report

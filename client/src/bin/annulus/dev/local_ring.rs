@@ -45,6 +45,17 @@ pub(crate) struct Report {
 /// Reports of all nodes; `None` for a node that does not answer.
 pub(crate) type Reports = BTreeMap<NodeOrdinal, Option<Report>>;
 
+/// Returns whether each member that runs sees all others that do. Nodes serve before that, but refuse requests
+/// that need all copies.
+pub(crate) fn is_connected(ring: &Placement, reports: &Reports) -> bool {
+    let running = reports.values().flatten().map(|report| &report.node);
+    let members = running.filter(|node| ring.node_by_id(node.id).is_some());
+    members.clone().all(|node| {
+        let mut others = members.clone().filter(|other| other.id != node.id);
+        others.all(|other| node.sees.contains(&other.id))
+    })
+}
+
 /// State of the ring at one check, with the state that is wanted.
 #[derive(Debug)]
 pub(crate) struct LocalRing<'a> {
@@ -236,6 +247,18 @@ mod tests {
             }
         }
         panic!("never reached");
+    }
+
+    #[test]
+    fn a_ring_is_connected_when_its_running_members_see_each_other() {
+        let ring = founded(3);
+        let mut all = reports(Some(&ring), 4);
+        assert!(is_connected(&ring, &all), "the fourth is no member");
+        let first = all.get_mut(&0).unwrap().as_mut().unwrap();
+        first.node.sees.remove(&id(2));
+        assert!(!is_connected(&ring, &all));
+        all.insert(2, None);
+        assert!(is_connected(&ring, &all));
     }
 
     #[test]
