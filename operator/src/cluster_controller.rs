@@ -34,6 +34,7 @@ mod reach;
 mod relocating;
 mod repairs;
 mod revisions;
+mod ring_facts;
 mod rollout;
 mod rules;
 mod safe;

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_ring::{Node, NodeId, NodeIndex, PartitionId, Placement};
-use annulus_ring_control::{
-    Blocked, Finding, Moving, Phase, Step, availability, is_displaced, machine_spread, zone_spread,
-};
+use annulus_ring::{NodeId, Placement};
+use annulus_ring_control::{Blocked, Finding, Moving, Phase, Step};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -22,15 +20,13 @@ use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, problem};
-use crate::cluster_controller::reach::reach;
-use crate::cluster_controller::silence::{silent, unheard};
-use crate::cluster_controller::validate::{InvalidSpec, ValidCluster, copies};
+use crate::cluster_controller::ring_facts::ring_facts;
+use crate::cluster_controller::silence::silent;
+use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
-use crate::names::{APPROVE_ANNOTATION, DESTROYED_ANNOTATION, NO_ZONE, POOL_LABEL};
-use crate::status::{
-    Ailment, Ailments, Facts, Reason, RingFacts, explained, in_words, lasting_kind, listed,
-};
+use crate::names::{APPROVE_ANNOTATION, DESTROYED_ANNOTATION, POOL_LABEL};
+use crate::status::{Ailments, Facts, Reason, explained, in_words, lasting_kind, listed};
 
 /// Time after which a pod that does not run is reported as `Stalled`, because it no longer waits for a machine or a
 /// registry only. Many tools take `Stalled` for final.
@@ -182,139 +178,6 @@ fn is_member(ring: Option<&Placement>, name: &str, view: &NodeView) -> bool {
     };
     ring.node_by_id(report.id)
         .is_some_and(|member| member.name == name)
-}
-
-fn ring_facts(
-    ring: &Placement,
-    valid: Option<&ValidCluster>,
-    world: &ObservedCluster,
-    ready: &[String],
-    ailments: &Ailments,
-) -> RingFacts {
-    let members = ring.nodes().iter();
-    let serving: BTreeSet<NodeId> = members
-        .clone()
-        .filter(|node| ready.contains(&node.name))
-        .map(|node| node.id)
-        .collect();
-    let majority = usize::from(ring.replication_factor().get()) / 2 + 1;
-    let quorum = valid.map_or(majority, |valid| valid.quorum);
-    let pending = members
-        .filter(|node| {
-            !world
-                .nodes
-                .get(&node.name)
-                .is_some_and(|view| holds(ring, node.id, view))
-        })
-        .map(|node| node.name.clone());
-    let is_full = |name: &str| {
-        let ailments = ailments.get(name);
-        ailments.is_some_and(|all| all.contains(&Ailment::DiskFull))
-    };
-    let with_room = ring.nodes().iter().filter(|node| !is_full(&node.name));
-    let with_room = with_room.map(|node| node.id);
-    let with_room: BTreeSet<NodeId> = with_room.filter(|id| serving.contains(id)).collect();
-    let is_overdue = |name: &String| {
-        let report = world.nodes.get(name).and_then(|view| view.report.as_ref());
-        report.is_some_and(|report| report.comparisons_overdue > 0)
-    };
-    RingFacts {
-        overdue: ready
-            .iter()
-            .filter(|name| is_overdue(name))
-            .cloned()
-            .collect(),
-        unheard: unheard(ring, world),
-        epoch: ring.epoch(),
-        availability: availability(ring, &serving, quorum),
-        refusing: availability(ring, &with_room, write_copies(ring, valid)).below_quorum,
-        doubtful: doubtful(ring, world, &serving, quorum),
-        reach: reach(ring, world, &serving, quorum),
-        spread: zone_spread(ring),
-        machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
-        zones_away: zones_away(ring, world, &serving),
-        pending: pending.collect(),
-    }
-}
-
-/// Returns the zones in which no member serves or answers, each with the number of its members. Returns none if no
-/// member serves at all, because the zones are then not the cause.
-fn zones_away(
-    ring: &Placement,
-    world: &ObservedCluster,
-    serving: &BTreeSet<NodeId>,
-) -> BTreeMap<String, usize> {
-    let mut zones: BTreeMap<String, usize> = BTreeMap::new();
-    if serving.is_empty() {
-        return zones;
-    }
-    let members = ring.nodes().iter();
-    for member in members.clone().filter(|node| !is_displaced(node)) {
-        *zones.entry(member.zone.0.clone()).or_default() += 1;
-    }
-    let answers = |node: &Node| {
-        world
-            .nodes
-            .get(&node.name)
-            .is_some_and(|view| view.report.is_some())
-    };
-    for member in members.filter(|node| serving.contains(&node.id) || answers(node)) {
-        zones.remove(&member.zone.0);
-    }
-    zones.remove(NO_ZONE);
-    zones
-}
-
-/// Counts the partitions whose quorum is not certain: without nodes that do not answer the operator, and without copies
-/// that are being mended, too few are left.
-fn doubtful(
-    ring: &Placement,
-    world: &ObservedCluster,
-    serving: &BTreeSet<NodeId>,
-    quorum: usize,
-) -> usize {
-    let (silent, none) = (silent(world), BTreeSet::new());
-    // What each member mends; `None`: none of its copies is certain.
-    let mended = |node: &Node| {
-        if !serving.contains(&node.id) || silent.contains_key(&node.name) {
-            return None;
-        }
-        let view = world.nodes.get(&node.name);
-        let Some(report) = view.and_then(|view| view.report.as_ref()) else {
-            return Some(&none);
-        };
-        // An earlier version only says how many.
-        let is_told = report.mending == 0 || !report.mends.is_empty();
-        is_told.then_some(&report.mends)
-    };
-    let mended: Vec<_> = ring.nodes().iter().map(mended).collect();
-    let is_doubtful = |partition: &PartitionId| {
-        let answers = |owner: &NodeIndex| {
-            mended[usize::from(owner.0)].is_some_and(|mended| !mended.contains(partition))
-        };
-        let mut sets = ring.write_sets(*partition).iter();
-        sets.any(|owners| owners.iter().filter(answers).count() < quorum)
-    };
-    ring.partitions().ids().filter(is_doubtful).count()
-}
-
-/// Returns how many copies a write needs by default.
-fn write_copies(ring: &Placement, valid: Option<&ValidCluster>) -> usize {
-    let factor = ring.replication_factor().get();
-    let asked = valid.and_then(|valid| copies("write", &valid.consistency.write, factor).ok());
-    asked.unwrap_or(usize::from(factor) / 2 + 1)
-}
-
-/// Whether the member holds the recorded placement: it reports so, or it did when it last answered and has served
-/// since.
-fn holds(ring: &Placement, id: NodeId, view: &NodeView) -> bool {
-    if let Some(report) = &view.report {
-        return report.id == id
-            && report.holds.is_some_and(|held| {
-                held.epoch == ring.epoch() && held.fingerprint == ring.fingerprint()
-            });
-    }
-    view.serves() && view.last_held() == Some(ring.epoch())
 }
 
 /// Returns the problem of each node that has one: why Kubernetes does not run its pod, what the node reports, or why it

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use annulus_cluster::access::Login;
 use annulus_cluster::net::Connection;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Door;
-use super::arguments::Arguments;
-use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal, Request, weight};
+use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal};
 use super::failure::{Answered, Failure};
+use super::next::Next;
 use super::reply::Reply;
 use super::running::{Answer, Done, Get, Gets, carry_out, read_together};
 use super::session::Session;
-use super::table::{self, Command, Run};
+use super::table::Run;
 use super::transactions;
 use super::turns::Turns;
 use super::waits::{Wait, Waits};
@@ -190,14 +190,6 @@ async fn take_leave(
     let _ = timeout(FAREWELL, leaving).await;
 }
 
-/// A parsed command that may have to wait for others.
-struct Next {
-    command: &'static Command,
-    words: Arguments,
-    keys: Vec<Bytes>,
-    bytes: usize,
-}
-
 /// A connection's state.
 struct Talk {
     session: Session,
@@ -326,48 +318,7 @@ impl Talk {
             return Ok(None);
         };
         self.has_moved = true;
-        let words = match request {
-            Request::Command(words) => Arguments::new(words),
-            Request::Refused(Refusal::TooLarge) => {
-                let message = format!("a command has more than {MAX_COMMAND_BYTES} bytes");
-                return Err(Failure::new(&message));
-            }
-            Request::Refused(Refusal::NoRoom) => {
-                let message = "TRYAGAIN too many bytes of requests are being worked on";
-                return Err(Failure::known(message));
-            }
-            Request::Refused(Refusal::NoLogin) => {
-                let message = "NOAUTH log in first: until then, only small commands are read";
-                return Err(Failure::known(message));
-            }
-        };
-        if words.is(0, "POST") || words.is(0, "HOST:") {
-            // A web page may make a browser send commands in the body of an HTTP request.
-            self.session.is_over = true;
-            return Err(Failure::known("ERR this is no HTTP port"));
-        }
-        let command = table::find(&words[0]).ok_or_else(|| table::unknown(&words))?;
-        if !command.takes(words.len()) {
-            let failure = Failure::argument_count(command.name);
-            if command.name == "exec" && self.session.queue.is_open() {
-                self.session.queue.clear(); // as in Redis: the client takes the transaction for ended
-                return Err(failure.of_transaction());
-            }
-            return Err(failure);
-        }
-        if !command.is_for_all() && !self.session.queue.is_ended_by(command) {
-            self.session.edge.know()?;
-        }
-        self.session.check_listening(command.name)?;
-        let keys = command.keys(&words);
-        self.session.door.cluster.check(&keys)?;
-        let bytes = weight(&words);
-        Ok(Some(Next {
-            command,
-            words,
-            keys,
-            bytes,
-        }))
+        Next::checked(request, &mut self.session).map(Some)
     }
 
     /// Starts a command that may run now.

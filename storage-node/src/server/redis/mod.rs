@@ -8,6 +8,7 @@
 //! | `connection`, `waits`, `turns` | one client: concurrent commands, memory, timeouts |
 //! | `session`, `clients`, `settings`, `info` | the client's settings, and information on the server |
 //! | `cluster` | hash slots, and the nodes that clients are redirected to |
+//! | `next` | the checks that a request passes before it may run |
 //! | `call` | a running command on data |
 //! | `running` | carrying out commands; those of a pipeline that only read are answered together |
 //! | `table` | all commands: their syntax, their keys, their functions |
@@ -37,6 +38,7 @@ mod glob;
 mod info;
 mod inline;
 mod joint;
+mod next;
 mod numbers;
 mod reply;
 mod running;
