@@ -117,13 +117,14 @@ impl AccessStore {
         self.0.is_stored.store(is_repeated, Ordering::SeqCst);
         self.0.rules.store(Some(Arc::new(rules)));
         self.0.was_told.store(true, Ordering::Relaxed);
-        if let Some(path) = self.0.file.clone() {
-            let written = write(path.clone(), content).await;
-            self.0.is_stored.store(written.is_ok(), Ordering::SeqCst);
-            written.map_err(|error| AccessError::File { path, error })?;
-        }
-        self.0.is_stored.store(true, Ordering::SeqCst);
-        Ok(())
+        let written = match self.0.file.clone() {
+            Some(path) => write(path.clone(), content)
+                .await
+                .map_err(|error| AccessError::File { path, error }),
+            None => Ok(()),
+        };
+        self.0.is_stored.store(written.is_ok(), Ordering::SeqCst);
+        written
     }
 }
 

@@ -134,6 +134,10 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
     all
 }
 
+fn is_down(node: &SeenNode) -> bool {
+    node.liveness == Liveness::Down.as_str()
+}
+
 impl Situation<'_> {
     fn that(&self, wanted: impl Fn(&SeenNode) -> bool) -> Vec<(&str, &SeenNode)> {
         let nodes = self.nodes.iter().filter(|(_, node)| wanted(node));
@@ -142,7 +146,7 @@ impl Situation<'_> {
 
     /// Returns the problem that nodes are down, if there are any.
     fn absent(&self) -> Option<Problem> {
-        let down = self.that(|node| node.liveness == Liveness::Down.as_str());
+        let down = self.that(is_down);
         if down.is_empty() {
             return None;
         }
@@ -183,7 +187,6 @@ impl Situation<'_> {
 
     /// Returns the problem that this node does not reach others though they run, if there are any.
     fn unreached(&self) -> Option<Problem> {
-        let is_down = |node: &SeenNode| node.liveness == Liveness::Down.as_str();
         let those = self.that(|node| node.is_unreached && !is_down(node));
         if those.is_empty() {
             return None;
@@ -212,7 +215,6 @@ impl Situation<'_> {
     /// Returns the problem that nodes have their disks in this state, if there are any. `what` describes the state in
     /// words.
     fn disks(&self, state: DiskState, id: &str, what: &str) -> Option<Problem> {
-        let is_down = |node: &SeenNode| node.liveness == Liveness::Down.as_str();
         let those = self.that(|node| node.disk() == Some(state.as_str()) && !is_down(node));
         if those.is_empty() {
             return None;
