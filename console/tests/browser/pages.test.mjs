@@ -133,6 +133,8 @@ test('all pages know a killed node as a suspect within 5 s, and as down within 1
 test('all pages work while most keys lack their quorum', WITHIN, async () => {
   for (const node of [2, 4]) ring.kill(node);
   for (const node of [2, 4]) await allSee(node, '[data-liveness=down]', 20);
+  // The verdict comes with the first of the two, and this page may hear of the second later than the others.
+  for (const node of [2, 4]) await page.see(`[data-node=node-${node}][data-liveness=down]`);
   await page.see('[data-verdict=unavailable]');
   const [whole, missing, lost] = await page.evaluate(COUNTS), share = lost / (whole + missing + lost);
   // Of three copies on five nodes, three of which are down, two or more are down in 7 of 10 cases.
