@@ -80,6 +80,10 @@ impl Comparer {
             parts.settings.compare_bytes_per_second,
             parts.node.clock.now(),
         );
+        // What was yet to be sent before this start is forgotten. The lag shows that even while no copy serves.
+        for vnode in parts.node.replica.vnodes() {
+            site.mark(vnode.partition, now);
+        }
         let notes = parts.node.site_notes.clone();
         Self {
             changed: parts.node.replica.watch_leaves(move |it| notes.ships(it)),
@@ -100,7 +104,7 @@ impl Comparer {
     /// Compares partitions when they are due, until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            // Until then no copy counts as held, so none would be marked, and the lag would be 0.
+            // Until then no copy counts as held, so all marks would be dropped, and the lag would be 0.
             while !self.parts.node.replica.vouches() {
                 sleep(LOOK_EVERY / 10).await;
             }

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use crate::site_notes::MarkId;
 
 /// Pause before a partition is compared again of which the site refused something. It doubles with each further
-/// refusal.
-const FIRST_REST: Duration = Duration::from_secs(60);
+/// refusal. It is short, because most refusals pass: a keyspace is new, or an owner restarts.
+const FIRST_REST: Duration = Duration::from_secs(5);
 
 /// Longest pause after a refusal.
 const LONGEST_REST: Duration = Duration::from_secs(900);

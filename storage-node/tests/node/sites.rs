@@ -245,15 +245,31 @@ async fn a_deleted_key_does_not_come_back_after_a_cut_that_was_longer_than_delet
     two.until_has(0, "gone", &Value::Null).await;
 }
 
+fn name_an_absent_site(config: &mut Config) {
+    "fra".clone_into(&mut config.sites.name);
+    config.sites.listen = "127.0.0.1:0".parse().unwrap();
+    let nowhere = vec!["127.0.0.1:1".to_owned()];
+    config.sites.others.insert("ams".to_owned(), nowhere);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_alone_does_not_say_that_the_other_site_has_its_writes() {
+    let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, name_an_absent_site).await;
+    let written = ring.put_kv(0, "/kv/unsent", "v", &Value::Null).await;
+    assert_eq!(written.status, 201, "{written:?}");
+    for node in 0..3 {
+        ring.stop(node).await;
+    }
+    ring.start_again(0).await.unwrap();
+    assert!(figure(&ring, 0, "lag_seconds").await > 0.0);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_gets_old_tombstones_that_are_kept_for_other_sites() {
     let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |config| {
         hurry(config);
         config.hints.max_bytes = 0; // so that only a comparison brings them
-        "fra".clone_into(&mut config.sites.name);
-        config.sites.listen = "127.0.0.1:0".parse().unwrap();
-        let nowhere = vec!["127.0.0.1:1".to_owned()];
-        config.sites.others.insert("ams".to_owned(), nowhere);
+        name_an_absent_site(config);
     })
     .await;
     ring.stop(2).await;
@@ -297,6 +313,29 @@ async fn a_keyspace_that_the_other_site_lacks_holds_up_no_other_and_follows_once
     assert_eq!(deleted.status, 204, "{deleted:?}");
     make(1).await;
     until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_comparison_that_meets_a_keyspace_before_the_site_was_asked_for_it_is_repeated_soon() {
+    let two = Two::start(1, |_, config| {
+        config.sites.keyspaces.insert("orders".to_owned());
+        config.sites.notes_bytes = 1 << 16;
+    });
+    let two = two.await;
+    let here = &two.clusters[0];
+    two.cut(true);
+    for_keys(here, 400, ("PUT", r#"{"value": 1}"#)).await;
+    two.cut(false);
+    two.until_even().await; // by a comparison, so the site has just been asked
+    let made = here.send(0, "PUT", ORDERS, r#"{"conflict": "lww"}"#).await;
+    assert_eq!(made.status, 201, "{made:?}");
+    // More keys than can be noted, so that their partitions are compared at once.
+    for key in 0..400 {
+        let path = format!("{ORDER}-{key}");
+        let written = here.send(0, "PUT", &path, r#"{"value": 1}"#).await;
+        assert_eq!(written.status, 200, "{written:?}");
+    }
+    two.until_even().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
