@@ -187,7 +187,7 @@ impl Agreement {
         let (mut heard, mut has_tried) = (BTreeSet::new(), false);
         loop {
             let placement = self.0.parts.placement.require()?;
-            let ring = Ring::of(&placement);
+            let ring = Ring::of(&placement, self.0.settings.levels);
             let base = self.document().ok_or_else(unknown)?;
             if tried.is_done(&base, change) {
                 return Ok(());
@@ -256,7 +256,7 @@ impl Agreement {
             return Ok(()); // a change is under way here, and ends it
         };
         let placement = self.0.parts.placement.require()?;
-        let members = Ring::of(&placement).members;
+        let members = Ring::of(&placement, self.0.settings.levels).members;
         let base = self.document().ok_or_else(unknown)?;
         let (next, deadline) = (base.unchanged(), self.deadline(None));
         let round = begun.round + 1;

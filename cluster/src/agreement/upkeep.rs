@@ -137,7 +137,7 @@ impl Agreement {
         let have_none = self.share_with_all(others, until).await.len();
         let begins = placement.epoch() == RingEpoch::FIRST;
         if self.document().is_none() && (begins || 2 * have_none > nodes) {
-            let voters = Ring::of(placement).staying;
+            let voters = Ring::of(placement, self.settings().levels).staying;
             let first = Document::first(voters, self.settings().configured.iter().cloned());
             if let Err(error) = self.learn(first).await {
                 tracing::error!(%error, "the ring's first keyspaces could not be written");
@@ -160,7 +160,9 @@ impl Agreement {
         let own = parts.placement.node();
         let is_there = |node: &NodeId| *node == own || !parts.membership.is_down(*node);
         let first = placement.nodes().iter().map(|node| node.id).find(is_there);
-        if document.voters == Ring::of(placement).staying || first != Some(own) {
+        if document.voters == Ring::of(placement, self.settings().levels).staying
+            || first != Some(own)
+        {
             return;
         }
         if let Err(error) = self.change(&Change::Voters, self.deadline(None)).await {

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_replica::keyspace::KeyspaceRules;
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
+use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_ring::NodeId;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -74,6 +74,7 @@ impl World {
             members: self.members.clone(),
             staying: self.members.clone(),
             copies: 3,
+            levels: Levels::QUORUM,
         };
         let wanted = base.after(&change, &ring).unwrap().unwrap();
         let ballot = Ballot {
@@ -172,6 +173,7 @@ fn a_vote_is_for_the_larger_ballot_and_tells_what_was_accepted() {
         members: [node(1)].into(),
         staying: [node(1)].into(),
         copies: 1,
+        levels: Levels::QUORUM,
     };
     let base = Document::first(ring.staying.clone(), []);
     let change = Change::Create {

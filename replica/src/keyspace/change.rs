@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use annulus_proto::model::{Consistency, ErrorCode, FieldRefused, KeyspaceName, RequestError};
 use annulus_ring::{NodeId, NodeState, Placement};
+use serde_json::Value;
 
 use super::document::{Document, Entry, MAX_DOCUMENT_BYTES, MAX_KEYSPACES};
 use super::{KeyspaceRules, Levels};
@@ -56,11 +57,13 @@ pub struct Ring {
     pub staying: BTreeSet<NodeId>,
     /// Number of replicas of each key.
     pub copies: usize,
+    /// The cluster's default consistency levels.
+    pub levels: Levels,
 }
 
 impl Ring {
-    /// Reads these data from a placement.
-    pub fn of(placement: &Placement) -> Self {
+    /// Reads the nodes and the number of replicas from a placement.
+    pub fn of(placement: &Placement, levels: Levels) -> Self {
         let nodes = placement.nodes().iter();
         let members: BTreeSet<_> = nodes.clone().map(|node| node.id).collect();
         let staying = nodes.filter(|node| node.state == NodeState::Active);
@@ -73,6 +76,7 @@ impl Ring {
             },
             members,
             copies: placement.replication_factor().get().into(),
+            levels,
         }
     }
 }
@@ -90,7 +94,7 @@ impl Document {
                 manager,
             } => {
                 check(rules, manager, ring)?;
-                next.create(name, rules, manager)?
+                next.create(name, rules, manager, ring.levels)?
             }
             Change::Set {
                 name,
@@ -132,14 +136,21 @@ impl Document {
         name: &KeyspaceName,
         rules: &KeyspaceRules,
         manager: &str,
+        levels: Levels,
     ) -> Result<bool, RequestError> {
-        let keyspace = rules.keyspace(name.clone(), Levels::QUORUM)?;
+        let keyspace = rules.keyspace(name.clone(), levels)?;
         if let Some(held) = self.keyspaces.get(name.given()) {
-            if held.managed_by == manager && has_rules(name, held, rules) {
+            check_manager(name, held, manager)?;
+            let mut others = other_rules(name, held, rules, levels)?;
+            if held.managed_by != manager {
+                others.push("it has no manager".to_owned());
+            }
+            if others.is_empty() {
                 return Ok(false);
             }
+            let others = others.join("; ");
             let message = format!(
-                "keyspace {name} is there already, with other rules; change it, or take another name"
+                "keyspace {name} is there already, with other rules ({others}); change it, or take another name"
             );
             return Err(RequestError::rejected(ErrorCode::Conflict, message));
         }
@@ -224,21 +235,41 @@ impl Document {
     }
 }
 
-/// Returns whether an existing keyspace has exactly these rules, with defaults where they say nothing. A client that
-/// took another keyspace for its own could lose data, if that one keeps less than the client expects.
-fn has_rules(name: &KeyspaceName, held: &Entry, wanted: &KeyspaceRules) -> bool {
-    let Ok(held) = KeyspaceRules::from_json(&held.rules) else {
-        return false;
+/// Describes each rule in which an existing keyspace differs from the wanted one, with defaults where they say nothing.
+/// A client that took another keyspace for its own could lose data, if that one keeps less than the client expects.
+fn other_rules(
+    name: &KeyspaceName,
+    held: &Entry,
+    wanted: &KeyspaceRules,
+    levels: Levels,
+) -> Result<Vec<String>, FieldRefused> {
+    let other_default = |level| match level {
+        Consistency::One => Consistency::All,
+        _ => Consistency::One,
     };
-    // The defaults for consistency levels come from the cluster and are not known here. Rules that are equal under
-    // two different defaults set the same levels explicitly, or both leave them out.
-    let one = Levels {
-        read: Consistency::One,
-        write: Consistency::One,
+    let changed = Levels {
+        read: other_default(levels.read),
+        write: other_default(levels.write),
     };
-    let is_same =
-        |levels| held.keyspace(name.clone(), levels) == wanted.keyspace(name.clone(), levels);
-    is_same(Levels::QUORUM) && is_same(one)
+    let under = |levels| held.keyspace(name.clone(), levels);
+    let (Ok(now), Ok(later)) = (under(levels), under(changed)) else {
+        return Ok(vec!["a later version wrote them".to_owned()]);
+    };
+    let given = wanted.to_json();
+    let wanted = wanted.keyspace(name.clone(), levels)?;
+    let [now, later, wanted] = [now, later, wanted].map(|it| KeyspaceRules::of(&it).to_json());
+    let rules: BTreeSet<_> = now.keys().chain(wanted.keys()).collect();
+    let text = |value: Option<&Value>| value.map_or("unset".to_owned(), Value::to_string);
+    let others = rules.into_iter().filter_map(|rule| {
+        let (is, should) = (text(now.get(rule)), text(wanted.get(rule)));
+        if is != should {
+            return Some(format!("{rule} is {is}, not {should}"));
+        }
+        // Who names a level relies on it, also after the cluster's default has changed.
+        let may_change = given.contains_key(rule) && later.get(rule) != now.get(rule);
+        may_change.then(|| format!("{rule} follows the cluster's default"))
+    });
+    Ok(others.collect())
 }
 
 /// Checks the rules that depend on the ring, and the manager's name.
@@ -358,6 +389,39 @@ mod tests {
         };
         let same = create("sessions", spelled_out, "");
         assert_eq!(held.after(&same, &ring(3)), Ok(None));
+    }
+
+    #[test]
+    fn a_restored_keyspace_is_the_one_that_its_application_creates() {
+        let original = ttl(60).keyspace(name("carts"), Levels::QUORUM).unwrap();
+        let restored = create("carts", KeyspaceRules::of(&original), "");
+        let mut ring = ring(3);
+        let held = first(&[]).after(&restored, &ring).unwrap().unwrap();
+        let again = create("carts", ttl(60), "");
+        assert_eq!(held.after(&again, &ring), Ok(None));
+        ring.levels.write = Consistency::All;
+        let refused = held.after(&again, &ring).unwrap_err().message;
+        assert!(
+            refused.contains(r#"(write is "quorum", not "all")"#),
+            "{refused}"
+        );
+    }
+
+    #[test]
+    fn a_refused_creation_says_what_differs() {
+        let why = |(made, wanted): (Change, Change)| {
+            let held = first(&[]).after(&made, &ring(3)).unwrap().unwrap();
+            held.after(&wanted, &ring(3)).unwrap_err().message
+        };
+        let by = |seconds, manager| create("a", ttl(seconds), manager);
+        for (changes, expected) in [
+            ((by(1, ""), by(2, "")), "(default_ttl is 1, not 2)"),
+            ((by(1, "operator"), by(1, "")), "managed by operator"),
+            ((by(1, ""), by(1, "operator")), "(it has no manager)"),
+        ] {
+            let message = why(changes);
+            assert!(message.contains(expected), "{message}");
+        }
     }
 
     #[test]

@@ -6,9 +6,9 @@ use annulus_proto::model::KeyspaceName;
 use annulus_ring::NodeId;
 use uuid::Uuid;
 
-use super::KeyspaceRules;
 use super::change::Ring;
 use super::document::Document;
+use super::{KeyspaceRules, Levels};
 
 /// Returns the first document of a ring of three nodes, with `kv`, `data`, `types` and the given keyspaces.
 pub fn first(more: &[&str]) -> Document {
@@ -30,5 +30,6 @@ pub fn ring(nodes: u128) -> Ring {
         staying: members.clone(),
         copies: members.len().min(3),
         members,
+        levels: Levels::QUORUM,
     }
 }
