@@ -41,6 +41,16 @@ impl Consistency {
         matches!(self, Self::Quorum | Self::LocalQuorum | Self::EachQuorum)
     }
 
+    /// Returns the usual name of a level that has two: `quorum` for `local_quorum`, and `one` for `1`.
+    #[must_use]
+    pub fn canonical(self) -> Self {
+        match self {
+            Self::LocalQuorum => Self::Quorum,
+            Self::Count(NonZeroU8::MIN) => Self::One,
+            other => other,
+        }
+    }
+
     /// Returns the level without what it asks of other sites.
     #[must_use]
     pub fn at_one_site(self) -> Self {

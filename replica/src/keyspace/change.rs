@@ -243,7 +243,7 @@ fn other_rules(
     wanted: &KeyspaceRules,
     levels: Levels,
 ) -> Result<Vec<String>, FieldRefused> {
-    let other_default = |level| match level {
+    let other_default = |level: Consistency| match level.canonical() {
         Consistency::One => Consistency::All,
         _ => Consistency::One,
     };
@@ -257,7 +257,10 @@ fn other_rules(
     };
     let given = wanted.to_json();
     let wanted = wanted.keyspace(name.clone(), levels)?;
-    let [now, later, wanted] = [now, later, wanted].map(|it| KeyspaceRules::of(&it).to_json());
+    let [now, later, wanted] = [now, later, wanted].map(|mut it| {
+        (it.read, it.write) = (it.read.canonical(), it.write.canonical());
+        KeyspaceRules::of(&it).to_json()
+    });
     let rules: BTreeSet<_> = now.keys().chain(wanted.keys()).collect();
     let text = |value: Option<&Value>| value.map_or("unset".to_owned(), Value::to_string);
     let others = rules.into_iter().filter_map(|rule| {
@@ -405,6 +408,21 @@ mod tests {
             refused.contains(r#"(write is "quorum", not "all")"#),
             "{refused}"
         );
+    }
+
+    #[test]
+    fn two_names_of_a_level_are_the_same_rule() {
+        let with = |read: &str, write: &str| {
+            let rules = KeyspaceRules {
+                read: Some(read.parse().unwrap()),
+                write: Some(write.parse().unwrap()),
+                ..KeyspaceRules::default()
+            };
+            create("a", rules, "")
+        };
+        let held = first(&[]).after(&with("1", "quorum"), &ring(3));
+        let again = with("one", "local_quorum");
+        assert_eq!(held.unwrap().unwrap().after(&again, &ring(3)), Ok(None));
     }
 
     #[test]
