@@ -1,6 +1,6 @@
 //! Counts the partitions that lack copies while some nodes are down. No I/O.
 
-use annulus_ring::{NodeIndex, Placement};
+use annulus_ring::{NodeIndex, PartitionId, Placement};
 use serde::Serialize;
 
 /// Number of partitions by the state of their owners. The first three add up to all partitions.
@@ -31,15 +31,21 @@ pub(super) struct Left {
     pub(super) at_the_limit: bool,
 }
 
-/// Returns the state of all partitions without the nodes that are down. During a move, every set of owners that writes
+/// Returns the state of all partitions without the copies that are away. During a move, every set of owners that writes
 /// need must have its quorum.
-pub(super) fn left(placement: &Placement, is_down: impl Fn(NodeIndex) -> bool) -> Left {
+pub(super) fn left(
+    placement: &Placement,
+    is_away: impl Fn(NodeIndex, PartitionId) -> bool,
+) -> Left {
     let mut left = Left::default();
     let by_state = &mut left.by_state;
     for partition in placement.partitions().ids() {
         let (mut is_whole, mut is_served) = (true, true);
         for owners in placement.write_sets(partition).iter() {
-            let there = owners.iter().filter(|owner| !is_down(*owner)).count();
+            let there = owners
+                .iter()
+                .filter(|owner| !is_away(*owner, partition))
+                .count();
             let quorum = owners.len() / 2 + 1;
             is_whole &= there == owners.len();
             is_served &= there >= quorum;
@@ -59,7 +65,7 @@ pub(super) fn left(placement: &Placement, is_down: impl Fn(NodeIndex) -> bool) -
 #[cfg(test)]
 mod tests {
     use annulus_cluster::placement::examples::{document_of, placement_of};
-    use annulus_ring::{Move, MoveId, PartitionId, RingEpoch, Stage};
+    use annulus_ring::{Move, MoveId, RingEpoch, Stage};
 
     use super::*;
 
@@ -67,7 +73,7 @@ mod tests {
     fn partitions_are_counted_by_what_is_left_of_their_owners() {
         // Eight partitions; three of the five nodes own each.
         let ring = placement_of(5, 1);
-        let without = |down: &[u16]| left(&ring, |node| down.contains(&node.0));
+        let without = |down: &[u16]| left(&ring, |node, _| down.contains(&node.0));
         let counts = |left: Left| {
             let of = left.by_state;
             (of.whole, of.missing, of.lost, of.moving)
@@ -96,11 +102,11 @@ mod tests {
             lost: false,
         });
         let ring = Placement::try_from(document).unwrap();
-        let of_all = left(&ring, |_| false).by_state;
+        let of_all = left(&ring, |_, _| false).by_state;
         assert_eq!((of_all.whole, of_all.moving), (8, 1));
-        let of_first = |down: [u16; 2]| left(&ring, |node| down.contains(&node.0)).by_state.lost;
+        let of_first = |down: [u16; 2]| left(&ring, |node, _| down.contains(&node.0)).by_state.lost;
         let settled = placement_of(5, 1);
-        let before = left(&settled, |node| [1, 3].contains(&node.0))
+        let before = left(&settled, |node, _| [1, 3].contains(&node.0))
             .by_state
             .lost;
         assert_eq!(of_first([1, 3]), before + 1);

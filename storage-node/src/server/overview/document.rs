@@ -3,12 +3,12 @@
 
 mod message;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_cluster::membership::{DiskState, Liveness, NodeFacts, Sighting};
 use annulus_replica::clock::milliseconds;
-use annulus_ring::{Node, NodeId, NodeState, Placement};
+use annulus_ring::{Node, NodeId, NodeState, PartitionId, Placement};
 use serde::Serialize;
 
 use super::chronicle::{Chronicle, Entry};
@@ -119,6 +119,9 @@ pub(super) struct Own {
     pub(super) disk_total_bytes: Option<u64>,
     /// Number of copies that are damaged or incomplete.
     pub(super) unsound_vnodes: usize,
+    /// Partitions whose copy here answers nothing until it is filled. They only count in the verdict.
+    #[serde(skip)]
+    pub(super) incomplete: BTreeSet<PartitionId>,
     /// Time since which every copy has been compared with each of its other owners, in milliseconds since 1970, rounded
     /// to minutes. The copy with the oldest comparison counts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -201,8 +204,8 @@ impl Document {
 }
 
 impl Seen<'_> {
-    /// Returns the state of all partitions without the nodes that are down. Those whose disks are in the state
-    /// `left_out` do not count either.
+    /// Returns the state of all partitions without the nodes that are down. With `left_out`, nodes whose disks are in
+    /// that state do not count either, nor do this node's incomplete copies.
     fn left(&self, placement: &Placement, left_out: Option<DiskState>) -> Left {
         let is_down = |node| {
             let sighting = self.sighting(node);
@@ -214,7 +217,11 @@ impl Seen<'_> {
         let is_away: Vec<bool> = nodes
             .map(|node| is_down(node) || is_left_out(node))
             .collect();
-        copies::left(placement, |owner| is_away[usize::from(owner.0)])
+        copies::left(placement, |owner, partition| {
+            let owner = usize::from(owner.0);
+            let is_own = left_out.is_some() && placement.nodes()[owner].id == self.asked_id;
+            is_away[owner] || is_own && self.own.incomplete.contains(&partition)
+        })
     }
 
     fn sighting(&self, node: NodeId) -> Option<&Sighting> {

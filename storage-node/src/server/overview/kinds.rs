@@ -14,7 +14,7 @@ pub(super) struct Kind {
     /// Consequences of the problem.
     means: &'static str,
     /// Advice on what to do.
-    to_do: &'static str,
+    pub(super) to_do: &'static str,
 }
 
 impl Kind {

@@ -228,6 +228,8 @@ impl Overview {
             .clock
             .wall_ms()
             .saturating_sub(milliseconds(lag.longest));
+        let unsound = sources.replica.unsound();
+        let incomplete = unsound.iter().filter(|it| it.rebuilding.is_some());
         Own {
             phase: sources.phase.borrow().as_str(),
             started_ms: self.0.started_ms,
@@ -235,7 +237,8 @@ impl Overview {
             data_bytes: sources.replica.estimates().bytes,
             disk_free_bytes: disk.map(|disk| whole_mebibytes(disk.free_bytes)),
             disk_total_bytes: disk.map(|disk| disk.total_bytes),
-            unsound_vnodes: sources.replica.unsound().len(),
+            unsound_vnodes: unsound.len(),
+            incomplete: incomplete.map(|it| it.partition).collect(),
             // Without other owners there is nothing to compare.
             compared_ms: (lag.pairs > 0)
                 .then_some(compared_ms / COMPARED_STEP_MS * COMPARED_STEP_MS),

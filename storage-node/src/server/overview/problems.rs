@@ -85,7 +85,8 @@ pub(super) struct Situation<'a> {
     pub(super) cluster_name: &'a str,
     pub(super) nodes: &'a BTreeMap<String, SeenNode>,
     pub(super) left: Left,
-    /// Number of partitions that take no values, because too many of their owners are down or have full disks.
+    /// Number of partitions that take no values, because too many of their owners are down, have full disks, or are
+    /// known to be incomplete.
     pub(super) refusing: u32,
     /// Number of partitions that may not answer reads: a quorum of their owners is up, but not without those that mend
     /// copies. Nodes don't tell each other which copies these are.
@@ -167,6 +168,16 @@ impl Situation<'_> {
             let lost = counts.lost;
             let title = format!("{lost} of {all} partitions can't be served: {names} {is} down");
             return Some(self.problem("AnnulusUnavailable", title, "", &down));
+        }
+        if self.doubtful > 0 {
+            let doubtful = self.doubtful;
+            let title = format!("{names} {is} down");
+            let problem = self.problem("AnnulusDegraded", title, "", &down);
+            let text = format!(
+                "Further copies are being mended, so up to {doubtful} of {all} partitions may lack their quorum. {}",
+                Kind::named(problem.id).to_do
+            );
+            return Some(Problem { text, ..problem });
         }
         let quorum = if self.left.at_the_limit {
             "all have their quorum, some with no copy to spare"

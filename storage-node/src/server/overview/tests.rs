@@ -1,11 +1,11 @@
 //! Tests of the texts in the document, for what the node knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_cluster::membership::{DiskState, Liveness, NodeFacts, Sighting};
 use annulus_cluster::placement::examples::placement_of;
-use annulus_ring::{NodeId, Placement};
+use annulus_ring::{NodeId, PartitionId, Placement};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -25,6 +25,7 @@ struct Told {
     cluster_name: &'static str,
     clock_problem: Option<String>,
     unreached: Vec<NodeId>,
+    incomplete: BTreeSet<PartitionId>,
 }
 
 impl Default for Told {
@@ -37,6 +38,7 @@ impl Default for Told {
             cluster_name: "",
             clock_problem: None,
             unreached: Vec::new(),
+            incomplete: BTreeSet::new(),
         }
     }
 }
@@ -82,6 +84,7 @@ impl Told {
             own: Own {
                 clock_problem: self.clock_problem.clone(),
                 unreached: self.unreached.clone(),
+                incomplete: self.incomplete.clone(),
                 ..Own::default()
             },
             down_after: Duration::from_secs(8),
@@ -234,6 +237,21 @@ fn copies_that_several_owners_mend_may_not_answer() {
         "{text}"
     );
     assert_eq!(document["verdict"], "degraded", "nobody knows for sure");
+}
+
+#[test]
+fn no_quorum_is_claimed_where_one_owner_is_down_and_another_mends() {
+    let mut told = Told::default();
+    told.believed[0] = Liveness::Down;
+    told.disks[1] = DiskState::Damaged;
+    let problems = told.document()["problems"].to_string();
+    assert!(problems.contains("may lack their quorum"), "{problems}");
+    assert!(!problems.contains("Requests go on"), "{problems}");
+
+    told.disks[1] = DiskState::Ok;
+    told.incomplete = [PartitionId(0)].into();
+    let document = told.document();
+    assert_eq!(document["verdict"], "unavailable", "it knows its own");
 }
 
 #[test]
