@@ -148,6 +148,28 @@ async fn what_a_killed_node_had_yet_to_send_arrives() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes a minute"]
+async fn what_a_node_had_yet_to_send_when_it_lost_its_disk_arrives_before_it_is_mended() {
+    let mut group = Group::of(&[THREE; 2]).await;
+    for site in [0, 1] {
+        group.start_site(site, 2, &Value::Null, &["--respawn"]);
+    }
+    group.until_even().await;
+    group.set_cut(LINK, true);
+    fill(group.door(0).await, 0..100).await;
+    assert!(group.figure_of((0, 1), "site_pending_keys").await > 0.0);
+    // It is back before it counts as down, and waits 30 s before it is filled.
+    group.ring(0).kill_node(1);
+    std::fs::remove_dir_all(group.ring(0).dir.join("node-1/data")).unwrap();
+    group.set_cut(LINK, false);
+    let lags = async || group.figure_of((0, 1), "site_lag_seconds").await > 5.0;
+    within(seconds(15), "it does not know what is missing", lags).await;
+    let have_arrived = async || has_all(group.door(1).await, 100).await;
+    within(seconds(15), "the other owners send all", have_arrived).await;
+    group.until_even().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
 async fn a_hot_key_is_sent_once_a_round_trip() {
     let group = two().await;
     let (here, began) = (group.door(0).await, Instant::now());

@@ -316,6 +316,9 @@ impl Membership {
         });
         let spoken = spoken.min().unwrap_or(u32::MAX);
         self.0.parts.view.set_spoken(spoken);
+        let mends = |seen: &&Sighting| seen.facts.is_some_and(|it| it.disk == DiskState::Damaged);
+        let mending = sightings.iter().filter(mends).map(|seen| seen.node);
+        self.0.parts.view.set_mending(mending.collect());
         let metrics = &self.0.parts.metrics;
         metrics.local_health.set(gossip.local_health().into());
         metrics.count_peers(gossip.beliefs().map(|(_, liveness)| liveness));

@@ -52,6 +52,7 @@ struct Inner {
     spoken: AtomicU32,
     absence: Mutex<Absence>,
     unreached: Mutex<Unreached>,
+    mending: ArcSwap<Vec<NodeId>>,
 }
 
 impl Default for Inner {
@@ -62,6 +63,7 @@ impl Default for Inner {
             spoken: AtomicU32::new(u32::MAX),
             absence: Mutex::default(),
             unreached: Mutex::default(),
+            mending: ArcSwap::default(),
         }
     }
 }
@@ -86,6 +88,16 @@ impl MembershipView {
     /// Returns whether the node counts as down, so that requests to it would be a waste of time.
     pub fn is_down(&self, node: NodeId) -> bool {
         self.liveness(node) == Liveness::Down
+    }
+
+    /// Returns whether the node last reported copies that are damaged or incomplete.
+    pub(crate) fn is_mending(&self, node: NodeId) -> bool {
+        self.0.mending.load().contains(&node)
+    }
+
+    /// Sets the nodes that report copies that are damaged or incomplete.
+    pub(super) fn set_mending(&self, nodes: Vec<NodeId>) {
+        self.0.mending.store(Arc::new(nodes));
     }
 
     /// Returns whether all nodes that may be asked speak this protocol version. Nodes that have not reported theirs

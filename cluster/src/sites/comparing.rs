@@ -22,7 +22,7 @@ use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, ReplicaErro
 use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
-use super::due::{Begun, Copies, Due, turn};
+use super::due::{Begun, Copies, Due, Trouble, turn};
 use super::link::{LONGEST_READING, MOST_BYTES};
 use super::record::{record, shared_keyspace};
 use super::way::{Check, Way, WayError};
@@ -104,7 +104,7 @@ impl Comparer {
     /// Compares partitions when they are due, until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            // Until then no copy counts as held, so all marks would be dropped, and the lag would be 0.
+            // Until then no copy counts as held, so all that was compared would be forgotten.
             while !self.parts.node.replica.vouches() {
                 sleep(LOOK_EVERY / 10).await;
             }
@@ -145,9 +145,10 @@ impl Comparer {
     fn look_around(&mut self) -> Vec<PartitionId> {
         let copies = self.copies();
         let membership = &self.parts.node.membership;
-        let lost = self
-            .due
-            .newly_due(&copies, |owner| membership.is_down(owner));
+        let lost = self.due.newly_due(&copies, |owner| {
+            let down = membership.is_down(owner).then_some(Trouble::Down);
+            down.or(membership.is_mending(owner).then_some(Trouble::Mending))
+        });
         let (own, now) = (
             self.parts.node.placement.node(),
             self.parts.node.clock.now(),
@@ -159,7 +160,7 @@ impl Comparer {
                 self.site.mark(partition, now);
             }
         }
-        self.site.keep_marks(|held| copies.contains_key(&held));
+        self.mark_incomplete(&copies, now);
         self.changed.retain(|held| copies.contains_key(&held));
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();
         let (mut next, rest): (Vec<_>, Vec<_>) = copies.into_keys().partition(is_marked);
@@ -169,6 +170,19 @@ impl Comparer {
         next.extend(rest.into_iter().filter(|it| !self.due.is_known(*it, now)));
         next.retain(|partition| !self.due.rests(*partition, now));
         next
+    }
+
+    /// Marks the copies that can't be compared until they are mended, so that they count in the lag. Removes the marks
+    /// of partitions that this node does not hold.
+    fn mark_incomplete(&self, serving: &Copies, now: Instant) {
+        let replica = &self.parts.node.replica;
+        for vnode in replica.unsound() {
+            if !serving.contains_key(&vnode.partition) {
+                self.site.mark(vnode.partition, now);
+            }
+        }
+        let held: BTreeSet<_> = replica.vnodes().iter().map(|it| it.partition).collect();
+        self.site.keep_marks(|partition| held.contains(&partition));
     }
 
     /// Returns this node's serving replicas, each with the partition's other owners.

@@ -2,13 +2,13 @@
 //!
 //! | when | which | what of it |
 //! |---|---|---|
-//! | at once | marked ones: new here, of an owner that went down or left, or with more changes than could be noted | all |
+//! | at once | marked ones: new here, of an owner that went down, mends or left, or with more changes than could be noted | all |
 //! | at once | all, if the site may have lost data: it has started anew, or created a keyspace again | all |
 //! | after a pause | those of which the site refused something when all was compared | all |
 //! | once an interval, in turns | the others | what has changed |
 //! | once a week | the others | all |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use annulus_ring::{NodeId, PartitionId, Placement};
@@ -31,6 +31,14 @@ const TRUSTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The partitions that this node holds, each with its other owners.
 pub(super) type Copies = BTreeMap<PartitionId, Vec<NodeId>>;
 
+/// Why another owner may not send what it wrote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trouble {
+    Down,
+    /// Its copies are being mended. It may have lost its disk, and be back before it counted as down.
+    Mending,
+}
+
 /// A comparison that has begun. If it is interrupted, it is continued where it stopped, so that nothing at its front
 /// can keep it from ever reaching its end.
 #[derive(Debug)]
@@ -51,7 +59,7 @@ pub(super) struct Due {
     /// When the turns began, and when they were last given out.
     turns: Option<(Instant, Instant)>,
     held: Copies,
-    down: BTreeSet<NodeId>,
+    troubles: BTreeMap<NodeId, Trouble>,
     /// Partitions of which the site refused something: when their pause ends, and how long it is.
     postponed: BTreeMap<PartitionId, (Instant, Duration)>,
     interrupted: BTreeMap<PartitionId, Begun>,
@@ -71,16 +79,19 @@ pub(super) fn turn(placement: &Placement, own: NodeId, partition: PartitionId) -
 
 impl Due {
     /// Updates the replicas that this node holds, and returns the partitions to mark. Those are the ones for which
-    /// nobody knows what the site lacks: new replicas, and partitions of an owner that went down or gave up its
-    /// replica, with changes that it had yet to send.
+    /// nobody knows what the site lacks: new replicas, and partitions of an owner that has a new trouble or gave up
+    /// its replica, with changes that it had yet to send.
     pub(super) fn newly_due(
         &mut self,
         copies: &Copies,
-        is_down: impl Fn(NodeId) -> bool,
+        trouble: impl Fn(NodeId) -> Option<Trouble>,
     ) -> Vec<PartitionId> {
         let owners = copies.values().flatten().copied();
-        let down: BTreeSet<_> = owners.filter(|owner| is_down(*owner)).collect();
-        let has_lost = |owner: &NodeId| down.contains(owner) && !self.down.contains(owner);
+        let troubles = owners.filter_map(|owner| Some((owner, trouble(owner)?)));
+        let troubles: BTreeMap<_, _> = troubles.collect();
+        let has_lost = |owner: &NodeId| {
+            troubles.contains_key(owner) && troubles.get(owner) != self.troubles.get(owner)
+        };
         let marked = copies.iter().filter(|(partition, owners)| {
             let before = self.held.get(*partition);
             let has_left = |owner: &NodeId| !owners.contains(owner);
@@ -94,7 +105,7 @@ impl Due {
             .retain(|partition, _| copies.contains_key(partition));
         self.interrupted
             .retain(|partition, _| copies.contains_key(partition));
-        self.down = down;
+        self.troubles = troubles;
         marked
     }
 
@@ -178,16 +189,20 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn what_is_new_here_or_was_an_owners_that_went_down_is_marked_once() {
+    fn what_is_new_here_or_was_an_owners_with_a_new_trouble_is_marked_once() {
         let [one, two] = [1, 2].map(|number| NodeId(Uuid::from_u128(number)));
         let copies = Copies::from([(PartitionId(1), vec![one]), (PartitionId(2), vec![two])]);
         let mut due = Due::default();
-        assert_eq!(due.newly_due(&copies, |_| false).len(), 2);
-        assert!(due.newly_due(&copies, |_| false).is_empty());
-        assert_eq!(due.newly_due(&copies, |node| node == two), [PartitionId(2)]);
-        assert!(due.newly_due(&copies, |node| node == two).is_empty());
-        assert!(due.newly_due(&copies, |_| false).is_empty());
-        assert_eq!(due.newly_due(&copies, |node| node == two), [PartitionId(2)]);
+        let has = |trouble| move |node| (node == two).then_some(trouble);
+        let (down, mending) = (has(Trouble::Down), has(Trouble::Mending));
+        assert_eq!(due.newly_due(&copies, |_| None).len(), 2);
+        assert!(due.newly_due(&copies, |_| None).is_empty());
+        assert_eq!(due.newly_due(&copies, mending), [PartitionId(2)]);
+        assert!(due.newly_due(&copies, mending).is_empty());
+        assert_eq!(due.newly_due(&copies, down), [PartitionId(2)]);
+        assert!(due.newly_due(&copies, down).is_empty());
+        assert!(due.newly_due(&copies, |_| None).is_empty());
+        assert_eq!(due.newly_due(&copies, down), [PartitionId(2)]);
     }
 
     #[test]
@@ -195,9 +210,9 @@ mod tests {
         let [one, two] = [1, 2].map(|number| NodeId(Uuid::from_u128(number)));
         let held = |owners: &[NodeId]| Copies::from([(PartitionId(1), owners.to_vec())]);
         let mut due = Due::default();
-        due.newly_due(&held(&[one]), |_| false);
-        assert!(due.newly_due(&held(&[one, two]), |_| false).is_empty());
-        assert_eq!(due.newly_due(&held(&[two]), |_| false), [PartitionId(1)]);
+        due.newly_due(&held(&[one]), |_| None);
+        assert!(due.newly_due(&held(&[one, two]), |_| None).is_empty());
+        assert_eq!(due.newly_due(&held(&[two]), |_| None), [PartitionId(1)]);
     }
 
     #[test]
@@ -216,7 +231,7 @@ mod tests {
     fn known_partitions_have_one_turn_an_interval_and_not_all_at_once() {
         let (mut due, now) = (Due::default(), Instant::now());
         let copies = (0..4).map(|id| (PartitionId(id), Vec::new()));
-        due.newly_due(&copies.collect(), |_| false);
+        due.newly_due(&copies.collect(), |_| None);
         for id in [0, 1, 3] {
             due.compared(PartitionId(id), now);
         }
@@ -264,7 +279,7 @@ mod tests {
         assert_eq!(resumed.after.as_deref(), Some(&b"k"[..]));
         assert!(due.resume(partition).is_none());
         due.interrupt(partition, resumed);
-        due.newly_due(&Copies::new(), |_| false);
+        due.newly_due(&Copies::new(), |_| None);
         assert!(due.resume(partition).is_none(), "the copy was given up");
     }
 }
