@@ -172,8 +172,9 @@ impl KeyspaceRules {
 
     /// Returns an error for rules that don't fit a keyspace whose owners agree on each change.
     fn check_beside_strong(&self) -> Result<(), FieldRefused> {
-        let is_other =
-            |level: Option<Consistency>| level.is_some_and(|it| it != Consistency::Quorum);
+        let is_other = |level: Option<Consistency>| {
+            level.is_some_and(|it| it.canonical() != Consistency::Quorum)
+        };
         let given = [
             ("read", is_other(self.read)),
             ("write", is_other(self.write)),
@@ -266,6 +267,11 @@ mod tests {
             ..KeyspaceRules::default()
         };
         let name = || KeyspaceName::new("locks").unwrap();
+        let local = KeyspaceRules {
+            read: Some(Consistency::LocalQuorum),
+            ..strong.clone()
+        };
+        assert!(local.keyspace(name(), Levels::QUORUM).is_ok());
         let one = Levels {
             read: Consistency::One,
             write: Consistency::All,
