@@ -19,6 +19,7 @@ use tonic::{Request, Status};
 
 use crate::cluster::{Cluster, SOON};
 use crate::process::free_address;
+use crate::sites::name_an_absent_site;
 
 #[path = "../hostile/any_message.rs"]
 mod any_message;
@@ -134,9 +135,7 @@ async fn no_message_to_any_port_ends_a_node() {
     panics::watch();
     let sites = free_address();
     let cluster = Cluster::start_with(1, EngineKind::Memory, |config| {
-        "fra".clone_into(&mut config.sites.name);
-        let nowhere = vec!["127.0.0.1:1".to_owned()];
-        config.sites.others.insert("ams".to_owned(), nowhere);
+        name_an_absent_site(config);
         config.sites.listen = sites;
     });
     let cluster = cluster.await;

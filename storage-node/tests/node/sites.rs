@@ -245,7 +245,7 @@ async fn a_deleted_key_does_not_come_back_after_a_cut_that_was_longer_than_delet
     two.until_has(0, "gone", &Value::Null).await;
 }
 
-fn name_an_absent_site(config: &mut Config) {
+pub(crate) fn name_an_absent_site(config: &mut Config) {
     "fra".clone_into(&mut config.sites.name);
     config.sites.listen = "127.0.0.1:0".parse().unwrap();
     let nowhere = vec!["127.0.0.1:1".to_owned()];

@@ -198,13 +198,16 @@ impl Driver {
         let first_node = nodes.first().copied().unwrap_or_default();
         let [_, http, _, _, redis, _] = self.layout.ports(first_node);
         let annulus = own_command();
+        let serving = match nodes.len() {
+            1 => "1 node serves; its".to_owned(),
+            count => format!("{count} nodes serve; their"),
+        };
         say(format_args!(
-            "{} nodes serve; their data is in {}. Try in another terminal:\n  \
+            "{serving} data is in {}. Try in another terminal:\n  \
              {annulus} --endpoint {first} put greeting hello\n  \
              {annulus} --endpoint {} get greeting\n  \
              {annulus} --endpoint {first} status\n\
              On 127.0.0.1 the first node has HTTP and the console at port {http}, and Redis at {redis}.",
-            nodes.len(),
             self.layout.dir().display(),
             endpoint(nodes.last()),
             first = endpoint(nodes.first()),
