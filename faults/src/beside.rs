@@ -52,6 +52,10 @@ const SCRUBS_BEGIN_WITHIN: Duration = Duration::from_secs(180);
 /// Interval within which at least one vnode is finished while any node scrubs.
 const SCRUB_PAUSE: Duration = Duration::from_secs(2);
 
+/// Largest ratio of p99 to p50 without background work. Beyond it something else has disturbed the run, and all work
+/// would seem harmless.
+const QUIET_SPREAD: f64 = 10.0;
+
 /// Background work that goes on during a phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -154,9 +158,9 @@ pub async fn run(terms: &Beside) -> Result<()> {
     load.measure(Phase::Idle, terms.lasts).await;
     await_scrubs(&ring, true).await?;
     load.measure(Phase::Scrubs, terms.lasts).await;
-    let table = load.stop().await?;
+    let table = load.stop().await;
     ring.stop().await;
-    println!("{table}");
+    println!("{}", table?);
     Ok(())
 }
 
@@ -272,6 +276,11 @@ impl Load {
         for (phase, times) in Phase::MEASURED.iter().zip(&mut times) {
             times.sort_unstable();
             let (p50, p99) = (percentile(times, 50), percentile(times, 99));
+            anyhow::ensure!(
+                *phase != Phase::Idle || p99 <= QUIET_SPREAD * p50,
+                "without background work the p99 is {p99:.1} ms and the p50 {p50:.1} ms, so ratios would show nothing; \
+                 repeat this on an idle machine"
+            );
             let usual = *usual.get_or_insert(p99);
             writeln!(
                 table,
