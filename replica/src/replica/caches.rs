@@ -98,11 +98,7 @@ impl Caches {
         let written = engine.get(Space::Meta, KEY)?;
         let written: Option<[u8; PLACE_BYTES]> =
             written.and_then(|record| record[..].try_into().ok());
-        let one = ScanLimit {
-            entries: 1,
-            bytes: 1,
-        };
-        let any = || engine.scan(Space::Cache, &KeyRange::default(), one);
+        let any = || engine.scan(Space::Cache, &KeyRange::default(), ScanLimit::ONE);
         // Caches that can't be read are emptied, too. An error would have the whole database set aside.
         if !clean && !any().is_ok_and(|found| found.is_empty()) {
             tracing::warn!("caches begin empty, for the node did not stop cleanly");

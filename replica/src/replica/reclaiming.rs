@@ -171,11 +171,7 @@ fn has_members(engine: &dyn Engine, found: &[Entry], at: usize) -> bool {
 
 /// Reads the first record in a range of members; empty if there is none.
 fn first_member(engine: &dyn Engine, members: &KeyRange) -> Result<Vec<Entry>, EngineError> {
-    let one = ScanLimit {
-        entries: 1,
-        bytes: 1,
-    };
-    engine.scan(Space::Data, members, one)
+    engine.scan(Space::Data, members, ScanLimit::ONE)
 }
 
 /// The cut of the key whose members are being scanned.

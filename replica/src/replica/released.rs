@@ -61,12 +61,8 @@ impl Replica {
     /// Returns whether a replica that this node no longer holds contains no keys.
     pub async fn is_empty(&self, partition: PartitionId) -> Result<bool, ReplicaError> {
         let engine = self.shared.engine.clone();
-        let one = ScanLimit {
-            entries: 1,
-            bytes: 1,
-        };
         let range = key_encoding::partition_range(partition);
-        let read = self.on_disk(move || engine.scan(Space::Data, &range, one));
+        let read = self.on_disk(move || engine.scan(Space::Data, &range, ScanLimit::ONE));
         Ok(read.await??.is_empty())
     }
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use super::record;
 use crate::hash_tree::{self, Block, Changes, KeySummary, Leaf, LeafKeys, LeafPart, MOST_OF_LEAF};
 use crate::storage::{
-    Batch, Engine, EngineError, Entry, KeyRange, Persistence, ScanLimit, Space, Sum, SumBlock,
-    key_encoding, recovery, sum_block,
+    Batch, Cursor, Engine, EngineError, Entry, KeyRange, Persistence, ScanLimit, Space, Sum,
+    SumBlock, key_encoding, recovery, sum_block,
 };
 
 /// Key of the record of progress: `format (1) | next partition (4, little-endian)`; `ALL_BUILT` when all trees
@@ -28,18 +28,6 @@ const LEVEL_ONE: ScanLimit = ScanLimit {
 
 /// Limit for the records that are read to list keys of a leaf, in bytes.
 const LISTED_BYTES: usize = 8 * 1024 * 1024;
-
-/// Limits for a scan that only tests whether there is any record.
-const ANY: ScanLimit = ScanLimit {
-    entries: 1,
-    bytes: 1,
-};
-
-/// Limits for reading data in one step.
-const PART: ScanLimit = ScanLimit {
-    entries: 1000,
-    bytes: 8 * 1024 * 1024,
-};
 
 /// Reads the root block of a vnode's tree.
 pub(super) fn root(engine: &dyn Engine, partition: PartitionId) -> Result<SumBlock, EngineError> {
@@ -103,7 +91,7 @@ pub(super) fn leaf_part(
     let places = found.iter().map(|entry| entry.key.clone());
     let keys = read.map(|read| places.zip(read.into_iter().map(|(key, _)| key)).collect());
     let last = found.last().map(|entry| &entry.key);
-    let has_more = |last: &Bytes| engine.scan(Space::Data, &range.after(last), ANY);
+    let has_more = |last: &Bytes| engine.scan(Space::Data, &range.after(last), ScanLimit::ONE);
     let has_more = last.map(has_more).transpose()?;
     let bytes = found
         .iter()
@@ -143,22 +131,6 @@ fn summary_of(entry: &Entry) -> Result<Option<(KeySummary, Sum)>, EngineError> {
     }
 }
 
-fn for_each(
-    engine: &dyn Engine,
-    range: &KeyRange,
-    look: &mut dyn FnMut(&Entry),
-) -> Result<(), EngineError> {
-    let mut left = range.clone();
-    loop {
-        let found = engine.scan(Space::Data, &left, PART)?;
-        let Some(last) = found.last() else {
-            return Ok(());
-        };
-        found.iter().for_each(&mut *look);
-        left = left.after(&last.key);
-    }
-}
-
 /// A hash tree that was computed from the stored data.
 #[derive(Debug, Default)]
 pub struct Recomputed {
@@ -176,8 +148,16 @@ pub fn recompute(
     partitions: PartitionCount,
     range: &KeyRange,
 ) -> Result<Recomputed, EngineError> {
-    let (mut recomputed, mut newer) = (Recomputed::default(), None);
-    for_each(engine, range, &mut |entry| {
+    recompute_before(&mut Cursor::new(engine, range.clone()), partitions, None)
+}
+
+fn recompute_before(
+    records: &mut Cursor<'_>,
+    partitions: PartitionCount,
+    end: Option<&[u8]>,
+) -> Result<Recomputed, EngineError> {
+    let mut recomputed = Recomputed::default();
+    while let Some(entry) = records.next_before(end)? {
         recomputed.bytes += entry.key.len() + entry.value.len();
         let key = key_encoding::decode(&entry.key);
         match (key, record::decode(&entry.key, &entry.value)) {
@@ -185,11 +165,11 @@ pub fn recompute(
                 let leaf = Leaf::of(partitions, key.token);
                 recomputed.tree.add(leaf, &entry.key, None, Some(&state));
             }
-            (_, Err(error @ EngineError::Newer { .. })) => newer = Some(error),
+            (_, Err(error @ EngineError::Newer { .. })) => return Err(error),
             _ => recomputed.unreadable += 1,
         }
-    })?;
-    newer.map_or(Ok(recomputed), Err)
+    }
+    Ok(recomputed)
 }
 
 /// The result of comparing one block of leaves with the data.
@@ -212,8 +192,20 @@ pub(super) fn check(
     block: Block,
     mends: &mut Batch,
 ) -> Result<Checked, EngineError> {
-    let range = block.range(partitions, partition);
-    let recomputed = recompute(engine, partitions, &range)?;
+    let mut records = Cursor::new(engine, block.range(partitions, partition));
+    check_next(engine, &mut records, (partitions, partition), block, mends)
+}
+
+/// Checks a block like [`check`], with a cursor that is at the block's first record, and afterwards at the next block's.
+pub(super) fn check_next(
+    engine: &dyn Engine,
+    records: &mut Cursor<'_>,
+    (partitions, partition): (PartitionCount, PartitionId),
+    block: Block,
+    mends: &mut Batch,
+) -> Result<Checked, EngineError> {
+    let end = block.range(partitions, partition).end;
+    let recomputed = recompute_before(records, partitions, end.as_deref())?;
     let mut checked = Checked {
         bytes: recomputed.bytes,
         wrong: 0,
@@ -246,7 +238,7 @@ pub(super) fn are_kept(engine: &dyn Engine) -> Result<bool, EngineError> {
         return Ok(next == ALL_BUILT);
     }
     let is_empty = engine
-        .scan(Space::Data, &KeyRange::default(), ANY)?
+        .scan(Space::Data, &KeyRange::default(), ScanLimit::ONE)?
         .is_empty();
     if is_empty {
         let mut batch = Batch::new();

@@ -20,7 +20,7 @@ use super::update::{Applied, Apply};
 use super::vnode::Vnode;
 use crate::mistake::{self, Mistake};
 use crate::storage::key_encoding::{self, Member};
-use crate::storage::{Entry, KeyRange, ScanLimit, Space};
+use crate::storage::{Direction, Entry, KeyRange, ScanLimit};
 use crate::types::{Kind, MOST_MEMBERS, Refusal, member_at};
 
 /// Limits for counting members in one step, during which other operations wait.
@@ -187,14 +187,18 @@ impl Committer {
     }
 
     fn measure(&self, list: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
-        let one = ScanLimit {
-            entries: 1,
-            ..COUNTED_AT_ONCE
-        };
         let range = elements_of(list);
-        let (space, engine) = (Space::Data, self.engine.as_ref());
-        let first = intact(vnode, engine.scan(space, &range, one), &self.metrics)?;
-        let last = intact(vnode, engine.scan_back(space, &range, one), &self.metrics)?;
+        let engine = &self.engine;
+        let first = intact(
+            vnode,
+            engine.scan_cached(&range, Direction::Forward, ScanLimit::ONE),
+            &self.metrics,
+        )?;
+        let last = intact(
+            vnode,
+            engine.scan_cached(&range, Direction::Backward, ScanLimit::ONE),
+            &self.metrics,
+        )?;
         let ends = first.iter().chain(&last);
         let ends = ends.filter_map(|entry| key_encoding::decode(&entry.key)?.member);
         let ends: Vec<_> = ends.collect();
@@ -208,7 +212,9 @@ impl Committer {
             return Ok(());
         };
         let range = key_encoding::members_range(address.stored(), &[]).after(&through);
-        let found = self.engine.scan(Space::Data, &range, COUNTED_AT_ONCE);
+        let found = self
+            .engine
+            .scan_cached(&range, Direction::Forward, COUNTED_AT_ONCE);
         let found = intact(vnode, found, &self.metrics)?;
         let read = |entry: &Entry| {
             let state = record::decode(&entry.key, &entry.value);

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-use super::engine::{Batch, Engine, Entry, InMemory, KeyRange, Persistence, ScanLimit, Space};
+use super::engine::{
+    Batch, Direction, Engine, Entry, InMemory, KeyRange, Persistence, ScanLimit, Space,
+};
 use super::sum_block::{self, Sum, SumBlock};
 
 const ALL: ScanLimit = ScanLimit {
@@ -118,8 +120,12 @@ fn scans_are_sorted_and_bounded(engine: &dyn Engine) {
         end: Some(b"a".to_vec()),
     };
     assert!(keys(&empty, ALL).is_empty());
+    assert_eq!(
+        engine.scan_cached(&range, Direction::Forward, ALL),
+        engine.scan(Space::Data, &range, ALL)
+    );
     let back = |range: &KeyRange, limit| {
-        let found = engine.scan_back(Space::Data, range, limit);
+        let found = engine.scan_cached(range, Direction::Backward, limit);
         let keys = found.expect("scans").into_iter();
         keys.map(|entry| entry.key.to_vec()).collect::<Vec<_>>()
     };

@@ -186,6 +186,23 @@ pub struct ScanLimit {
     pub bytes: usize,
 }
 
+impl ScanLimit {
+    /// The first entry only.
+    pub const ONE: Self = Self {
+        entries: 1,
+        bytes: usize::MAX,
+    };
+}
+
+/// The order in which a scan returns keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// Ascending, from the start of the range.
+    Forward,
+    /// Descending, from its end.
+    Backward,
+}
+
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -290,6 +307,9 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns entries in ascending order of their keys. The range is exhausted only if the result is empty, not if
     /// it is shorter than `limit` allows; continue with [`KeyRange::after`] the last key.
+    ///
+    /// It caches nothing, so that background work does not evict what clients read. Each call may therefore read and
+    /// decompress a block of every level: many short scans cost far more than a long one.
     fn scan(
         &self,
         space: Space,
@@ -297,16 +317,23 @@ pub trait Engine: Send + Sync + 'static {
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError>;
 
-    /// Returns entries like [`Self::scan`], but from the end of the range to its start; continue before the last key.
-    fn scan_back(
+    /// Scans [`Space::Data`] for a client, and keeps what it reads in the engine's cache.
+    ///
+    /// It ends like [`Self::scan`]; backwards, continue with [`KeyRange::before`] the last key.
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError>;
 
     /// Writes all data in memory to disk, so that the next open is fast. Blocks until done.
     fn flush(&self) -> Result<(), EngineError>;
+
+    /// Lets the log shrink in small steps; call it about once a second. May block.
+    fn trim_log(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// Deletes files that contain only keys of this range, without reading them. The range must have been deleted
     /// durably before, and must be deleted again afterwards, because older versions of its keys may reappear.
@@ -314,8 +341,8 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Frees the space of deleted data in these ranges. Blocks until done, sometimes for minutes; must not be called
-    /// on an async worker.
+    /// Frees the space of ranges that were deleted, unless they hold keys again. Blocks until done, sometimes for
+    /// minutes; must not be called on an async worker.
     fn compact(&self, _space: Space, _ranges: &[KeyRange]) -> Result<(), EngineError> {
         Ok(())
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::engine::{
-    Batch, Change, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, Persistence,
-    ScanLimit, Space,
+    Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
+    Persistence, ScanLimit, Space,
 };
 use super::sum_block;
 
@@ -122,7 +122,8 @@ impl MemoryEngine {
         &self,
         space: Space,
         range: &KeyRange,
-        (limit, is_back): (ScanLimit, bool),
+        direction: Direction,
+        limit: ScanLimit,
     ) -> Vec<Entry> {
         if range.end.as_ref().is_some_and(|end| *end <= range.start) {
             return Vec::new();
@@ -136,12 +137,9 @@ impl MemoryEngine {
         let mut entries = state.space(space).range::<[u8], _>(bounds);
         let mut found = Vec::new();
         let mut bytes = 0;
-        let mut next = || {
-            if is_back {
-                entries.next_back()
-            } else {
-                entries.next()
-            }
+        let mut next = || match direction {
+            Direction::Forward => entries.next(),
+            Direction::Backward => entries.next_back(),
         };
         while let Some((key, value)) = next() {
             bytes += key.len() + value.len();
@@ -190,16 +188,16 @@ impl Engine for MemoryEngine {
         range: &KeyRange,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        Ok(self.scan_either_way(space, range, (limit, false)))
+        Ok(self.scan_either_way(space, range, Direction::Forward, limit))
     }
 
-    fn scan_back(
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        Ok(self.scan_either_way(space, range, (limit, true)))
+        Ok(self.scan_either_way(Space::Data, range, direction, limit))
     }
 
     fn flush(&self) -> Result<(), EngineError> {

@@ -12,6 +12,7 @@
 //! | [`sum_block`] | blocks of hash trees, and how an engine merges changes into them |
 //! | [`data_dir`] | the directory: its lock, its format version, the node's identity |
 //! | [`atomic_file`] | small files that are replaced atomically |
+//! | `cursor` | reads a long range in pages |
 //! | [`recovery`] | whether the last run ended cleanly; the restart count |
 //! | [`high_water`] | a mark of how much of the log was on disk, to detect a later loss |
 //! | [`free_space`], `reserve` | free space on the disk, and what the node stops when it runs out |
@@ -30,6 +31,7 @@ pub mod atomic_file;
 pub mod bounded_queue;
 #[cfg(any(test, feature = "simulation"))]
 pub mod conformance;
+mod cursor;
 pub mod data_dir;
 pub mod engine;
 pub mod free_space;
@@ -49,10 +51,11 @@ pub mod rocks_options;
 pub mod store;
 pub mod sum_block;
 
+pub(crate) use cursor::Cursor;
 pub use data_dir::{DataDir, DataDirError};
 pub use engine::{
-    Batch, Change, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, Persistence,
-    ScanLimit, Space,
+    Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
+    Persistence, ScanLimit, Space,
 };
 pub use memory::MemoryEngine;
 pub use rocks::RocksEngine;

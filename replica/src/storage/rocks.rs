@@ -5,6 +5,7 @@
 //! read-only until the process has restarted (`docs/protocol/durability.md`).
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +15,8 @@ use rocksdb::{
 };
 
 use super::engine::{
-    Batch, Change, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, Persistence,
-    ScanLimit, Space,
+    Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
+    Persistence, ScanLimit, Space,
 };
 use super::record_cache::RecordCache;
 use super::rocks_error::{again_if_unreadable, failed};
@@ -27,12 +28,22 @@ use super::rocks_options::{
 /// Longest wait until the space of deleted large values is freed. The rest is freed by later compactions.
 const COLLECTING_AT_MOST: Duration = Duration::from_secs(600);
 
+/// The spaces whose memtables fill slowly. A log file stays until every memtable with a write from it is flushed, so
+/// they would keep all log files until `log_bytes_max` is reached. Deleting so many at once can stall the disk.
+///
+/// Caches are not among them: their files are never merged, and should be few.
+const SMALL_SPACES: [Space; 3] = [Space::Meta, Space::Tree, Space::Hints];
+
 /// A RocksDB database. It is closed when this is dropped.
 pub struct RocksEngine {
     db: DB,
     records: RecordCache,
     /// Size of the largest memtable for caches, in bytes.
     cache_memtable_bytes: usize,
+    /// Size of a memtable for data, in bytes.
+    memtable_bytes: usize,
+    /// Bytes written since [`SMALL_SPACES`] were last flushed to trim the log.
+    untrimmed_bytes: AtomicUsize,
 }
 
 impl RocksEngine {
@@ -62,6 +73,8 @@ impl RocksEngine {
                 db,
                 records: RecordCache::new(options.record_cache_bytes),
                 cache_memtable_bytes: options.cache_memtable_bytes(),
+                memtable_bytes: options.memtable_bytes,
+                untrimmed_bytes: AtomicUsize::new(0),
             })
             .map_err(|error| failed("open the database", &error))
     }
@@ -106,15 +119,17 @@ impl RocksEngine {
         &self,
         space: Space,
         range: &KeyRange,
-        (limit, is_back): (ScanLimit, bool),
+        direction: Direction,
+        limit: ScanLimit,
+        fills_cache: bool,
     ) -> Result<Vec<Entry>, rocksdb::Error> {
         let mut found = Vec::new();
         if range.end.as_ref().is_some_and(|end| *end <= range.start) {
             return Ok(found);
         }
         let mut options = ReadOptions::default();
-        // A scan must not evict what clients read from the cache.
-        options.fill_cache(false);
+        options.fill_cache(fills_cache);
+        let is_back = direction == Direction::Backward;
         if let Some(end) = &range.end {
             options.set_iterate_upper_bound(end.clone());
         }
@@ -137,6 +152,9 @@ impl RocksEngine {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
             });
+            if found.len() == limit.entries {
+                break; // the next entry may be a large value, or lie behind many deleted ones
+            }
             if is_back {
                 cursor.prev();
             } else {
@@ -146,6 +164,14 @@ impl RocksEngine {
         // After damage an iterator just ends. Only its status distinguishes that from the end of the range.
         cursor.status()?;
         Ok(found)
+    }
+
+    fn flush_spaces(&self, spaces: &[Space], waits: bool) -> Result<(), EngineError> {
+        let mut options = FlushOptions::default();
+        options.set_wait(waits);
+        let families: Vec<_> = spaces.iter().map(|space| self.family(*space)).collect();
+        let flushed = self.db.flush_cfs_opt(&families, &options);
+        flushed.map_err(|error| failed("flush memtables", &error))
     }
 
     fn figure(&self, space: Space, property: &properties::PropName) -> u64 {
@@ -187,6 +213,8 @@ impl Engine for RocksEngine {
                 }
             }
         }
+        self.untrimmed_bytes
+            .fetch_add(changes.size_in_bytes(), Ordering::Relaxed);
         let mut options = WriteOptions::default();
         options.set_sync(persistence == Persistence::Synced);
         self.records
@@ -200,32 +228,34 @@ impl Engine for RocksEngine {
         range: &KeyRange,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        let scan = || self.scan_once(space, range, (limit, false));
+        let scan = || self.scan_once(space, range, Direction::Forward, limit, false);
         scan()
             .or_else(|error| again_if_unreadable(error, scan))
             .map_err(|error| failed("scan keys", &error))
     }
 
-    fn scan_back(
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        let scan = || self.scan_once(space, range, (limit, true));
+        let scan = || self.scan_once(Space::Data, range, direction, limit, true);
         scan()
             .or_else(|error| again_if_unreadable(error, scan))
             .map_err(|error| failed("scan keys", &error))
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        for space in Space::ALL {
-            let flushed = self.db.flush_cf_opt(self.family(space), &options);
-            flushed.map_err(|error| failed("flush memtables", &error))?;
+        self.flush_spaces(&Space::ALL, true)
+    }
+
+    fn trim_log(&self) -> Result<(), EngineError> {
+        if self.untrimmed_bytes.load(Ordering::Relaxed) < self.memtable_bytes {
+            return Ok(());
         }
-        Ok(())
+        self.untrimmed_bytes.store(0, Ordering::Relaxed);
+        self.flush_spaces(&SMALL_SPACES, false)
     }
 
     fn drop_files(&self, space: Space, range: &KeyRange) -> Result<(), EngineError> {
@@ -246,8 +276,13 @@ impl Engine for RocksEngine {
         // Automatic compactions continue meanwhile.
         options.set_exclusive_manual_compaction(false);
         let family = self.family(space);
+        // A range with new writes would cause a flush of its own, and all that the new file overlaps would be rewritten.
+        let is_in_use = |range: &KeyRange| {
+            let first = self.scan(space, range, ScanLimit::ONE);
+            first.is_ok_and(|first| !first.is_empty())
+        };
         let compact = || {
-            for range in ranges {
+            for range in ranges.iter().filter(|range| !is_in_use(range)) {
                 let (start, end) = (Some(&range.start), range.end.as_ref());
                 self.db.compact_range_cf_opt(family, start, end, &options);
             }

@@ -129,13 +129,14 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
-    /// Returns these options with a memtable that is smaller by up to a quarter, as the random number `lot` decides.
+    /// Returns these options with memtable and log smaller by up to a quarter, as the random number `lot` decides.
     ///
     /// Owners get the same writes. With equal memtables they would all flush at once, and no quorum would be quick.
     #[must_use]
     pub fn staggered(mut self, lot: u64) -> Self {
         let [steps, ..] = lot.to_le_bytes();
         self.memtable_bytes -= self.memtable_bytes / 1024 * usize::from(steps);
+        self.log_bytes_max -= self.log_bytes_max / 1024 * u64::from(steps);
         self
     }
 

@@ -48,13 +48,13 @@ impl Engine for Temporary {
     ) -> Result<Vec<Entry>, EngineError> {
         self.engine.scan(space, range, limit)
     }
-    fn scan_back(
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        self.engine.scan_back(space, range, limit)
+        self.engine.scan_cached(range, direction, limit)
     }
     fn flush(&self) -> Result<(), EngineError> {
         self.engine.flush()
@@ -309,6 +309,62 @@ fn data_that_is_only_in_the_log_counts_for_the_size() {
     assert!(engine.estimates().bytes >= 32 << 10);
 }
 
+#[test]
+fn small_spaces_keep_no_old_log_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let rounds = 0..640_u64; // 20 memtables
+    for round in rounds.clone() {
+        let (mut batch, key) = (Batch::new(), round.to_be_bytes().to_vec());
+        batch.put(Space::Data, key.clone(), noise(round));
+        for space in [Space::Meta, Space::Tree, Space::Hints] {
+            batch.put(space, key.clone(), Bytes::new());
+        }
+        engine.write(&batch, Persistence::Buffered).unwrap();
+        engine.trim_log().unwrap();
+    }
+    let patience = WaitForCompactOptions::default();
+    engine.db.wait_for_compact(&patience).unwrap();
+    drop(engine);
+    let logged = size_of_files(directory.path(), &["log"]);
+    assert!(logged < 3 << 20, "{logged} bytes of log");
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    for key in rounds.map(u64::to_be_bytes) {
+        for space in [Space::Data, Space::Meta, Space::Tree, Space::Hints] {
+            assert!(engine.get(space, &key).unwrap().is_some());
+        }
+    }
+}
+
+#[test]
+fn a_range_that_is_written_again_causes_no_flush() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"key"[..], &b"value"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine
+        .compact(Space::Data, &[KeyRange::with_prefix(b"k")])
+        .unwrap();
+    assert_eq!(used(directory.path()), 0);
+}
+
+#[test]
+fn only_scans_for_clients_fill_the_cache() {
+    let engine = Temporary::open(&small());
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"k"[..], &b"v"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine.flush().unwrap();
+    let (all, one) = (KeyRange::default(), ScanLimit::ONE);
+    let cached = || engine.estimates().block_cache_bytes;
+    let before = cached();
+    engine.scan(Space::Data, &all, one).unwrap();
+    assert_eq!(cached(), before);
+    engine.scan_cached(&all, Direction::Forward, one).unwrap();
+    assert!(cached() > before);
+}
+
 /// Returns 32 KiB that can't be compressed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
@@ -323,11 +379,15 @@ fn noise(seed: u64) -> Vec<u8> {
 
 /// Returns the size of all table and blob files, in bytes.
 fn used(directory: &Path) -> u64 {
+    size_of_files(directory, &["sst", "blob"])
+}
+
+fn size_of_files(directory: &Path, extensions: &[&str]) -> u64 {
     let files = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
-    let tables = files.filter(|file| {
+    let chosen = files.filter(|file| {
         let name = file.path();
         name.extension()
-            .is_some_and(|kind| kind == "sst" || kind == "blob")
+            .is_some_and(|kind| extensions.iter().any(|it| kind == *it))
     });
-    tables.map(|file| file.metadata().unwrap().len()).sum()
+    chosen.map(|file| file.metadata().unwrap().len()).sum()
 }

@@ -18,12 +18,16 @@ const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(3600);
 /// removed is lost when the process ends.
 const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 
-/// Starts the tasks that watch the directory, keep caches within their bounds, and remove damaged databases.
+/// Interval at which the log is trimmed, if it has grown enough.
+const LOG_TRIMMED_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts the tasks that watch the directory, keep the log and caches within their bounds, and remove damaged databases.
 pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts) {
     let NodeParts { tasks, replica, .. } = parts;
     let keep = config.storage.rebuild.keep_damaged;
     tasks.until_stopped(remove_damaged_databases(dir.clone(), parts.clone(), keep));
     tasks.until_stopped(end_without(dir.clone(), replica.clone()));
+    tasks.until_stopped(keep_log_short(replica.clone()));
     let bounds = Bounds {
         keyspaces: parts.keyspaces.clone(),
         replica: replica.clone(),
@@ -31,6 +35,15 @@ pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts)
         background_percent: config.storage.free_space.background_percent,
     };
     tasks.until_stopped(bounds.keep());
+}
+
+async fn keep_log_short(replica: Replica) {
+    loop {
+        sleep(LOG_TRIMMED_EVERY).await;
+        if let Err(error) = replica.trim_log().await {
+            tracing::debug!(%error, "the log is trimmed later");
+        }
+    }
 }
 
 /// Ends the node when its data directory no longer exists.

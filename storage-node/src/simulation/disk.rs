@@ -25,8 +25,8 @@ use annulus_proto::peer::v1::KeyRef;
 use annulus_replica::storage::free_space::FreeSpace;
 use annulus_replica::storage::key_encoding::{self, Member};
 use annulus_replica::storage::{
-    Batch, Change, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, MemoryEngine,
-    Persistence, ScanLimit, Space,
+    Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
+    MemoryEngine, Persistence, ScanLimit, Space,
 };
 use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
@@ -457,15 +457,15 @@ impl Engine for SimEngine {
         })
     }
 
-    fn scan_back(
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
         self.with("scan", |medium| {
-            let found = medium.live.scan_back(space, range, limit)?;
-            medium.bad_sectors.check(space, keys_of(&found))?;
+            let found = medium.live.scan_cached(range, direction, limit)?;
+            medium.bad_sectors.check(Space::Data, keys_of(&found))?;
             Ok(found)
         })
     }

@@ -69,6 +69,12 @@ impl Replica {
         self.shared.engine.estimates()
     }
 
+    /// Lets the storage engine delete old parts of its log; call it about once a second.
+    pub async fn trim_log(&self) -> Result<(), ReplicaError> {
+        let engine = self.shared.engine.clone();
+        Ok(self.on_disk(move || engine.trim_log()).await??)
+    }
+
     /// Returns the restart count: how often the data was opened.
     pub fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Acquire)

@@ -8,7 +8,7 @@ use crate::hash_tree::Block;
 use crate::replica::committer::Operation;
 use crate::replica::stored_tree::{self, Checked};
 use crate::replica::{ReplicaError, Scrubbed};
-use crate::storage::{Batch, EngineError, Persistence, Space};
+use crate::storage::{Batch, Cursor, Engine, EngineError, KeyRange, Persistence, Space};
 
 /// Number of blocks of leaves after which one part of a scrub ends. It also ends after `PART_BYTES` of records.
 const PART_BLOCKS: u32 = 64;
@@ -33,34 +33,7 @@ impl Replica {
     ) -> Result<Scrubbed, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || {
-            let (mut suspects, mut part) = (Vec::new(), Scrubbed::default());
-            let mut number = first;
-            while let Some(block) = Block::of_level_two(number) {
-                if number >= first + PART_BLOCKS || part.bytes > PART_BYTES {
-                    part.next = Some(number);
-                    break;
-                }
-                // Others write meanwhile, so a difference found here must be checked again by the committer.
-                let check = |mends: &mut Batch| {
-                    stored_tree::check(engine.as_ref(), partitions, partition, block, mends)
-                };
-                let (mut mends, mut again) = (Batch::new(), Batch::new());
-                let checked = check(&mut mends)?;
-                part.bytes += checked.bytes;
-                part.unreadable += usize::from(checked.unreadable);
-                if checked.wrong > 0 && checked.bytes > MOST_IN_TURN {
-                    part.bytes += check(&mut again)?.bytes;
-                    if again.changes() == mends.changes() {
-                        suspects.push(block);
-                    }
-                } else if checked.wrong > 0 {
-                    suspects.push(block);
-                }
-                number += 1;
-            }
-            Ok::<_, EngineError>((suspects, part))
-        });
+        let read = self.on_disk(move || read_part(engine.as_ref(), partitions, partition, first));
         let (suspects, mut part) = self.intact(&vnode, read.await?)?;
         if part.unreadable > 0 {
             let _ = self.damaged(&vnode, format!("{} blocks of leaves", part.unreadable));
@@ -113,6 +86,53 @@ impl Replica {
         });
         Ok(written.await??)
     }
+}
+
+/// Checks the blocks of one part, and returns those whose sums seem wrong. Others write meanwhile, so the committer
+/// must check them again.
+fn read_part(
+    engine: &dyn Engine,
+    partitions: PartitionCount,
+    partition: PartitionId,
+    first: u32,
+) -> Result<(Vec<Block>, Scrubbed), EngineError> {
+    let (mut suspects, mut part) = (Vec::new(), Scrubbed::default());
+    let numbers = first..first.saturating_add(PART_BLOCKS);
+    let ranges = numbers
+        .clone()
+        .map_while(Block::of_level_two)
+        .map(|block| block.range(partitions, partition));
+    let Some(range) = ranges.reduce(|all, next| KeyRange {
+        end: next.end,
+        ..all
+    }) else {
+        return Ok((suspects, part));
+    };
+    // Most blocks have few records, so a scan for each would decompress the same data again and again.
+    let mut records = Cursor::new(engine, range);
+    let mut number = first;
+    while let Some(block) = Block::of_level_two(number) {
+        if number >= numbers.end || part.bytes > PART_BYTES {
+            part.next = Some(number);
+            break;
+        }
+        let (mut mends, mut again) = (Batch::new(), Batch::new());
+        let vnode = (partitions, partition);
+        let checked = stored_tree::check_next(engine, &mut records, vnode, block, &mut mends)?;
+        part.bytes += checked.bytes;
+        part.unreadable += usize::from(checked.unreadable);
+        if checked.wrong > 0 && checked.bytes > MOST_IN_TURN {
+            part.bytes +=
+                stored_tree::check(engine, partitions, partition, block, &mut again)?.bytes;
+            if again.changes() == mends.changes() {
+                suspects.push(block);
+            }
+        } else if checked.wrong > 0 {
+            suspects.push(block);
+        }
+        number += 1;
+    }
+    Ok((suspects, part))
 }
 
 fn key_of(partition: PartitionId) -> Vec<u8> {

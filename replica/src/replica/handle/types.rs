@@ -17,7 +17,7 @@ use crate::replica::updating::{COUNTED_AT_ONCE, OfTypes, elements_of};
 use crate::replica::vnode::Vnode;
 use crate::replica::{KeyAddress, ReplicaError, record};
 use crate::storage::key_encoding::{self, Member};
-use crate::storage::{Entry, KeyRange, ScanLimit, Space};
+use crate::storage::{Direction, Entry, KeyRange, ScanLimit};
 use crate::types::{End, Field, Kind, member_at};
 
 /// Limits for one read from disk.
@@ -125,13 +125,9 @@ impl Replica {
     /// Finds the ends of a list: first with a read that may wait for the disk, then on the partition's committer.
     async fn measure(&self, list: &KeyAddress, vnode: &Arc<Vnode>) -> Result<(), ReplicaError> {
         let (engine, range) = (self.shared.engine.clone(), elements_of(list));
-        let one = ScanLimit {
-            entries: 1,
-            ..LARGEST_READ
-        };
         let read = self.on_disk(move || {
-            engine.scan(Space::Data, &range, one)?;
-            engine.scan_back(Space::Data, &range, one)
+            engine.scan_cached(&range, Direction::Forward, ScanLimit::ONE)?;
+            engine.scan_cached(&range, Direction::Backward, ScanLimit::ONE)
         });
         self.intact(vnode, read.await?)?;
         let turn = |reply| {
@@ -187,7 +183,8 @@ impl Replica {
         let through = vnode.crowds.lock().next(address).unwrap_or_default();
         let range = key_encoding::members_range(address.stored(), &[]).after(&through);
         let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || engine.scan(Space::Data, &range, COUNTED_AT_ONCE));
+        let read =
+            self.on_disk(move || engine.scan_cached(&range, Direction::Forward, COUNTED_AT_ONCE));
         self.intact(vnode, read.await?).map(|_| ())
     }
 
@@ -219,6 +216,11 @@ impl Replica {
         let vnode = self.shared.vnode(address.partition())?;
         let since = vnode.readable()?;
         let (list, is_back) = (address.stored(), wanted.backwards);
+        let direction = if is_back {
+            Direction::Backward
+        } else {
+            Direction::Forward
+        };
         let from_end = wanted.kind == Kind::List && wanted.after.is_none();
         let edge = from_end.then(|| {
             let lists = &mut vnode.crowds.lock().lists;
@@ -243,13 +245,7 @@ impl Replica {
                 ..LARGEST_READ
             };
             let (engine, part) = (self.shared.engine.clone(), range.clone());
-            let found = self.on_disk(move || {
-                if is_back {
-                    engine.scan_back(Space::Data, &part, limit)
-                } else {
-                    engine.scan(Space::Data, &part, limit)
-                }
-            });
+            let found = self.on_disk(move || engine.scan_cached(&part, direction, limit));
             let found = self.intact(&vnode, found.await?)?;
             page.through = None;
             let Some(last) = found.last() else { break };

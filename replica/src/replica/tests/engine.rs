@@ -6,8 +6,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use crate::storage::{
-    Batch, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange, MemoryEngine,
-    Persistence, ScanLimit, Space,
+    Batch, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
+    MemoryEngine, Persistence, ScanLimit, Space,
 };
 
 /// The engine for tests.
@@ -19,6 +19,7 @@ pub(super) struct TestEngine {
     caches_damaged: AtomicBool,
     /// Number of reads of [`Space::Data`], from memory or disk.
     reads: AtomicUsize,
+    scans: AtomicUsize,
     reads_held: Mutex<bool>,
     reads_released: Condvar,
     /// Number of writes that still succeed before later ones wait; `None`: none waits.
@@ -87,6 +88,11 @@ impl TestEngine {
     /// Returns how often a client's key was looked up.
     pub(super) fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
+    }
+
+    /// Returns the number of scans so far that cache nothing.
+    pub(super) fn scans(&self) -> usize {
+        self.scans.load(Ordering::SeqCst)
     }
 
     fn note_read(&self, space: Space) {
@@ -195,16 +201,17 @@ impl Engine for TestEngine {
             let (operation, detail) = ("scan keys", "block checksum mismatch".to_owned());
             return Err(EngineError::Corruption { operation, detail });
         }
+        self.scans.fetch_add(1, Ordering::SeqCst);
         self.inner.scan(space, range, limit)
     }
 
-    fn scan_back(
+    fn scan_cached(
         &self,
-        space: Space,
         range: &KeyRange,
+        direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        self.inner.scan_back(space, range, limit)
+        self.inner.scan_cached(range, direction, limit)
     }
 
     fn flush(&self) -> Result<(), EngineError> {

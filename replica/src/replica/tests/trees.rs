@@ -180,8 +180,8 @@ async fn damage_met_by_a_scrub_or_a_comparison_is_noted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scrub_finds_wrong_sums_and_puts_them_right() {
     let fixture = Fixture::new().await;
-    fixture.fill(0..50).await;
-    assert_eq!(fixture.check_trees().await, 50);
+    fixture.fill(0..500).await;
+    assert_eq!(fixture.check_trees().await, 500);
     let scrub = async || {
         let mut all = crate::replica::Scrubbed::default();
         for partition in partitions() {
@@ -199,9 +199,12 @@ async fn a_scrub_finds_wrong_sums_and_puts_them_right() {
         }
         all
     };
+    let scans = fixture.engine.scans();
     let clean = scrub().await;
+    let scans = (fixture.engine.scans() - scans) / 8;
+    assert!(scans <= 2 * 64, "{scans} scans for a vnode of 64 parts");
     assert_eq!(clean.wrong, 0);
-    assert!(clean.bytes > 50 * 20, "{clean:?}");
+    assert!(clean.bytes > 500 * 20, "{clean:?}");
     // Makes two checksums wrong: one of a leaf, and one of level 1 in another partition.
     let mut batch = Batch::new();
     let by = sum_block::change(9, Sum { hash: 77, keys: 1 });
@@ -212,5 +215,5 @@ async fn a_scrub_finds_wrong_sums_and_puts_them_right() {
     assert_eq!(scrub().await.wrong, 2);
     assert_eq!(scrub().await.wrong, 0);
     let fixture = fixture.restart().await;
-    assert_eq!(fixture.check_trees().await, 50);
+    assert_eq!(fixture.check_trees().await, 500);
 }
