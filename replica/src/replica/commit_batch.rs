@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use annulus_causality::KeyState;
+use annulus_causality::{Content, KeyState};
 use annulus_proto::model::KeyspaceName;
 use annulus_ring::{PartitionId, RingEpoch};
 use bytes::Bytes;
@@ -138,6 +138,8 @@ struct OfVnode {
     deleted: Vec<deleted::Change>,
     /// List elements that this log write adds or changes, each with its list.
     elements: Vec<(Bytes, Member)>,
+    /// Stored keys of the members that may exist after this log write.
+    members: Vec<Bytes>,
 }
 
 impl OfVnode {
@@ -147,6 +149,7 @@ impl OfVnode {
             tree: Changes::default(),
             deleted: Vec::new(),
             elements: Vec::new(),
+            members: Vec::new(),
         }
     }
 }
@@ -168,6 +171,12 @@ impl LogWrite {
         of_vnode.elements.extend(element);
         let deleted = deleted::Change::of(key, before, after);
         of_vnode.deleted.extend(deleted);
+        let mut siblings = after.iter().flat_map(|after| after.siblings());
+        if address.member().is_some() && siblings.any(|it| it.content != Content::Tombstone) {
+            of_vnode.members.push(key.clone());
+        }
+        let size = |state: Option<&KeyState>| state.map_or(0, |it| key.len() + it.value_bytes());
+        self.batch.note_sizes(size(before), size(after));
     }
 
     /// Adds a record of a cache. It changes no hash tree and no count.
@@ -190,6 +199,10 @@ impl LogWrite {
             let tree = &changed.tree;
             changed.vnode.change_root(|root| tree.add_to_root(root));
             changed.vnode.deleted().changed(&changed.deleted);
+            // Gaps come first: a scan that skipped a new element must still be told that it came.
+            for member in &changed.members {
+                changed.vnode.crowds.lock().gaps.written(member);
+            }
             for (list, element) in &changed.elements {
                 changed.vnode.crowds.lock().lists.came(list, element);
             }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::address::KeyAddress;
+use super::gaps::Gaps;
 use super::lists::Lists;
 use super::recent::Recent;
 use crate::storage::key_encoding::{self, Member};
@@ -126,6 +127,7 @@ impl Count {
 pub(super) struct Crowds {
     counts: Recent<Count>,
     pub(super) lists: Lists,
+    pub(super) gaps: Gaps,
     /// Timestamp of the last change by this vnode. The next change of any member must get a later one, so that a cut
     /// that covers this change does not cover the next one.
     pub(super) latest: HlcStamp,
@@ -160,7 +162,7 @@ impl Drop for Reserved<'_> {
 }
 
 impl Crowds {
-    /// Forgets everything, because the vnode begins anew.
+    /// Forgets counts and lists, because the vnode begins anew. Gaps stay true when data is dropped.
     pub(super) fn clear(&mut self) {
         self.counts.clear();
         self.lists.known.clear();

@@ -18,6 +18,7 @@
 //! | [`changed_leaves`] | where records were written since a reader last looked |
 //! | [`caches`] | eviction of keys from caches that are full |
 //! | [`aside`] | records that are stored next to the data, by the same thread and with the same fsync |
+//! | [`gaps`] | pure: runs of deleted members, which reads skip |
 //! | [`deleted`] | pure: the number of tombstones that are still kept |
 //! | [`tombstones`], [`reclaiming`], [`together`] | when tombstones and expired values may go (pure); their removal |
 //! | [`workers`] | whether a committer is a thread or a task of a simulation |
@@ -59,6 +60,7 @@ mod damage;
 mod deleted;
 mod error;
 mod fatal;
+mod gaps;
 mod handle;
 mod lists;
 mod metrics;

@@ -5,6 +5,7 @@
 //! its first ones, again and again.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -34,6 +35,16 @@ impl<V> Recent<V> {
     /// Returns a key's value for changing it. This does not count as a use.
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut V> {
         self.entries.get_mut(key).map(|(_, value)| value)
+    }
+
+    /// Returns the values of a range of keys, in the order of the keys. This does not count as a use.
+    pub(super) fn range(
+        &self,
+        keys: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl DoubleEndedIterator<Item = &V> + use<'_, V> {
+        self.entries
+            .range::<[u8], _>(keys)
+            .map(|(_, (_, value))| value)
     }
 
     /// Counts a use of a key, and returns its value; `new` makes one if there is none.

@@ -72,6 +72,7 @@ pub enum Change {
 pub struct Batch {
     changes: Vec<Change>,
     bytes: usize,
+    growth: i64,
 }
 
 impl Batch {
@@ -85,6 +86,16 @@ impl Batch {
         let (key, value) = (key.into(), value.into());
         self.bytes += key.len() + value.len();
         self.changes.push(Change::Put(space, key, value));
+    }
+
+    /// Notes the size of a record of [`Space::Data`] before and after this batch, in bytes, for [`Engine::shrink`].
+    pub fn note_sizes(&mut self, before: usize, after: usize) {
+        self.growth += after.cast_signed() as i64 - before.cast_signed() as i64;
+    }
+
+    /// Returns by how many bytes the data grows, as far as that was noted.
+    pub fn growth(&self) -> i64 {
+        self.growth
     }
 
     /// Removes a key.
@@ -151,6 +162,20 @@ impl KeyRange {
         }
     }
 
+    /// Returns whether no key belongs to the range.
+    pub fn is_empty(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| *end <= self.start)
+    }
+
+    /// Returns the part of this range that a scan meets after `key`.
+    #[must_use]
+    pub fn beyond(&self, key: &[u8], direction: Direction) -> Self {
+        match direction {
+            Direction::Forward => self.after(key),
+            Direction::Backward => self.before(key),
+        }
+    }
+
     /// Returns the part of this range after `key`.
     #[must_use]
     pub fn after(&self, key: &[u8]) -> Self {
@@ -192,6 +217,16 @@ impl ScanLimit {
         entries: 1,
         bytes: usize::MAX,
     };
+
+    /// Returns what is left of these limits after a scan has found these entries.
+    #[must_use]
+    pub fn less(self, found: &[Entry]) -> Self {
+        let bytes = found.iter().map(|it| it.key.len() + it.value.len()).sum();
+        Self {
+            entries: self.entries.saturating_sub(found.len()),
+            bytes: self.bytes.saturating_sub(bytes),
+        }
+    }
 }
 
 /// The order in which a scan returns keys.
@@ -344,6 +379,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Frees the space of ranges that were deleted, unless they hold keys again. Blocks until done, sometimes for
     /// minutes; must not be called on an async worker.
     fn compact(&self, _space: Space, _ranges: &[KeyRange]) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Frees the space of deleted records and hints, if that is worth it; call it every few seconds. `free_bytes`
+    /// measures the disk's free space. Blocks like [`Self::compact`].
+    fn shrink(&self, _free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
         Ok(())
     }
 

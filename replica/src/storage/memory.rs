@@ -125,7 +125,7 @@ impl MemoryEngine {
         direction: Direction,
         limit: ScanLimit,
     ) -> Vec<Entry> {
-        if range.end.as_ref().is_some_and(|end| *end <= range.start) {
+        if range.is_empty() {
             return Vec::new();
         }
         let end = range

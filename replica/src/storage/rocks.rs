@@ -4,16 +4,21 @@
 //! `sync = true`; `Resume()` is never called, so that after a failed log write RocksDB stays
 //! read-only until the process has restarted (`docs/protocol/durability.md`).
 
+mod shrinking;
+
+use std::ffi::CStr;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions, Options,
     ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch, WriteOptions, properties,
 };
 
+use self::shrinking::Garbage;
 use super::engine::{
     Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
     Persistence, ScanLimit, Space,
@@ -44,6 +49,9 @@ pub struct RocksEngine {
     memtable_bytes: usize,
     /// Bytes written since [`SMALL_SPACES`] were last flushed to trim the log.
     untrimmed_bytes: AtomicUsize,
+    garbage: Garbage,
+    /// Held while a compaction runs with options of its own.
+    compacting: Mutex<()>,
 }
 
 impl RocksEngine {
@@ -75,6 +83,8 @@ impl RocksEngine {
                 cache_memtable_bytes: options.cache_memtable_bytes(),
                 memtable_bytes: options.memtable_bytes,
                 untrimmed_bytes: AtomicUsize::new(0),
+                garbage: Garbage::default(),
+                compacting: Mutex::default(),
             })
             .map_err(|error| failed("open the database", &error))
     }
@@ -87,7 +97,10 @@ impl RocksEngine {
 
     /// Returns the size of all blob files, which hold large values, in bytes.
     fn blob_bytes(&self) -> u64 {
-        let property = c"rocksdb.live-blob-file-size";
+        self.blob_figure(c"rocksdb.live-blob-file-size")
+    }
+
+    fn blob_figure(&self, property: &CStr) -> u64 {
         let found = self
             .db
             .property_int_value_cf(self.family(Space::Data), property);
@@ -124,7 +137,7 @@ impl RocksEngine {
         fills_cache: bool,
     ) -> Result<Vec<Entry>, rocksdb::Error> {
         let mut found = Vec::new();
-        if range.end.as_ref().is_some_and(|end| *end <= range.start) {
+        if range.is_empty() {
             return Ok(found);
         }
         let mut options = ReadOptions::default();
@@ -174,6 +187,20 @@ impl RocksEngine {
         flushed.map_err(|error| failed("flush memtables", &error))
     }
 
+    fn compact_range(&self, space: Space, range: &KeyRange) {
+        let mut options = CompactOptions::default();
+        // Automatic compactions continue meanwhile.
+        options.set_exclusive_manual_compaction(false);
+        let (start, end) = (Some(&range.start), range.end.as_ref());
+        self.db
+            .compact_range_cf_opt(self.family(space), start, end, &options);
+    }
+
+    fn set_data_options(&self, options: &[(&str, &str)]) -> Result<(), EngineError> {
+        let set = self.db.set_options_cf(self.family(Space::Data), options);
+        set.map_err(|error| failed("set options for a compaction", &error))
+    }
+
     fn figure(&self, space: Space, property: &properties::PropName) -> u64 {
         // These figures are only for people, so an unreadable one counts as 0.
         self.db
@@ -215,6 +242,7 @@ impl Engine for RocksEngine {
         }
         self.untrimmed_bytes
             .fetch_add(changes.size_in_bytes(), Ordering::Relaxed);
+        self.garbage.note(batch.growth());
         let mut options = WriteOptions::default();
         options.set_sync(persistence == Persistence::Synced);
         self.records
@@ -272,10 +300,7 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self, space: Space, ranges: &[KeyRange]) -> Result<(), EngineError> {
-        let mut options = CompactOptions::default();
-        // Automatic compactions continue meanwhile.
-        options.set_exclusive_manual_compaction(false);
-        let family = self.family(space);
+        let _alone = self.compacting.lock();
         // A range with new writes would cause a flush of its own, and all that the new file overlaps would be rewritten.
         let is_in_use = |range: &KeyRange| {
             let first = self.scan(space, range, ScanLimit::ONE);
@@ -283,8 +308,7 @@ impl Engine for RocksEngine {
         };
         let compact = || {
             for range in ranges.iter().filter(|range| !is_in_use(range)) {
-                let (start, end) = (Some(&range.start), range.end.as_ref());
-                self.db.compact_range_cf_opt(family, start, end, &options);
+                self.compact_range(space, range);
             }
         };
         if space != Space::Data || self.blob_bytes() == 0 {
@@ -292,14 +316,18 @@ impl Engine for RocksEngine {
             return Ok(());
         }
         // Blob files hold values of all partitions; those of others must be moved before files can be deleted.
-        let set = |options: [_; 2]| self.db.set_options_cf(family, &options);
-        set(COLLECT_ALL_BLOBS).map_err(|error| failed("collect blobs", &error))?;
+        self.set_data_options(&COLLECT_ALL_BLOBS)?;
         compact();
         let mut patience = WaitForCompactOptions::default();
         patience.set_timeout(COLLECTING_AT_MOST.as_secs() * 1_000_000);
         let collected = self.db.wait_for_compact(&patience);
-        set(COLLECT_OLD_BLOBS).map_err(|error| failed("collect blobs", &error))?;
+        self.set_data_options(&COLLECT_OLD_BLOBS)?;
         collected.map_err(|error| failed("collect blobs", &error))
+    }
+
+    fn shrink(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
+        self.shrink_hints()?;
+        self.shrink_data(free_bytes)
     }
 
     fn end_compactions(&self) {

@@ -41,6 +41,15 @@ pub(super) const COLLECT_ALL_BLOBS: [(&str, &str); 2] = [
     ("blob_garbage_collection_age_cutoff", "1.0"),
     ("blob_garbage_collection_force_threshold", "0.5"),
 ];
+/// No garbage collection of blob files: they are deleted only when all their values are.
+pub(super) const COLLECT_NO_BLOBS: [(&str, &str); 2] = [
+    ("blob_garbage_collection_age_cutoff", "0.0"),
+    ("blob_garbage_collection_force_threshold", "1.0"),
+];
+/// RocksDB's name for the limit on the input of one compaction.
+pub(super) const COMPACTION_BYTES: &str = "max_compaction_bytes";
+/// RocksDB's default for that limit, in bytes: 25 tables.
+pub(super) const COMPACTION_BYTES_MAX: u64 = 25 * 64 * 1024 * 1024;
 /// Size of a memtable for the node's own records, which are few, in bytes.
 const META_MEMTABLE_BYTES: usize = 4 * 1024 * 1024;
 /// Size of a memtable for hints, in bytes: most hints are delivered soon and never reach a file.

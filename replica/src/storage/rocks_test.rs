@@ -365,6 +365,42 @@ fn only_scans_for_clients_fill_the_cache() {
     assert!(cached() > before);
 }
 
+#[test]
+fn deletes_alone_free_their_space_where_the_compaction_has_room() {
+    // Every `kept`th value stays. Values of 32 KiB are in blob files.
+    for (space, size, kept) in [
+        (Space::Data, 32 << 10, 10),
+        (Space::Data, 8 << 10, 10),
+        (Space::Hints, 32 << 10, u64::MAX),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+        let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+        for number in 1..=(12 << 20) / size as u64 {
+            let key = number.to_be_bytes().to_vec();
+            puts.put(space, key.clone(), noise(number)[..size].to_vec());
+            if number % kept != 0 {
+                deletes.delete(space, key);
+                deletes.note_sizes(if space == Space::Data { size } else { 0 }, 0);
+            }
+        }
+        engine.write(&puts, Persistence::Buffered).unwrap();
+        engine.flush().unwrap();
+        let full = used(directory.path());
+        engine.write(&deletes, Persistence::Buffered).unwrap();
+        if space == Space::Data {
+            (0..2).for_each(|_| engine.shrink(&|| 1000).unwrap());
+            assert_eq!(used(directory.path()), full, "there is no room");
+        }
+        engine.shrink(&|| 1 << 30).unwrap();
+        let stays = engine.get(space, &10_u64.to_be_bytes()).unwrap();
+        assert_eq!(stays.is_some(), kept == 10);
+        drop(engine);
+        let left = used(directory.path());
+        assert!(left < full / 5, "{space:?}, {size}: {left} of {full} bytes");
+    }
+}
+
 /// Returns 32 KiB that can't be compressed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;

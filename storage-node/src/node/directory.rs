@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_cluster::parts::NodeParts;
 use annulus_replica::replica::Replica;
+use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{DataDir, lost_database};
 use tokio::time::sleep;
 
@@ -21,13 +22,17 @@ const DIRECTORY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
 /// Interval at which the log is trimmed, if it has grown enough.
 const LOG_TRIMMED_EVERY: Duration = Duration::from_secs(1);
 
-/// Starts the tasks that watch the directory, keep the log and caches within their bounds, and remove damaged databases.
+/// Interval at which the node checks whether the space of deleted data should be freed.
+const GARBAGE_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
+
+/// Starts the tasks that watch the directory and free its space: of the log, deleted data, caches and damaged databases.
 pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts) {
     let NodeParts { tasks, replica, .. } = parts;
     let keep = config.storage.rebuild.keep_damaged;
     tasks.until_stopped(remove_damaged_databases(dir.clone(), parts.clone(), keep));
     tasks.until_stopped(end_without(dir.clone(), replica.clone()));
     tasks.until_stopped(keep_log_short(replica.clone()));
+    tasks.until_stopped(free_deleted_data(dir.clone(), replica.clone()));
     let bounds = Bounds {
         keyspaces: parts.keyspaces.clone(),
         replica: replica.clone(),
@@ -42,6 +47,17 @@ async fn keep_log_short(replica: Replica) {
         sleep(LOG_TRIMMED_EVERY).await;
         if let Err(error) = replica.trim_log().await {
             tracing::debug!(%error, "the log is trimmed later");
+        }
+    }
+}
+
+async fn free_deleted_data(dir: Arc<DataDir>, replica: Replica) {
+    loop {
+        sleep(GARBAGE_LOOKED_AT_EVERY).await;
+        let path = dir.path().to_owned();
+        let free_bytes = move || disk_space(&path).map_or(0, |disk| disk.free_bytes);
+        if let Err(error) = replica.shrink(free_bytes).await {
+            tracing::warn!(%error, "space of deleted data is not free yet");
         }
     }
 }

@@ -6,12 +6,15 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use annulus_replica::entropy::SystemRandomness;
 use annulus_replica::storage::DataDir;
+use annulus_replica::storage::free_space::disk_space;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
-use crate::cluster::until;
+use crate::cluster::{SOON, until, until_within};
 use crate::process::Process;
 
 const DISK_BYTES: u64 = 96 << 20;
@@ -59,8 +62,10 @@ fn fill(path: &Path, bytes: u64) {
     }
 }
 
+/// Returns 20 KiB that hardly compress, so that they fill a disk.
 fn value(number: u32) -> String {
-    format!("{number} ").repeat(2000)
+    let parts = (0..320).map(|part| blake3::hash(format!("{number} {part}").as_bytes()));
+    parts.map(|hash| hash.to_string()).collect()
 }
 
 struct Client<'a> {
@@ -80,6 +85,20 @@ impl<'a> Client<'a> {
         let answer = self.http.put(url).body(body).send().await.ok()?;
         let status = answer.status().as_u16();
         Some((status, answer.json().await.ok()?))
+    }
+
+    /// Writes keys until one is refused for lack of space. Returns the others.
+    async fn put_until_full(&self) -> BTreeSet<u32> {
+        let mut number = 0;
+        loop {
+            let answer = self.put(number).await.expect("it is up");
+            if answer.0 != 200 {
+                assert_disk_full(&answer);
+                return (0..number).collect();
+            }
+            number += 1;
+            sleep(Duration::from_millis(2)).await; // paced: the node measures its disk once a second
+        }
     }
 
     async fn delete(&self, number: u32) -> bool {
@@ -130,19 +149,7 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
     let mut node = Process::start_on(disk.file("data"), CONFIG).await;
     node.found().await;
     let http = reqwest::Client::new();
-    let mut acknowledged = BTreeSet::new();
-    let refusal = loop {
-        let number = u32::try_from(acknowledged.len()).unwrap();
-        let answer = Client::of(&node, &http)
-            .put(number)
-            .await
-            .expect("it is up");
-        if answer.0 != 200 {
-            break answer;
-        }
-        acknowledged.insert(number);
-    };
-    assert_disk_full(&refusal);
+    let mut acknowledged = Client::of(&node, &http).put_until_full().await;
     assert!(acknowledged.len() > 100, "{}", acknowledged.len());
     assert!(Client::of(&node, &http).delete(0).await, "deletes go on");
     acknowledged.remove(&0);
@@ -172,5 +179,27 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
     for number in (0..50).filter(|number| !unknown.contains(number)) {
         let (status, _) = Client::of(&node, &http).get(number).await.unwrap();
         assert_eq!(status, 404, "the delete of k{number} was acknowledged");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_make_room_on_a_full_disk() {
+    let Some(disk) = SmallDisk::mount() else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let node = Process::start_on(disk.file("data"), CONFIG).await;
+    node.found().await;
+    let client = Client::of(&node, &reqwest::Client::new());
+    let written = client.put_until_full().await.into_iter();
+    let (kept, deleted): (Vec<_>, _) = written.partition(|number| number % 20 == 0);
+    for number in deleted {
+        assert!(client.delete(number).await);
+    }
+    let free_bytes = || disk_space(disk.0.path()).unwrap().free_bytes;
+    until_within(2 * SOON, async || free_bytes() > DISK_BYTES * 3 / 4).await;
+    until(async || client.put(1).await.is_some_and(|(status, _)| status == 200)).await;
+    for number in kept {
+        assert_eq!(client.get(number).await, Some((200, value(number).into())));
     }
 }

@@ -47,9 +47,7 @@ fn read_page(engine: &dyn Engine, ranges: &mut Vec<KeyRange>) -> Result<Vec<Entr
     {
         let found = engine.scan(Space::Data, &range, room)?;
         ranges.extend(found.last().map(|last| range.after(&last.key)));
-        let bytes = found.iter().map(|it| it.key.len() + it.value.len()).sum();
-        room.entries = room.entries.saturating_sub(found.len());
-        room.bytes = room.bytes.saturating_sub(bytes);
+        room = room.less(&found);
         page.extend(found);
     }
     Ok(page)

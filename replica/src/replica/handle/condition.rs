@@ -75,6 +75,18 @@ impl Replica {
         Ok(self.on_disk(move || engine.trim_log()).await??)
     }
 
+    /// Frees the space of deleted data, if that is worth it; call it every few seconds. It may take minutes.
+    /// `free_bytes` measures the disk's free space.
+    pub async fn shrink(
+        &self,
+        free_bytes: impl Fn() -> u64 + Send + 'static,
+    ) -> Result<(), ReplicaError> {
+        let engine = self.shared.engine.clone();
+        Ok(self
+            .on_disk_at_length(move || engine.shrink(&free_bytes))
+            .await??)
+    }
+
     /// Returns the restart count: how often the data was opened.
     pub fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Acquire)

@@ -12,12 +12,13 @@ use futures::future::try_join_all;
 use super::Replica;
 use crate::replica::committer::Operation;
 use crate::replica::crowds::{Crowd, Reserved};
+use crate::replica::gaps::{Gap, Survey};
 use crate::replica::update::{Applied, Apply};
 use crate::replica::updating::{COUNTED_AT_ONCE, OfTypes, elements_of};
 use crate::replica::vnode::Vnode;
 use crate::replica::{KeyAddress, ReplicaError, record};
 use crate::storage::key_encoding::{self, Member};
-use crate::storage::{Direction, Entry, KeyRange, ScanLimit};
+use crate::storage::{Direction, Engine, EngineError, Entry, KeyRange, ScanLimit};
 use crate::types::{End, Field, Kind, member_at};
 
 /// Limits for one read from disk.
@@ -50,6 +51,16 @@ pub struct MembersWanted {
     pub cut: Cut,
     /// Whether to return the members' states, and not only their digests.
     pub states: bool,
+}
+
+impl MembersWanted {
+    fn direction(&self) -> Direction {
+        if self.backwards {
+            Direction::Backward
+        } else {
+            Direction::Forward
+        }
+    }
 }
 
 /// A page of a key's members.
@@ -216,11 +227,7 @@ impl Replica {
         let vnode = self.shared.vnode(address.partition())?;
         let since = vnode.readable()?;
         let (list, is_back) = (address.stored(), wanted.backwards);
-        let direction = if is_back {
-            Direction::Backward
-        } else {
-            Direction::Forward
-        };
+        let direction = wanted.direction();
         let from_end = wanted.kind == Kind::List && wanted.after.is_none();
         let edge = from_end.then(|| {
             let lists = &mut vnode.crowds.lock().lists;
@@ -230,6 +237,7 @@ impl Replica {
         let first = edge.as_ref().and_then(|edge| edge.first.as_ref());
         let mut range = range_of(address, &wanted, first);
         let (mut page, mut bytes) = (MembersPage::default(), 0);
+        let mut survey = vnode.crowds.lock().gaps.survey();
         let mut outermost = None;
         let mut were_all_deleted = false;
         for _ in 0..MOST_READS {
@@ -244,33 +252,20 @@ impl Replica {
                 entries,
                 ..LARGEST_READ
             };
-            let (engine, part) = (self.shared.engine.clone(), range.clone());
-            let found = self.on_disk(move || engine.scan_cached(&part, direction, limit));
-            let found = self.intact(&vnode, found.await?)?;
-            page.through = None;
-            let Some(last) = found.last() else { break };
-            range = if is_back {
-                range.before(&last.key)
-            } else {
-                range.after(&last.key)
-            };
+            let (engine, held) = (self.shared.engine.clone(), vnode.clone());
+            let (part, cut) = (range.clone(), wanted.cut.clone());
+            let met = self.on_disk(move || {
+                let next_gap =
+                    |rest: &KeyRange| held.crowds.lock().gaps.first(rest, direction, &cut);
+                scan_around_gaps(engine.as_ref(), next_gap, part, direction, limit)
+            });
+            let met = self.intact(&vnode, met.await?)?;
             let known = page.members.len();
-            for entry in &found {
-                let (member, state) = self.read_member(&vnode, entry)?;
-                page.through = Some(member.clone());
-                let (cut, now_ms) = (&wanted.cut, 0); // members don't end by themselves
-                if Field::of(&state, Sight { cut, now_ms }).is_some() {
-                    bytes += entry.value.len();
-                    page.members.push(MemberKnown {
-                        member,
-                        digest: state.digest(),
-                        state: wanted.states.then_some(state),
-                    });
-                }
-                if page.members.len() >= wanted.most.max(FEWEST_ENTRIES) {
-                    break; // a large read may have found more
-                }
-            }
+            bytes += self.add_to_page(&vnode, &met, &wanted, &mut page, &mut survey)?;
+            let Some(Met::Record(last)) = met.last() else {
+                break;
+            };
+            range = range.beyond(&last.key, direction);
             were_all_deleted = page.members.len() == known;
             let first = page.members.first().map(|first| &first.member);
             outermost = first.or(page.through.as_ref()).cloned();
@@ -282,11 +277,52 @@ impl Replica {
             }
         }
         vnode.still_readable(since)?;
+        let mut crowds = vnode.crowds.lock();
+        crowds.gaps.learn(survey, &wanted.cut);
         if let (Some(edge), Some(outermost)) = (edge, outermost) {
-            let mut crowds = vnode.crowds.lock();
             crowds.lists.found(list, is_back, &edge, &outermost);
         }
         Ok(page)
+    }
+
+    /// Adds the existing members of one read to a page, until that is full. Returns their size in bytes.
+    fn add_to_page(
+        &self,
+        vnode: &Vnode,
+        met: &[Met],
+        wanted: &MembersWanted,
+        page: &mut MembersPage,
+        survey: &mut Survey,
+    ) -> Result<usize, ReplicaError> {
+        let mut bytes = 0;
+        page.through = None;
+        for met in met {
+            let entry = match met {
+                Met::Record(entry) => entry,
+                Met::Gap(gap) => {
+                    survey.skipped(gap.clone());
+                    continue;
+                }
+            };
+            let (member, state) = self.read_member(vnode, entry)?;
+            page.through = Some(member.clone());
+            let (cut, now_ms) = (&wanted.cut, 0); // members don't end by themselves
+            if Field::of(&state, Sight { cut, now_ms }).is_none() {
+                survey.deleted(entry);
+                continue;
+            }
+            survey.end_run();
+            bytes += entry.value.len();
+            page.members.push(MemberKnown {
+                member,
+                digest: state.digest(),
+                state: wanted.states.then_some(state),
+            });
+            if page.members.len() >= wanted.most.max(FEWEST_ENTRIES) {
+                break; // a large read may have found more
+            }
+        }
+        Ok(bytes)
     }
 
     fn read_member(
@@ -301,6 +337,49 @@ impl Replica {
         let state = self.intact(vnode, record::decode(&entry.key, &entry.value))?;
         Ok((member, state))
     }
+}
+
+/// What a scan of members meets.
+enum Met {
+    Record(Entry),
+    Gap(Gap),
+}
+
+/// Scans a range without reading its gaps. The result ends with a record, unless none is left in the range.
+fn scan_around_gaps(
+    engine: &dyn Engine,
+    next_gap: impl Fn(&KeyRange) -> Option<Gap>,
+    mut range: KeyRange,
+    direction: Direction,
+    mut room: ScanLimit,
+) -> Result<Vec<Met>, EngineError> {
+    let mut met = Vec::new();
+    while room.entries > 0 && room.bytes > 0 {
+        let Some(gap) = next_gap(&range) else {
+            met.extend(
+                engine
+                    .scan_cached(&range, direction, room)?
+                    .into_iter()
+                    .map(Met::Record),
+            );
+            break;
+        };
+        let (near, far) = gap.divide(&range, direction);
+        let found = engine.scan_cached(&near, direction, room)?;
+        if let Some(last) = found.last() {
+            range = range.beyond(&last.key, direction);
+            room = room.less(&found);
+            met.extend(found.into_iter().map(Met::Record));
+        } else {
+            range = far;
+            met.push(Met::Gap(gap));
+        }
+    }
+    // The next scan begins after the last record, and meets later gaps again.
+    if let Some(last) = met.iter().rposition(|it| matches!(it, Met::Record(_))) {
+        met.truncate(last + 1);
+    }
+    Ok(met)
 }
 
 /// Returns the range of stored keys to read. `first` is the outermost member at the end where reading begins, if it

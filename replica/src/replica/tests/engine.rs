@@ -20,6 +20,7 @@ pub(super) struct TestEngine {
     /// Number of reads of [`Space::Data`], from memory or disk.
     reads: AtomicUsize,
     scans: AtomicUsize,
+    scanned: AtomicUsize,
     reads_held: Mutex<bool>,
     reads_released: Condvar,
     /// Number of writes that still succeed before later ones wait; `None`: none waits.
@@ -93,6 +94,11 @@ impl TestEngine {
     /// Returns the number of scans so far that cache nothing.
     pub(super) fn scans(&self) -> usize {
         self.scans.load(Ordering::SeqCst)
+    }
+
+    /// Returns the number of records that scans for clients have read so far.
+    pub(super) fn scanned(&self) -> usize {
+        self.scanned.load(Ordering::SeqCst)
     }
 
     fn note_read(&self, space: Space) {
@@ -211,7 +217,9 @@ impl Engine for TestEngine {
         direction: Direction,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        self.inner.scan_cached(range, direction, limit)
+        let found = self.inner.scan_cached(range, direction, limit)?;
+        self.scanned.fetch_add(found.len(), Ordering::SeqCst);
+        Ok(found)
     }
 
     fn flush(&self) -> Result<(), EngineError> {

@@ -1,5 +1,7 @@
 //! Tests of typed values: several owners change them at the same time, and exchange their states later.
 
+mod churn;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

@@ -1,0 +1,60 @@
+//! Tests of small collections from which many members were removed.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::types::id_of;
+
+/// Reads the names of a set's members in small pages.
+async fn names(owner: &Fixture, address: &KeyAddress, backwards: bool) -> BTreeSet<String> {
+    let (mut names, mut after) = (BTreeSet::new(), None);
+    loop {
+        let wanted = MembersWanted {
+            kind: Kind::Set,
+            after,
+            backwards,
+            most: 5,
+            cut: Cut::default(),
+            states: true,
+        };
+        let page = owner.replica.members(address, wanted).await.unwrap();
+        for known in page.members {
+            let name = Field::name_in(&known.state.unwrap()).unwrap();
+            assert!(names.insert(String::from_utf8(name.to_vec()).unwrap()));
+        }
+        let Some(through) = page.through else {
+            return names;
+        };
+        after = Some(id_of(&through));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_skip_removed_members_and_find_those_that_return() {
+    let owner = Fixture::new().await;
+    let set = key(&owner, "set");
+    for hundred in 0..40 {
+        for change in [put, remove] {
+            let changes: Vec<_> = (0..100)
+                .map(|at| change(&(100 * hundred + at).to_string()))
+                .collect();
+            update(&owner, &set, members(Kind::Set, changes)).await;
+        }
+    }
+    let mut expected = BTreeSet::new();
+    let before = owner.engine.scanned();
+    for round in 0..200 {
+        // Half of these were members before.
+        let name = (round * 37).to_string();
+        update(&owner, &set, members(Kind::Set, [put(&name)])).await;
+        expected.insert(name);
+        if round >= 10 {
+            let oldest = ((round - 10) * 37).to_string();
+            update(&owner, &set, members(Kind::Set, [remove(&oldest)])).await;
+            expected.remove(&oldest);
+        }
+        assert_eq!(names(&owner, &set, round % 2 == 1).await, expected);
+    }
+    let each = (owner.engine.scanned() - before) / 200;
+    assert!(each < 200, "{each} records were read for ten members");
+}

@@ -1,0 +1,125 @@
+//! Frees the space of deleted data when no writes follow that would cause a compaction.
+//!
+//! RocksDB compacts by the bytes that are written, and a delete writes few, however much it frees. A full disk takes no
+//! other writes at all.
+//!
+//! A compaction needs room for its output before it frees its input, and a disk that fills up ends the node. So each
+//! step is left out if its output might not fit.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rocksdb::properties;
+
+use super::RocksEngine;
+use crate::storage::engine::{Engine as _, EngineError, KeyRange, Space};
+use crate::storage::rocks_error::failed;
+use crate::storage::rocks_options::{
+    COLLECT_NO_BLOBS, COLLECT_OLD_BLOBS, COMPACTION_BYTES, COMPACTION_BYTES_MAX,
+};
+
+/// Fewest deleted bytes that are worth a compaction.
+const LEAST_BYTES: u64 = 8 << 20;
+
+/// Counts by how many bytes the data is smaller than at its largest since the last compaction of this module. Writes
+/// take from the count, because they cause compactions by themselves.
+#[derive(Debug, Default)]
+pub(super) struct Garbage {
+    bytes: AtomicU64,
+    at_last_look: AtomicU64,
+}
+
+impl Garbage {
+    /// Notes by how many bytes a write has made the data grow.
+    pub(super) fn note(&self, growth: i64) {
+        let change = |bytes: u64| Some(bytes.saturating_add_signed(-growth));
+        let _ = self
+            .bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, change); // `change` never declines
+    }
+
+    /// Returns whether deletes have about ended, and amount to a quarter of the stored bytes or of the free ones.
+    fn is_worth_freeing(&self, stored_bytes: u64, free_bytes: u64) -> bool {
+        let bytes = self.bytes.load(Ordering::Relaxed);
+        let before = self.at_last_look.swap(bytes, Ordering::Relaxed);
+        bytes <= before + before / 100 && bytes >= LEAST_BYTES.max(stored_bytes.min(free_bytes) / 4)
+    }
+}
+
+impl RocksEngine {
+    /// Frees the space of hints once all are delivered.
+    pub(super) fn shrink_hints(&self) -> Result<(), EngineError> {
+        if self.figure(Space::Hints, properties::LIVE_SST_FILES_SIZE) < LEAST_BYTES {
+            return Ok(());
+        }
+        self.compact(Space::Hints, &[KeyRange::default()])
+    }
+
+    /// Compacts the data if enough of it was deleted. `free_bytes` measures the disk's free space.
+    pub(super) fn shrink_data(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
+        let before = self.estimates().bytes;
+        if !self.garbage.is_worth_freeing(before, free_bytes()) {
+            return Ok(());
+        }
+        // Memtables are written twice, by the flush and by the compaction, and a new log file reserves room for one.
+        let flushed_bytes = 2 * self.estimates().memtable_bytes + self.memtable_bytes as u64;
+        if self.first_compaction_bytes()? + flushed_bytes > free_bytes() {
+            return Ok(());
+        }
+        self.flush()?; // the log holds deleted values, too
+        let deleted_bytes = self.garbage.bytes.swap(0, Ordering::Relaxed);
+        self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2))?;
+        let garbage = self.blob_figure(c"rocksdb.live-blob-file-garbage-size");
+        if self.blob_bytes().saturating_sub(garbage) < free_bytes() / 2 {
+            self.compact(Space::Data, &[])?;
+        }
+        let freed_bytes = before.saturating_sub(self.estimates().bytes);
+        tracing::info!(deleted_bytes, freed_bytes, "deleted data was compacted");
+        Ok(())
+    }
+
+    /// Returns the size of level 0 and of the next level with files. RocksDB merges these in one step.
+    fn first_compaction_bytes(&self) -> Result<u64, EngineError> {
+        let files = self
+            .db
+            .live_files()
+            .map_err(|error| failed("list files", &error))?;
+        let mut levels = BTreeMap::from([(0, 0)]);
+        for file in files {
+            if file.column_family_name == Space::Data.as_str() {
+                *levels.entry(file.level).or_default() += file.size as u64;
+            }
+        }
+        Ok(levels.values().take(2).sum())
+    }
+
+    /// Compacts all tables, in steps of about `step_bytes`. Large values are not moved.
+    fn compact_tables(&self, step_bytes: u64) -> Result<(), EngineError> {
+        let _alone = self.compacting.lock();
+        let set = |blobs: [_; 2], bytes: u64| {
+            self.set_data_options(&blobs)?;
+            self.set_data_options(&[(COMPACTION_BYTES, &bytes.to_string())])
+        };
+        set(COLLECT_NO_BLOBS, step_bytes)?;
+        self.compact_range(Space::Data, &KeyRange::default());
+        set(COLLECT_OLD_BLOBS, COMPACTION_BYTES_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn garbage_is_freed_when_deletes_have_ended_and_it_matters() {
+        let (garbage, gib) = (Garbage::default(), 1 << 30);
+        garbage.note(10 << 30);
+        garbage.note(-1 << 30);
+        assert!(!garbage.is_worth_freeing(gib, gib), "deletes may go on");
+        assert!(garbage.is_worth_freeing(4 * gib, 100 * gib));
+        assert!(!garbage.is_worth_freeing(10 * gib, 100 * gib), "too little");
+        assert!(garbage.is_worth_freeing(10 * gib, gib), "the disk is full");
+        garbage.note(1 << 30);
+        assert!(!garbage.is_worth_freeing(gib, gib), "writes have followed");
+    }
+}
