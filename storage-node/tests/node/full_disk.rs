@@ -29,9 +29,9 @@ struct SmallDisk(tempfile::TempDir);
 impl SmallDisk {
     /// Mounts the disk; `None` if that is not permitted. The thresholds are also tested without a real disk, in
     /// `storage::free_space`.
-    fn mount() -> Option<Self> {
+    fn mount(bytes: u64) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
-        let size = format!("size={DISK_BYTES}");
+        let size = format!("size={bytes}");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(directory.path())
@@ -123,7 +123,7 @@ fn assert_disk_full((status, body): &(u16, Value)) {
 
 #[test]
 fn a_newer_program_opens_a_full_disk_with_the_help_of_the_reserve() {
-    let Some(disk) = SmallDisk::mount() else {
+    let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
         println!("nobody may mount a file system here");
         return;
     };
@@ -141,7 +141,7 @@ fn a_newer_program_opens_a_full_disk_with_the_help_of_the_reserve() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_space() {
-    let Some(disk) = SmallDisk::mount() else {
+    let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
         println!("nobody may mount a file system here");
         return;
     };
@@ -184,7 +184,8 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deletes_make_room_on_a_full_disk() {
-    let Some(disk) = SmallDisk::mount() else {
+    let bytes = 160 << 20; // RocksDB reserves 70 MiB for its first log file
+    let Some(disk) = SmallDisk::mount(bytes) else {
         println!("nobody may mount a file system here");
         return;
     };
@@ -193,11 +194,12 @@ async fn deletes_make_room_on_a_full_disk() {
     let client = Client::of(&node, &reqwest::Client::new());
     let written = client.put_until_full().await.into_iter();
     let (kept, deleted): (Vec<_>, _) = written.partition(|number| number % 20 == 0);
+    assert!(deleted.len() > 100, "{}", deleted.len());
     for number in deleted {
         assert!(client.delete(number).await);
     }
     let free_bytes = || disk_space(disk.0.path()).unwrap().free_bytes;
-    until_within(2 * SOON, async || free_bytes() > DISK_BYTES * 3 / 4).await;
+    until_within(2 * SOON, async || free_bytes() > bytes * 2 / 3).await;
     until(async || client.put(1).await.is_some_and(|(status, _)| status == 200)).await;
     for number in kept {
         assert_eq!(client.get(number).await, Some((200, value(number).into())));
