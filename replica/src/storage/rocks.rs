@@ -327,7 +327,8 @@ impl Engine for RocksEngine {
 
     fn shrink(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
         self.shrink_hints()?;
-        self.shrink_data(free_bytes)
+        self.shrink_data(free_bytes)?;
+        self.shrink_blobs(free_bytes())
     }
 
     fn end_compactions(&self) {

@@ -401,6 +401,30 @@ fn deletes_alone_free_their_space_where_the_compaction_has_room() {
     }
 }
 
+#[test]
+fn blob_files_that_found_no_room_are_rewritten_later_also_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+    for number in 0..600_u64 {
+        puts.put(Space::Data, number.to_be_bytes().to_vec(), noise(number));
+        if number % 3 != 0 {
+            deletes.delete(Space::Data, number.to_be_bytes().to_vec());
+            deletes.note_sizes(32 << 10, 0);
+        }
+    }
+    engine.write(&puts, Persistence::Buffered).unwrap();
+    engine.flush().unwrap();
+    let full = engine.blob_bytes();
+    engine.write(&deletes, Persistence::Buffered).unwrap();
+    (0..3).for_each(|_| engine.shrink(&|| 8 << 20).unwrap());
+    assert_eq!(engine.blob_bytes(), full);
+    drop(engine);
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    (0..2).for_each(|_| engine.shrink(&|| 1 << 30).unwrap());
+    assert!(engine.blob_bytes() < full / 2);
+}
+
 /// Returns 32 KiB that can't be compressed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;

@@ -336,6 +336,23 @@ async fn damage_that_comes_again_before_the_copies_are_whole_takes_nothing_away(
     until_mended(&mut trio, 1).await;
 }
 
+/// Writes the last keys again until the last log file of each node has more than so many bytes.
+async fn grow_last_logs(trio: &Trio, bytes: u64) {
+    let is_long = |node| {
+        let log = files(trio.data_dir(node), "log").pop().unwrap();
+        fs::metadata(log).unwrap().len() > bytes
+    };
+    loop {
+        sleep(Duration::from_secs(2)).await; // paced: a node that trims its log begins a new file within a second
+        if (0..3).all(is_long) {
+            return;
+        }
+        for number in KEYS - 12..KEYS {
+            trio.put(0, &key(number), &value(number, 1), "all").await;
+        }
+    }
+}
+
 /// Returns a node's high-water mark, which says what is on its disk.
 fn mark(trio: &Trio, node: usize) -> u64 {
     let mark = fs::read(trio.data_dir(node).join("high-water")).unwrap();
@@ -346,6 +363,8 @@ fn mark(trio: &Trio, node: usize) -> u64 {
 async fn logs_that_a_power_cut_shortens_on_all_disks_cost_their_ends_alone() {
     let mut trio = Trio::start().await;
     write_all(&trio, 1).await;
+    let cut_bytes = 10 * 8 * 1024;
+    grow_last_logs(&trio, cut_bytes).await;
     // The mark is updated with a short delay.
     for node in 0..3 {
         let mut last = 0;
@@ -360,7 +379,7 @@ async fn logs_that_a_power_cut_shortens_on_all_disks_cost_their_ends_alone() {
         let log = files(trio.data_dir(node), "log").pop().unwrap();
         let file = OpenOptions::new().write(true).open(&log).unwrap();
         let length = file.metadata().unwrap().len();
-        file.set_len(length - 10 * 8 * 1024).unwrap();
+        file.set_len(length - cut_bytes).unwrap();
     }
     trio.look_after();
     let last_surely_kept = KEYS - 30;

@@ -7,7 +7,7 @@
 //! step is left out if its output might not fit.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rocksdb::properties;
 
@@ -27,6 +27,11 @@ const LEAST_BYTES: u64 = 8 << 20;
 pub(super) struct Garbage {
     bytes: AtomicU64,
     at_last_look: AtomicU64,
+    /// Whether the compaction waits for room, so that this is logged once.
+    lacks_room: AtomicBool,
+    /// Size of the blob files at the last look, and when they were last collected, in bytes.
+    blobs_seen: AtomicU64,
+    blobs_collected: AtomicU64,
 }
 
 impl Garbage {
@@ -61,20 +66,45 @@ impl RocksEngine {
         if !self.garbage.is_worth_freeing(before, free_bytes()) {
             return Ok(());
         }
-        // Memtables are written twice, by the flush and by the compaction, and a new log file reserves room for one.
-        let flushed_bytes = 2 * self.estimates().memtable_bytes + self.memtable_bytes as u64;
-        if self.first_compaction_bytes()? + flushed_bytes > free_bytes() {
+        // Memtables become tables, and a new log file reserves room for one.
+        let flushed_bytes = self.estimates().memtable_bytes + self.memtable_bytes as u64;
+        let needed_bytes = self.first_compaction_bytes()? + flushed_bytes;
+        let lacks_room = needed_bytes > free_bytes();
+        let is_logged = self.garbage.lacks_room.swap(lacks_room, Ordering::Relaxed);
+        if lacks_room {
+            if !is_logged {
+                tracing::warn!(
+                    needed_bytes,
+                    "too little space is free to compact deleted data; let the disk grow"
+                );
+            }
             return Ok(());
         }
         self.flush()?; // the log holds deleted values, too
+        if self.first_compaction_bytes()? > free_bytes() {
+            return Ok(());
+        }
         let deleted_bytes = self.garbage.bytes.swap(0, Ordering::Relaxed);
         self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2))?;
+        tracing::info!(deleted_bytes, "deleted data was compacted");
+        Ok(())
+    }
+
+    /// Rewrites the blob files if they are half garbage, and no writes change them. RocksDB keeps these figures on disk.
+    pub(super) fn shrink_blobs(&self, free_bytes: u64) -> Result<(), EngineError> {
+        let Garbage {
+            blobs_seen,
+            blobs_collected,
+            ..
+        } = &self.garbage;
+        let all = self.blob_bytes();
         let garbage = self.blob_figure(c"rocksdb.live-blob-file-garbage-size");
-        if self.blob_bytes().saturating_sub(garbage) < free_bytes() / 2 {
+        let live = all.saturating_sub(garbage);
+        let is_still = blobs_seen.swap(all, Ordering::Relaxed) == all;
+        let is_due = is_still && garbage >= live.max(LEAST_BYTES) && live < free_bytes / 2;
+        if is_due && blobs_collected.swap(all, Ordering::Relaxed) != all {
             self.compact(Space::Data, &[])?;
         }
-        let freed_bytes = before.saturating_sub(self.estimates().bytes);
-        tracing::info!(deleted_bytes, freed_bytes, "deleted data was compacted");
         Ok(())
     }
 
