@@ -188,17 +188,12 @@ impl Committer {
 
     fn measure(&self, list: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
         let range = elements_of(list);
-        let engine = &self.engine;
-        let first = intact(
-            vnode,
-            engine.scan_cached(&range, Direction::Forward, ScanLimit::ONE),
-            &self.metrics,
-        )?;
-        let last = intact(
-            vnode,
-            engine.scan_cached(&range, Direction::Backward, ScanLimit::ONE),
-            &self.metrics,
-        )?;
+        let outermost = |direction| {
+            let found = self.engine.scan_cached(&range, direction, ScanLimit::ONE);
+            intact(vnode, found, &self.metrics)
+        };
+        let first = outermost(Direction::Forward)?;
+        let last = outermost(Direction::Backward)?;
         let ends = first.iter().chain(&last);
         let ends = ends.filter_map(|entry| key_encoding::decode(&entry.key)?.member);
         let ends: Vec<_> = ends.collect();

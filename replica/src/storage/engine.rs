@@ -343,7 +343,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns entries in ascending order of their keys. The range is exhausted only if the result is empty, not if
     /// it is shorter than `limit` allows; continue with [`KeyRange::after`] the last key.
     ///
-    /// It caches nothing, so that background work does not evict what clients read. Each call may therefore read and
+    /// This scan fills no cache, so that background work does not evict what clients read. Each call may therefore
     /// decompress a block of every level: many short scans cost far more than a long one.
     fn scan(
         &self,
@@ -354,7 +354,7 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Scans [`Space::Data`] for a client, and keeps what it reads in the engine's cache.
     ///
-    /// It ends like [`Self::scan`]; backwards, continue with [`KeyRange::before`] the last key.
+    /// The range is exhausted only if the result is empty; continue [`KeyRange::beyond`] the last key.
     fn scan_cached(
         &self,
         range: &KeyRange,

@@ -202,7 +202,7 @@ impl RocksEngine {
     }
 
     fn figure(&self, space: Space, property: &properties::PropName) -> u64 {
-        // These figures are only for people, so an unreadable one counts as 0.
+        // These figures are estimates, so an unreadable one counts as 0.
         self.db
             .property_int_value_cf(self.family(space), property)
             .ok()

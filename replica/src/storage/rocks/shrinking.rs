@@ -4,7 +4,7 @@
 //! other writes at all.
 //!
 //! A compaction needs room for its output before it frees its input, and a disk that fills up ends the node. So each
-//! step is left out if its output might not fit.
+//! step on the data is left out if its output might not fit. Delivered hints leave almost no output.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -62,12 +62,12 @@ impl RocksEngine {
 
     /// Compacts the data if enough of it was deleted. `free_bytes` measures the disk's free space.
     pub(super) fn shrink_data(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
-        let before = self.estimates().bytes;
-        if !self.garbage.is_worth_freeing(before, free_bytes()) {
+        let estimates = self.estimates();
+        if !self.garbage.is_worth_freeing(estimates.bytes, free_bytes()) {
             return Ok(());
         }
         // Memtables become tables, and a new log file reserves room for one.
-        let flushed_bytes = self.estimates().memtable_bytes + self.memtable_bytes as u64;
+        let flushed_bytes = estimates.memtable_bytes + self.memtable_bytes as u64;
         let needed_bytes = self.first_compaction_bytes()? + flushed_bytes;
         let lacks_room = needed_bytes > free_bytes();
         let is_logged = self.garbage.lacks_room.swap(lacks_room, Ordering::Relaxed);
@@ -103,7 +103,7 @@ impl RocksEngine {
         let is_still = blobs_seen.swap(all, Ordering::Relaxed) == all;
         let is_due = is_still && garbage >= live.max(LEAST_BYTES) && live < free_bytes / 2;
         if is_due && blobs_collected.swap(all, Ordering::Relaxed) != all {
-            self.compact(Space::Data, &[])?;
+            self.compact(Space::Data, &[])?; // without ranges, this only collects blobs
         }
         Ok(())
     }
