@@ -211,13 +211,13 @@ fn beside_clients(steps: &mut Steps, faults: &Path) -> Result<()> {
         "background work beside clients",
         Command::new(faults)
             .args(["--beside", "20", "--rate", "400", "--dir"])
-            .arg(target().join("bench-beside")),
+            .arg(empty("bench-beside")?),
     )?;
     steps.command(
         "limits of moves, seen from outside",
         Command::new(faults)
             .args(["--throttle", "--dir"])
-            .arg(target().join("bench-throttle")),
+            .arg(empty("bench-throttle")?),
     )
 }
 
