@@ -6,7 +6,6 @@
 
 mod shrinking;
 
-use std::ffi::CStr;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions, Options,
-    ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch, WriteOptions, properties,
+    CStrLike, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions,
+    Options, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch, WriteOptions, properties,
 };
 
 use self::shrinking::Garbage;
@@ -97,14 +96,7 @@ impl RocksEngine {
 
     /// Returns the size of all blob files, which hold large values, in bytes.
     fn blob_bytes(&self) -> u64 {
-        self.blob_figure(c"rocksdb.live-blob-file-size")
-    }
-
-    fn blob_figure(&self, property: &CStr) -> u64 {
-        let found = self
-            .db
-            .property_int_value_cf(self.family(Space::Data), property);
-        found.ok().flatten().unwrap_or(0)
+        self.figure(Space::Data, c"rocksdb.live-blob-file-size")
     }
 
     /// Finds a key in the record cache, or else in RocksDB, which looks no further than `tier`.
@@ -201,7 +193,7 @@ impl RocksEngine {
         set.map_err(|error| failed("set options for a compaction", &error))
     }
 
-    fn figure(&self, space: Space, property: &properties::PropName) -> u64 {
+    fn figure(&self, space: Space, property: impl CStrLike) -> u64 {
         // These figures are estimates, so an unreadable one counts as 0.
         self.db
             .property_int_value_cf(self.family(space), property)

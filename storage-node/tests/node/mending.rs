@@ -342,7 +342,7 @@ async fn grow_last_logs(trio: &Trio, bytes: u64) {
         let log = files(trio.data_dir(node), "log").pop().unwrap();
         fs::metadata(log).unwrap().len() > bytes
     };
-    loop {
+    for _ in 0..10 {
         sleep(Duration::from_secs(2)).await; // paced: a node that trims its log begins a new file within a second
         if (0..3).all(is_long) {
             return;
@@ -351,6 +351,7 @@ async fn grow_last_logs(trio: &Trio, bytes: u64) {
             trio.put(0, &key(number), &value(number, 1), "all").await;
         }
     }
+    panic!("the nodes keep beginning new logs");
 }
 
 /// Returns a node's high-water mark, which says what is on its disk.

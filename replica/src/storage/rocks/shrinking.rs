@@ -98,7 +98,7 @@ impl RocksEngine {
             ..
         } = &self.garbage;
         let all = self.blob_bytes();
-        let garbage = self.blob_figure(c"rocksdb.live-blob-file-garbage-size");
+        let garbage = self.figure(Space::Data, c"rocksdb.live-blob-file-garbage-size");
         let live = all.saturating_sub(garbage);
         let is_still = blobs_seen.swap(all, Ordering::Relaxed) == all;
         let is_due = is_still && garbage >= live.max(LEAST_BYTES) && live < free_bytes / 2;
