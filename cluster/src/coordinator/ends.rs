@@ -183,17 +183,15 @@ impl Ends {
 }
 
 impl Coordinator {
-    /// Finds the elements that an update removes from the ends of lists, and drops these questions from `unsure`.
+    /// Finds the elements that an update removes from the ends of lists.
     pub(super) async fn give_elements(
         &self,
         placement: &Arc<Placement>,
         placed: &Placed,
-        unsure: &mut Vec<Unsure>,
+        wanted: &[Unsure],
         seen: &mut Seen,
     ) -> Result<(), RoundError> {
-        let is_end = |one: &mut Unsure| matches!(one, Unsure::Elements { .. });
-        let wanted: Vec<Unsure> = unsure.extract_if(.., is_end).collect();
-        for one in once_each(&wanted) {
+        for one in once_each(wanted) {
             let Unsure::Elements { list, end, most } = one else {
                 continue;
             };

@@ -15,7 +15,7 @@ use std::time::Duration;
 use annulus_causality::{Cut, KeyState, Sight};
 use annulus_replica::replica::{Crowd, MembersPage, MembersWanted};
 use annulus_replica::storage::key_encoding::Member;
-use annulus_replica::types::{Field, Kind, Whole, id_of};
+use annulus_replica::types::{Field, Kind, id_of};
 use annulus_ring::{NodeIndex, Placement};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -132,12 +132,13 @@ impl Coordinator {
     }
 
     /// Counts the members that a key has, apart from those that `cut` removes. The result also has a cut that would
-    /// remove them all.
+    /// remove them all. If the owners differ, the count of each kind may end once it has reached `enough`.
     pub(super) async fn crowd(
         &self,
         placement: &Arc<Placement>,
         read: &Read,
         cut: &Cut,
+        enough: usize,
     ) -> Result<Crowd, RoundError> {
         let Counts { crowds, all, .. } = self.crowds(placement, read, cut).await?;
         if let Some(same) = agreed(&crowds) {
@@ -147,7 +148,7 @@ impl Coordinator {
             });
         }
         let kinds = &Kind::OF_MEMBERS;
-        self.crowd_by_pages(placement, read, (cut, all), kinds)
+        self.crowd_by_pages(placement, read, (cut, all), (kinds, enough))
             .await
     }
 
@@ -176,7 +177,7 @@ impl Coordinator {
         }
         if counts.are_still || !has_some(&counts.crowds) {
             let (cuts, kinds) = ((cut, counts.all), [kind]);
-            let crowd = self.crowd_by_pages(placement, read, cuts, &kinds);
+            let crowd = self.crowd_by_pages(placement, read, cuts, (&kinds, usize::MAX));
             return Ok(crowd.await?.count(kind));
         }
         let numbers = counts.crowds.iter().map(|crowd| crowd.count(kind));
@@ -190,42 +191,30 @@ impl Coordinator {
         Ok(known.or(most).unwrap_or(0))
     }
 
-    /// Returns whether a key has any members. `own`: the key's record, which says of which kind they are.
+    /// Returns whether a key has any members of a kind, apart from those that `cut` removes.
     ///
-    /// Mostly the first member tells. If there are thousands of deleted ones before it, the members are counted, and the
-    /// next answers come from memory.
+    /// Mostly the first member tells. If there are thousands of deleted ones before it, the members are counted.
     pub(super) async fn has_any_member(
         &self,
         placement: &Arc<Placement>,
         read: &Read,
-        own: Option<KeyState>,
+        (cut, kind): (&Cut, Kind),
     ) -> Result<bool, RoundError> {
-        let now_ms = self.0.clock.wall_ms();
-        let whole = own.as_ref().and_then(|own| Whole::of(own, now_ms));
-        let Some(Whole::Members(kind)) = whole else {
-            return Ok(false);
-        };
         let wanted = Wanted {
             kind,
             after: None,
             backwards: false,
             most: 1,
-            cut: own.and_then(|own| own.cut(now_ms)).unwrap_or_default(),
+            cut: cut.clone(),
         };
-        let cut = &wanted.cut;
-        if !self.0.replica.is_counted(&read.address) {
-            let page = self.page(placement, read, &wanted).await?;
-            let now_ms = 0; // members don't end by themselves
-            let is_there = |known: &Known| Field::of(&known.state, Sight { cut, now_ms }).is_some();
-            if page.members.iter().any(is_there) {
-                return Ok(true);
-            }
-            if page.next.is_none() {
-                return Ok(false);
-            }
+        let page = self.page(placement, read, &wanted).await?;
+        let now_ms = 0; // members don't end by themselves
+        let is_there = |known: &Known| Field::of(&known.state, Sight { cut, now_ms }).is_some();
+        let has_any = page.members.iter().any(is_there);
+        if has_any || page.next.is_none() {
+            return Ok(has_any);
         }
-        let count = self.count_about(placement, read, (cut, kind)).await?;
-        Ok(count > 0)
+        Ok(self.crowd(placement, read, cut, 1).await?.count(kind) > 0)
     }
 
     /// Asks the owners of a read quorum for their counts, a few times if these don't agree at once.
@@ -255,13 +244,13 @@ impl Coordinator {
         Ok(counts)
     }
 
-    /// Counts the members of these kinds by reading them all, because the owners differ on some.
+    /// Counts the members of these kinds by reading them, because the owners differ on some: all, or `enough` of each.
     async fn crowd_by_pages(
         &self,
         placement: &Arc<Placement>,
         read: &Read,
         (cut, all): (&Cut, Cut),
-        kinds: &[Kind],
+        (kinds, enough): (&[Kind], usize),
     ) -> Result<Crowd, RoundError> {
         let mut crowd = Crowd {
             cut: all,
@@ -272,7 +261,7 @@ impl Coordinator {
                 kind,
                 after: None,
                 backwards: false,
-                most: PAGE,
+                most: enough,
                 cut: cut.clone(),
             };
             loop {
@@ -280,8 +269,10 @@ impl Coordinator {
                 for Known { member, state, .. } in &page.members {
                     crowd.meet(member, state, cut);
                 }
-                let Some(next) = page.next else { break };
-                wanted.after = Some(next);
+                if page.next.is_none() || crowd.count(kind) >= enough as u64 {
+                    break;
+                }
+                (wanted.after, wanted.most) = (page.next, PAGE);
             }
         }
         Ok(crowd)

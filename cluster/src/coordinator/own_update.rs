@@ -4,7 +4,7 @@
 //! update in one step, and replicates each changed record like a write. All of this runs in a background task, so
 //! that a client that goes away can't leave changes on one owner alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use annulus_causality::{Cut, KeyState};
@@ -12,11 +12,13 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::{
     Applied, Apply, Crowd, KeyAddress, Minted, PlacedStep, Seen, Unsure,
 };
-use annulus_replica::types::{Answer, Change, End, Kind, Only, Updated, between, id_of, member_at};
+use annulus_replica::types::{
+    Answer, Change, End, Kind, Only, Refusal, Updated, Whole, between, id_of, member_at,
+};
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::future::{TryFutureExt as _, join, join_all, try_join_all};
-use futures::stream::{FuturesUnordered, StreamExt as _};
+use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt as _, TryStreamExt as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -34,6 +36,12 @@ pub(super) const AT_ONCE: usize = 256;
 
 /// Most records of an update that are read only because this node was away. Larger updates need their time for writing.
 const MOST_MISSED: usize = 4 * AT_ONCE;
+
+/// Most bytes of values that are read before an update. An answer holds less, but has no siblings or expired values.
+const MOST_NAMED_BYTES: usize = 2 * Answer::MAX_BYTES;
+
+/// The index of a step, and a record that it names.
+type Named<'a> = (usize, &'a KeyAddress);
 
 impl Coordinator {
     /// Makes an update as one of the owners of its keys. If this fails because the placement is stale, nothing was
@@ -63,15 +71,19 @@ impl Coordinator {
         placed: &Placed,
     ) -> Result<Updated, RoundError> {
         let mut seen = Seen::new(placed.short_pops);
+        let (records, ends) = surely_unsure(&placed.steps);
+        if let Some(refused) = self
+            .see_named(placement, placed, records, &mut seen)
+            .await?
+        {
+            return Ok(refused);
+        }
         if self.0.membership.absence().is_behind(self.0.clock.now()) {
             Box::pin(self.read_missed(placement, placed, &mut seen)).await?;
         }
         let placed = &self.place_insertions(placement, placed).await?;
-        let mut first = surely_unsure(&placed.steps);
-        first.retain(|unsure| !matches!(unsure, Unsure::Record(it) if seen.knows(it)));
-        self.give_elements(placement, placed, &mut first, &mut seen)
+        self.give_elements(placement, placed, &ends, &mut seen)
             .await?;
-        self.clear_up(placement, placed, &first, &mut seen).await?;
         let began = self.0.clock.now();
         loop {
             let apply = Apply {
@@ -115,7 +127,34 @@ impl Coordinator {
         }
     }
 
-    /// Reads the records that the update names, because this node was away and may have missed changes of them.
+    /// Reads the records that the steps are certain to need. Returns a refusal as soon as they are far too large for the
+    /// answer: reading the rest would use up the time, and the client would not learn that smaller updates succeed.
+    async fn see_named(
+        &self,
+        placement: &Arc<Placement>,
+        placed: &Placed,
+        records: Vec<Named<'_>>,
+        seen: &mut Seen,
+    ) -> Result<Option<Updated>, RoundError> {
+        let mut bytes = 0;
+        for some in records.chunks(AT_ONCE) {
+            let mut reads = FuturesOrdered::new();
+            for (_, address) in some {
+                reads.push_back(self.see_record(placement, placed, address));
+            }
+            for &(step, address) in some {
+                bytes += reads.try_next().await?.unwrap_or_default();
+                if bytes > MOST_NAMED_BYTES {
+                    let why = Refusal::TooLarge;
+                    return Ok(Some(Updated::Refused { step, why }));
+                }
+                seen.record(address);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the other records that the update names, because this node was away and may have missed changes of them.
     ///
     /// This may take a quarter of the time that is left. If it fails, the update goes on without it, so that a
     /// restart makes no update fail that needs no read quorum otherwise.
@@ -125,10 +164,6 @@ impl Coordinator {
         placed: &Placed,
         seen: &mut Seen,
     ) -> Result<(), RoundError> {
-        // What the update can't do without has all the time: it would only be read again.
-        let mut needed = surely_unsure(&placed.steps);
-        needed.retain(|unsure| matches!(unsure, Unsure::Record(_)));
-        self.clear_up(placement, placed, &needed, seen).await?;
         let keys = placed.steps.iter().map(|step| &step.address);
         let members = placed.steps.iter().flat_map(|step| &step.members);
         let others = keys.chain(members).filter(|it| !seen.knows(it));
@@ -161,7 +196,7 @@ impl Coordinator {
                     Sight::Record(address) => seen.record(&address),
                     Sight::Members(address, crowd) => seen.members(&address, crowd),
                     Sight::AnyMember(address, own, has_any) => {
-                        seen.any_member(&address, own, has_any);
+                        seen.any_member(&address, own.as_ref(), has_any);
                     }
                     Sight::Elements(list, end, found) => found.note(&list, end, seen),
                 }
@@ -184,15 +219,22 @@ impl Coordinator {
             Unsure::Members(address) => {
                 let cut = self.own_cut(placement, placed, address).await?;
                 let read = as_read(address, placed);
-                let crowd = self.crowd(placement, &read, &cut).await?;
+                let enough = members_needed(&placed.steps, address);
+                let crowd = self.crowd(placement, &read, &cut, enough).await?;
                 Ok(Sight::Members(address.clone(), crowd))
             }
             Unsure::AnyMember(address) => {
                 let own = self.own_record(placement, address).await?;
-                let digest = own.as_ref().map(KeyState::digest);
-                let read = as_read(address, placed);
-                let has_any = self.has_any_member(placement, &read, own).await?;
-                Ok(Sight::AnyMember(address.clone(), digest, has_any))
+                let now_ms = self.0.clock.wall_ms();
+                let whole = own.as_ref().and_then(|own| Whole::of(own, now_ms));
+                let has_any = if let Some(Whole::Members(kind)) = whole {
+                    let cut = own.as_ref().and_then(|own| own.cut(now_ms));
+                    let (read, cut) = (as_read(address, placed), cut.unwrap_or_default());
+                    self.has_any_member(placement, &read, (&cut, kind)).await?
+                } else {
+                    false
+                };
+                Ok(Sight::AnyMember(address.clone(), own, has_any))
             }
             Unsure::Elements { list, end, most } => {
                 let found = self.read_end(placement, placed, (list, *end, *most));
@@ -227,23 +269,25 @@ impl Coordinator {
         Ok(own.map_err(|error| OwnerFailure::of_own(error, placement))?)
     }
 
-    /// Brings one record of this node's copy up to what a read quorum knows.
+    /// Brings one record of this node's copy up to what a read quorum knows. Returns the bytes of its values.
     pub(super) async fn see_record(
         &self,
         placement: &Arc<Placement>,
         placed: &Placed,
         address: &KeyAddress,
-    ) -> Result<(), RoundError> {
+    ) -> Result<usize, RoundError> {
         let read = as_read(address, placed);
-        if let Some(state) = self.read_round(placement, &read).await? {
-            let own = self.0.replica.digest(address).await;
-            let own = own.map_err(|error| OwnerFailure::of_own(error, placement))?;
-            if own != Some(state.digest()) {
-                self.learn(placement, address, state, placed.deadline)
-                    .await?;
-            }
+        let Some(state) = self.read_round(placement, &read).await? else {
+            return Ok(0);
+        };
+        let bytes = state.value_bytes();
+        let own = self.0.replica.digest(address).await;
+        let own = own.map_err(|error| OwnerFailure::of_own(error, placement))?;
+        if own != Some(state.digest()) {
+            self.learn(placement, address, state, placed.deadline)
+                .await?;
         }
-        Ok(())
+        Ok(bytes)
     }
 
     /// Finds ids for elements that are inserted beside another one: they lie between that element and its neighbour.
@@ -346,8 +390,8 @@ enum Sight {
     Record(KeyAddress),
     /// A key whose members were counted.
     Members(KeyAddress, Crowd),
-    /// A key, the digest of its record in this node's copy, and whether it has any members.
-    AnyMember(KeyAddress, Option<u64>, bool),
+    /// A key, its record in this node's copy, and whether it has any members.
+    AnyMember(KeyAddress, Option<KeyState>, bool),
     /// A list's elements from one end.
     Elements(KeyAddress, End, EndFound),
 }
@@ -361,34 +405,48 @@ pub(super) fn as_read(address: &KeyAddress, placed: &Placed) -> Read {
     }
 }
 
-/// Returns what the steps are certain to ask for, so that it can be read before the first try: this saves one try.
-fn surely_unsure(steps: &[PlacedStep]) -> Vec<Unsure> {
-    let record = |address: &KeyAddress| Unsure::Record(address.clone());
-    let (mut all, mut popped) = (Vec::new(), BTreeMap::new());
-    for PlacedStep {
-        address,
-        change,
-        members,
-        ..
-    } in steps
-    {
+/// Returns how many members of a key an update must know of: all if it compares them, and otherwise one more than it
+/// can remove.
+fn members_needed(steps: &[PlacedStep], key: &KeyAddress) -> usize {
+    let of_key = steps
+        .iter()
+        .filter(|step| step.address.stored_bytes() == key.stored_bytes());
+    let needed = of_key.map(|step| match step.change {
+        Change::Look {
+            members: Some(_), ..
+        } => usize::MAX,
+        _ => step.change.members(),
+    });
+    needed.fold(1, usize::saturating_add)
+}
+
+/// Returns the records and the ends of lists that the steps are certain to ask for. Reading them first saves one try.
+fn surely_unsure(steps: &[PlacedStep]) -> (Vec<Named<'_>>, Vec<Unsure>) {
+    let (mut records, mut ends, mut popped) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (at, step) in steps.iter().enumerate() {
+        let PlacedStep {
+            address,
+            change,
+            members,
+            ..
+        } = step;
         match change {
-            Change::Delete | Change::Look { .. } | Change::Expire => all.push(record(address)),
-            Change::Set { only, .. } if *only != Only::Always => all.push(record(address)),
+            Change::Delete | Change::Look { .. } | Change::Expire => records.push((at, address)),
+            Change::Set { only, .. } if *only != Only::Always => records.push((at, address)),
             Change::Members { changes, .. } => {
                 let asks = changes.iter().zip(members);
                 let mut asks = asks.filter(|(change, _)| change.reads_first()).peekable();
                 if asks.peek().is_some() {
-                    all.push(record(address));
+                    records.push((at, address));
                 }
-                all.extend(asks.map(|(_, member)| record(member)));
+                records.extend(asks.map(|(_, member)| (at, member)));
             }
             Change::Pop { end, most } => {
                 // Each step removes the elements behind those that earlier steps remove.
                 let of_end = (address.stored_bytes(), *end == End::Right);
                 let so_far: &mut usize = popped.entry(of_end).or_default();
                 *so_far = so_far.saturating_add(*most);
-                all.push(Unsure::Elements {
+                ends.push(Unsure::Elements {
                     list: address.clone(),
                     end: *end,
                     most: *so_far,
@@ -397,7 +455,9 @@ fn surely_unsure(steps: &[PlacedStep]) -> Vec<Unsure> {
             _ => {}
         }
     }
-    all
+    let mut named = BTreeSet::new();
+    records.retain(|&(_, address)| named.insert(address.stored_bytes()));
+    (records, ends)
 }
 
 /// Removes duplicates. Of several looks at the same end of a list, the one that goes furthest is kept.

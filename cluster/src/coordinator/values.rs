@@ -12,8 +12,8 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::storage::key_encoding::Member as MemberName;
 use annulus_replica::types::{
-    Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, ReadMembers,
-    ReadValue, ValuePage, Whole, id_of, member_at, member_named,
+    Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, Precision,
+    ReadMembers, ReadValue, ValuePage, Whole, id_of, member_at, member_named,
 };
 use annulus_replica::versions::KNOWS_TYPES;
 use annulus_ring::Placement;
@@ -31,9 +31,6 @@ const LOOKED_UP_AT_ONCE: usize = 64;
 
 /// Most bytes of members that are read by their names. The same name may be given many times.
 const MOST_NAMED_BYTES: usize = 64 << 20;
-
-/// Most bytes of all members of a page together; only a single member may be larger.
-const MOST_BYTES: usize = 1 << 20;
 
 /// Longest time spent on one page, and at most half of the request's time. The page then ends with the members it
 /// has.
@@ -153,14 +150,14 @@ impl Coordinator {
                     continue;
                 };
                 bytes += member.bytes();
-                let is_full = members.len() >= asked.limit || bytes > MOST_BYTES;
+                let is_full = members.len() >= asked.limit || bytes > ValuePage::MOST_BYTES;
                 if is_full && let Some(Member { id, .. }) = members.last() {
                     next = Some(id.clone());
                     break;
                 }
                 members.push(member);
             }
-            let is_full = members.len() >= asked.limit || bytes > MOST_BYTES;
+            let is_full = members.len() >= asked.limit || bytes > ValuePage::MOST_BYTES;
             if next.is_none() || is_full || self.0.clock.now() >= until {
                 break;
             }
@@ -230,14 +227,18 @@ impl Coordinator {
         let Some(root) = self.root(&placement, keyspace, key, how).await? else {
             return Ok(None);
         };
-        let (members, members_version) = match root.whole {
-            Whole::One(_) => (1, 0),
-            Whole::Members(kind) if asked.about => {
-                let what = (&root.cut, kind);
-                (self.count_about(&placement, &root.read, what).await?, 0)
+        let (placement, read, cut) = (&placement, &root.read, &root.cut);
+        let (members, members_version) = match (root.whole, asked.precision) {
+            (Whole::One(_), _) => (1, 0),
+            (Whole::Members(kind), Precision::Presence) => {
+                let has_any = self.has_any_member(placement, read, (cut, kind)).await?;
+                (has_any.into(), 0)
             }
-            Whole::Members(kind) => {
-                let crowd = self.crowd(&placement, &root.read, &root.cut).await?;
+            (Whole::Members(kind), Precision::Estimate) => {
+                (self.count_about(placement, read, (cut, kind)).await?, 0)
+            }
+            (Whole::Members(kind), Precision::Exact) => {
+                let crowd = self.crowd(placement, read, cut, usize::MAX).await?;
                 (crowd.count(kind), crowd.digest)
             }
         };
@@ -272,7 +273,7 @@ impl Coordinator {
         let mut whole = Whole::of(&state, now_ms);
         if let (None, Some(cut)) = (&whole, &cut) {
             // The key is deleted, but members that were added at the same time are still there.
-            let crowd = Box::pin(self.crowd(placement, &read, cut)).await?;
+            let crowd = Box::pin(self.crowd(placement, &read, cut, 1)).await?;
             whole = crowd.kind(None).map(Whole::Members);
         }
         let root = whole.map(|whole| Root {

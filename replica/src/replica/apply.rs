@@ -8,7 +8,7 @@
 //! | deleting, removing, refusing, anything with a condition | what a read quorum knows of the record |
 //! | adding to an absent value | the same: the value may just not have arrived here yet |
 //! | deleting or replacing a key with members | what a read quorum knows of the members |
-//! | adding to a key with members that expires | whether a read quorum knows any members |
+//! | adding to a key with members that expires, or changing when it does | whether a read quorum knows any members |
 //!
 //! Members lie in records of their own. The key's record says of which kind they are, when they expire, and which of
 //! them are deleted ([`Cut`]); each change of that record carries the cut on.
@@ -413,7 +413,7 @@ impl Turn<'_> {
         if !self.is_seen(&step.address) {
             return Err(Stop::Unsure);
         }
-        let found = self.find(&step.address)?;
+        let found = self.find_uncounted(&step.address)?;
         if found.existed {
             self.move_end(step, &found)?;
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::sync::Arc;
 
-use annulus_causality::KeyState;
+use annulus_causality::{Cut, KeyState};
 use annulus_ring::RingEpoch;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -125,8 +125,8 @@ pub struct PlacedStep {
 pub struct Seen {
     records: BTreeSet<Bytes>,
     crowds: BTreeMap<Bytes, Crowd>,
-    /// Whether keys have any members, and the digests that their own records had then.
-    inhabited: BTreeMap<Bytes, (Option<u64>, bool)>,
+    /// Whether keys have any members, and the cuts that their own records had then.
+    inhabited: BTreeMap<Bytes, (Option<Cut>, bool)>,
     /// Elements from the left end, and from the right end, by list.
     elements: [BTreeMap<Bytes, Elements>; 2],
     /// Whether each pop takes only as many of these elements as fit a short answer.
@@ -163,10 +163,10 @@ impl Seen {
         self.crowds.insert(address.stored().clone(), crowd);
     }
 
-    /// Notes whether a read quorum knows any members of a key. `own`: the digest of the key's record on this replica.
-    pub fn any_member(&mut self, address: &KeyAddress, own: Option<u64>, has_any: bool) {
+    /// Notes whether a read quorum knows any members of a key. `own`: the key's record on this replica.
+    pub fn any_member(&mut self, address: &KeyAddress, own: Option<&KeyState>, has_any: bool) {
         self.inhabited
-            .insert(address.stored().clone(), (own, has_any));
+            .insert(address.stored().clone(), (written_cut(own), has_any));
     }
 
     /// Notes which elements of a list a read quorum knows. After several reads of a list, the one with the most
@@ -192,11 +192,21 @@ impl Seen {
         self.crowds.get(address.stored())
     }
 
-    /// Returns whether a key has any members; `None` if that was not read, or the key's record has changed since.
-    pub(super) fn has_any_member(&self, address: &KeyAddress, own: Option<u64>) -> Option<bool> {
+    /// Returns whether a key has any members; `None` if that was not read, or the key was deleted since. A new expiry
+    /// changes nothing: otherwise clients that renew it all the time would make each other read again.
+    pub(super) fn has_any_member(
+        &self,
+        address: &KeyAddress,
+        own: Option<&KeyState>,
+    ) -> Option<bool> {
         let (then, has_any) = self.inhabited.get(address.stored())?;
-        (*then == own).then_some(*has_any)
+        (*then == written_cut(own)).then_some(*has_any)
     }
+}
+
+/// Returns the cut in a key's record, without what its expiry adds.
+fn written_cut(own: Option<&KeyState>) -> Option<Cut> {
+    own?.cut(0)
 }
 
 /// Something that must be read from other owners before an update can be decided.

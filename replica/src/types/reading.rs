@@ -105,12 +105,23 @@ pub struct CountMembers {
     pub keyspace: KeyspaceName,
     /// The key.
     pub key: Key,
-    /// Whether an estimate is enough: for thousands of members, the count may then miss changes that are in progress.
-    pub about: bool,
+    /// How exact the count must be.
+    pub precision: Precision,
     /// Number of owners that must answer; `None`: as the keyspace says.
     pub read: Option<Consistency>,
     /// When the caller stops waiting.
     pub deadline: Instant,
+}
+
+/// How exact a count of members must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precision {
+    /// The count is 1 if there are any members. Mostly only the first ones are read.
+    Presence,
+    /// The count may miss changes that are in progress. All members are read the first time.
+    Estimate,
+    /// All members are read the first time, and whenever the owners differ.
+    Exact,
 }
 
 /// The answer to `CountMembers`.
@@ -120,8 +131,8 @@ pub struct Counted {
     pub head: Head,
     /// Number of members; 1 for a string or number.
     pub members: u64,
-    /// A version that changes whenever any member changes, for [`super::Change::Look`]. 0 if only an estimate was
-    /// asked for.
+    /// A version that changes whenever any member changes, for [`super::Change::Look`]. 0 unless the count is
+    /// [`Precision::Exact`].
     pub members_version: u64,
 }
 
@@ -129,6 +140,9 @@ pub struct Counted {
 const MEMBER_BYTES: usize = 32;
 
 impl ValuePage {
+    /// Most bytes of all members of a page together; only a single member may be larger.
+    pub const MOST_BYTES: usize = 1 << 20;
+
     /// Returns the size of the page in an answer, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.content {

@@ -37,7 +37,13 @@ pub(crate) struct AnswerBytes {
 /// Memory reserved for an answer's bytes; released when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct AnswerRoom {
-    _permit: Arc<OwnedSemaphorePermit>,
+    permit: Arc<OwnedSemaphorePermit>,
+}
+
+impl AnswerRoom {
+    pub(crate) fn bytes(&self) -> usize {
+        self.permit.num_permits()
+    }
 }
 
 /// Memory of the answers that a stream has encoded since its last frame. It travels in the response's extensions, too.
@@ -92,7 +98,7 @@ impl AnswerBytes {
         let permit = may_take.then(|| Arc::clone(&self.free).try_acquire_many_owned(wanted));
         let permit = permit.and_then(Result::ok)?;
         Some(AnswerRoom {
-            _permit: Arc::new(permit),
+            permit: Arc::new(permit),
         })
     }
 }
@@ -122,10 +128,15 @@ impl AnswerPlaces {
         };
         let mut response = answer(request).await;
         response.extensions_mut().insert(AnswerRoom {
-            _permit: Arc::new(place),
+            permit: Arc::new(place),
         });
         response
     }
+}
+
+/// Returns the bytes that one answer can have while there are no others.
+pub(crate) fn largest_answer(limits: &Limits) -> usize {
+    limits.max_answer_bytes - limits.max_answer_bytes / LEFT_TO_SMALL
 }
 
 /// Whether an answer of this size may be taken from what is free of the limit.

@@ -32,7 +32,7 @@ async fn sum(ring: &Cluster, name: &str, labels: &str) -> u64 {
 }
 
 /// Returns the number of successful operations on copies.
-async fn done(ring: &Cluster, operation: &str) -> u64 {
+pub(crate) async fn done(ring: &Cluster, operation: &str) -> u64 {
     let labels = format!("operation=\"{operation}\",outcome=\"ok\"");
     sum(ring, "replica_operations_total", &labels).await
 }

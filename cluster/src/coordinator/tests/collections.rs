@@ -1,10 +1,13 @@
 //! Collections' own records: those that only one owner has, because the request that created them failed halfway, and
-//! those that are left when the last member is removed.
+//! those that are left when the last member is removed. Also collections on whose members the owners differ.
 
 use std::time::Duration;
 
 use annulus_proto::model::RequestError;
-use annulus_replica::types::{Change, Kind, MemberChange, MemberWrite, Only, Scalar, Updated};
+use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::types::{
+    Change, CountMembers, Kind, MemberChange, MemberWrite, Only, Precision, Scalar, Updated,
+};
 
 use super::adds::change_key;
 use super::cluster::{Ask, Cluster, Fault, TestNode};
@@ -89,4 +92,67 @@ async fn a_set_goes_completely_some_time_after_its_last_member() {
     cluster.converged(&Ask::key("kept").typed()).await;
     let kept = node.copy(&Ask::key("kept").typed()).await;
     assert_eq!(kept.unwrap().ended_at_ms(), None);
+}
+
+/// The owners of a busy collection always differ.
+#[tokio::test]
+async fn a_set_on_which_owners_differ_is_deleted_without_reading_it() {
+    const MEMBERS: usize = 2_000;
+    const SOON: Duration = Duration::from_secs(20);
+    let cluster = Cluster::start_forgetful(3).await;
+    let ask = Ask::key("s").typed();
+    let (owners, _) = cluster.owners(&ask);
+    let node = &cluster.nodes[owners[1]];
+    let put = |name: usize| MemberChange::put(name.to_string().into(), "".into(), Only::Always);
+    let (kind, changes) = (Kind::Set, (0..MEMBERS).map(put).collect());
+    cluster.fail(owners[0], Fault::Down);
+    change_key(node, "s", Change::Members { kind, changes }, SOON)
+        .await
+        .unwrap();
+    cluster.heal();
+    for change in [Change::Expire, Change::Delete] {
+        cluster.take_traffic();
+        let done = change_key(node, "s", change, SOON).await;
+        assert!(
+            matches!(&done, Ok(Updated::Done(it)) if it[0].existed),
+            "{done:?}"
+        );
+        let (messages, _) = cluster.take_traffic();
+        assert!(messages < MEMBERS / 4, "{messages} messages");
+    }
+    let count = CountMembers {
+        keyspace: ask.keyspace,
+        key: ask.key,
+        precision: Precision::Exact,
+        read: Some("all".parse().unwrap()),
+        deadline: SystemClock.now() + SOON,
+    };
+    assert_eq!(node.coordinator.count(count).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_removal_of_too_much_is_refused_before_all_is_read() {
+    const SOON: Duration = Duration::from_secs(20);
+    const NAMED: usize = 2_000;
+    let cluster = Cluster::start(3).await;
+    let (node, kind) = (&cluster.nodes[0], Kind::Map);
+    let name = |number: usize| number.to_string().into();
+    for number in 0..105 {
+        let changes = vec![MemberChange::put(
+            name(number),
+            vec![0; 1_000_000].into(),
+            Only::Always,
+        )];
+        change_key(node, "h", Change::Members { kind, changes }, SOON)
+            .await
+            .unwrap();
+    }
+    cluster.take_traffic();
+    let changes = (0..NAMED)
+        .map(|it| MemberChange::remove(name(it), Only::Always))
+        .collect();
+    let removed = change_key(node, "h", Change::Members { kind, changes }, SOON).await;
+    assert!(matches!(removed, Ok(Updated::Refused { .. })));
+    let (messages, _) = cluster.take_traffic();
+    assert!(messages < NAMED / 2, "{messages} messages");
 }

@@ -63,6 +63,17 @@ impl Turn<'_> {
         Ok(found)
     }
 
+    /// Reads a key like [`Self::find`], for a step that deletes no members: they are not counted if there are any.
+    pub(super) fn find_uncounted(&mut self, address: &KeyAddress) -> Result<Found, Stop> {
+        let found = self.look(address, true);
+        let is_collection = matches!(found.whole, Some(Whole::Members(_)));
+        let is_as_read = !self.has_written(address) && !self.has_removed_member(address, &found);
+        if is_collection && is_as_read && self.had_any_member(address)? {
+            return Ok(found);
+        }
+        self.find(address)
+    }
+
     /// Adds the data about the key's members, if it ever had any.
     pub(super) fn meet_members(
         &mut self,
@@ -133,25 +144,34 @@ impl Turn<'_> {
         if found.ends_at_ms.is_none() || !step.may_begin_anew() {
             return Ok(false);
         }
-        let cut = &found.cut.unwrap_or_default();
-        let sight = Sight {
-            cut,
-            now_ms: self.now_ms,
-        };
-        let is_gone = |after: &KeyState| Field::of(after, sight).is_none();
-        let mut members = self.records.members_of(address);
-        if members.any(|member| member.after.as_ref().is_some_and(is_gone)) {
-            // An earlier step may have removed the last one. An element that only moves within its list is none.
+        if self.has_removed_member(address, &found) {
+            // It may have been the last one. An element that only moves within its list is none.
             return Ok(!matches!(step.change, Change::PushPopped { .. }));
         }
+        // A step that has written the key has found or made it.
+        Ok(!self.has_written(address) && !self.had_any_member(address)?)
+    }
+
+    /// Returns whether an earlier step has written the key's own record.
+    fn has_written(&self, address: &KeyAddress) -> bool {
         let own = self.records.get(address);
-        if own.is_some_and(|own| own.after.is_some()) {
-            return Ok(false); // an earlier step has found or made it
-        }
-        let before = own.and_then(|own| own.before.as_ref());
-        let before = before.map(|before| before.digest());
+        own.is_some_and(|own| own.after.is_some())
+    }
+
+    /// Returns whether an earlier step has removed a member of the key.
+    fn has_removed_member(&self, address: &KeyAddress, found: &Found) -> bool {
+        let (cut, now_ms) = (&found.cut.clone().unwrap_or_default(), self.now_ms);
+        let is_gone = |after: &KeyState| Field::of(after, Sight { cut, now_ms }).is_none();
+        let mut members = self.records.members_of(address);
+        members.any(|member| member.after.as_ref().is_some_and(is_gone))
+    }
+
+    /// Returns whether a read quorum knew any member of the key before the first step.
+    fn had_any_member(&mut self, address: &KeyAddress) -> Result<bool, Stop> {
+        let own = self.records.get(address);
+        let before = own.and_then(|own| own.before.as_deref());
         if let Some(has_any) = self.seen.has_any_member(address, before) {
-            return Ok(!has_any);
+            return Ok(has_any);
         }
         self.unsure.push(Unsure::AnyMember(address.clone()));
         Err(Stop::Unsure)

@@ -30,6 +30,9 @@ const LARGEST_READ: ScanLimit = ScanLimit {
 /// Fewest records that one read fetches, however few members are still missing.
 const FEWEST_ENTRIES: usize = 16;
 
+/// Bytes that one read fetches for each member that is still missing.
+const BYTES_PER_MISSING: usize = LARGEST_READ.bytes / FEWEST_ENTRIES;
+
 /// Number of reads after which a page ends.
 const MOST_READS: usize = 16;
 
@@ -152,7 +155,8 @@ impl Replica {
     }
 
     /// Returns whether the members of a key are counted, so that [`Self::crowd`] answers at once.
-    pub fn is_counted(&self, address: &KeyAddress) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_counted(&self, address: &KeyAddress) -> bool {
         let vnode = self.shared.vnode(address.partition());
         vnode.is_ok_and(|vnode| vnode.crowds.lock().known(address).is_some())
     }
@@ -243,14 +247,13 @@ impl Replica {
         for _ in 0..MOST_READS {
             let missing = wanted.most.saturating_sub(page.members.len());
             // Where some are deleted, thousands may be: an emptied queue is passed over in a few reads.
-            let entries = if were_all_deleted {
-                LARGEST_READ.entries
+            let limit = if were_all_deleted {
+                LARGEST_READ
             } else {
-                missing.clamp(FEWEST_ENTRIES, LARGEST_READ.entries)
-            };
-            let limit = ScanLimit {
-                entries,
-                ..LARGEST_READ
+                ScanLimit {
+                    entries: missing.clamp(FEWEST_ENTRIES, LARGEST_READ.entries),
+                    bytes: missing.clamp(1, FEWEST_ENTRIES) * BYTES_PER_MISSING,
+                }
             };
             let (engine, held) = (self.shared.engine.clone(), vnode.clone());
             let (part, cut) = (range.clone(), wanted.cut.clone());
@@ -270,7 +273,7 @@ impl Replica {
             let first = page.members.first().map(|first| &first.member);
             outermost = first.or(page.through.as_ref()).cloned();
             // Behind the first elements of a list there may be thousands of deleted ones. Who needs more asks for the next page.
-            let is_long = wanted.kind == Kind::List && entries == LARGEST_READ.entries;
+            let is_long = wanted.kind == Kind::List && limit.entries == LARGEST_READ.entries;
             let is_long = is_long && were_all_deleted && !page.members.is_empty();
             if is_long || page.members.len() >= wanted.most || bytes >= LARGEST_READ.bytes {
                 break;

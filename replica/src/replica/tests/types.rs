@@ -121,9 +121,9 @@ async fn try_after(
                             seen.members(&address, crowd(owner, &address).await);
                         }
                         Unsure::AnyMember(address) => {
-                            let own = owner.replica.digest(&address).await.unwrap();
+                            let own = owner.replica.read(&address).await.unwrap();
                             let crowd = crowd(owner, &address).await;
-                            seen.any_member(&address, own, crowd.kind(None).is_some());
+                            seen.any_member(&address, own.as_ref(), crowd.kind(None).is_some());
                         }
                         Unsure::Elements { list, end, most } => {
                             let page = elements(owner, &list, end, most).await;

@@ -9,7 +9,7 @@ use annulus_proto::model::{Consistency, FieldRefused, Key, RequestError};
 use annulus_proto::write_status;
 use annulus_replica::types::wire::{read_keyspace, read_update, write_answers, write_scalar};
 use annulus_replica::types::{
-    Content, CountMembers, Head, Member, ReadMembers, ReadValue, Updated,
+    Content, CountMembers, Head, Member, Precision, ReadMembers, ReadValue, Updated,
 };
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
@@ -106,7 +106,7 @@ async fn read(
         let count = CountMembers {
             keyspace: name,
             key,
-            about: false,
+            precision: Precision::Exact,
             read,
             deadline,
         };

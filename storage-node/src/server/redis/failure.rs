@@ -65,6 +65,11 @@ impl Failure {
         ) || self.is_unknown()
     }
 
+    /// Whether it tells the client that the node is busy.
+    pub(super) fn is_try_again(&self) -> bool {
+        self.0.starts_with("TRYAGAIN ")
+    }
+
     /// Whether something may have been changed.
     pub(super) fn is_unknown(&self) -> bool {
         self.0.starts_with(UNKNOWN)

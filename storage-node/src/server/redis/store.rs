@@ -1,12 +1,14 @@
 //! Access of the data commands to the node: typed values, and the keys of a keyspace. All commands go through this
 //! file. `asking` has the requests to the node, `held` what differs within a transaction, and `draft` and `key_draft`
-//! what differs within a script. `parts` has changes that may take several requests, `conditions` those that rest on a read.
+//! what differs within a script. `pages` has reads and `parts` changes that may take several requests, `conditions` changes
+//! that rest on a read.
 
 mod asking;
 mod conditions;
 mod draft;
 mod held;
 mod key_draft;
+mod pages;
 mod parts;
 
 use std::sync::Arc;
@@ -22,10 +24,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::conditions::watched_and_read;
 pub(super) use self::draft::{Draft, Written};
+pub(super) use self::pages::{Pages, Start, check_size};
 use super::Door;
 use super::failure::Failure;
 use super::joint::Part;
-use crate::server::answer_bytes::AnswerRoom;
+use crate::server::answer_bytes::{AnswerRoom, largest_answer};
 use crate::server::client_edge::{Admitted, ClientEdge, usual_expiry};
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::{Cursor, List, Listed, Said};
@@ -34,16 +37,13 @@ pub(super) use annulus_replica::types::{
     Answer, Change, Counted, End, Expiry, Kind, Member, MemberAnswer, MemberChange, MemberWrite,
     Only, Scalar, Step, Updated,
 };
-use annulus_replica::types::{Content, Head, Refusal, Update};
+use annulus_replica::types::{Content, Head, Precision, Refusal, Update, ValuePage};
 
 /// Number of requests that one command runs at a time.
 const AT_ONCE: usize = 64;
 
 /// Most changes, members or elements in one request.
 pub(super) const MOST_AT_ONCE: usize = 10_000;
-
-/// Most members that a command reads of one collection.
-const MAX_MEMBERS: usize = 1_000_000;
 
 /// Longest time for which an update is retried while others change the same value.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -80,22 +80,6 @@ pub(super) struct Text {
     /// Version for the condition [`Only::Unchanged`].
     pub(super) version: u64,
     pub(super) expires_at_ms: Option<u64>,
-}
-
-/// A page of members of a collection.
-#[derive(Default)]
-pub(super) struct Page {
-    pub(super) members: Vec<Member>,
-    /// Position after which the next page begins; `None` if this was the last one.
-    pub(super) next: Option<Bytes>,
-}
-
-/// Position and direction of a page.
-#[derive(Default)]
-pub(super) struct Start {
-    pub(super) after: Option<Bytes>,
-    /// Whether to read from the right end to the left; only for lists.
-    pub(super) backwards: bool,
 }
 
 impl Store {
@@ -147,6 +131,7 @@ impl Store {
     /// Converts the error of a failed command for its client. Clients retry errors that mean that nothing was changed,
     /// so these are replaced if something may have been.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
+        let failure = self.unless_too_large(failure);
         // A command of a transaction may be at fault, whatever the others have changed.
         let is_its_answer = self.is_in_transaction() && !failure.is_of_node();
         if self.has_changed.load(Ordering::Relaxed) && !is_its_answer {
@@ -154,6 +139,19 @@ impl Store {
         } else {
             failure
         }
+    }
+
+    /// Replaces the advice to try again if the command itself has used up the memory for answers: it would do so again.
+    fn unless_too_large(&self, failure: Failure) -> Failure {
+        let most = largest_answer(self.edge.limits());
+        let held: usize = self.rooms.lock().iter().map(AnswerRoom::bytes).sum();
+        let next_read = ValuePage::MOST_BYTES.max(self.max_value_bytes()).min(held);
+        if !failure.is_try_again() || held + next_read <= most {
+            return failure;
+        }
+        Failure::new(&format!(
+            "a command can read {most} bytes at most (three quarters of limits.max_answer_bytes): read part by part"
+        ))
     }
 
     /// Returns the size limit of values in bytes.
@@ -315,50 +313,6 @@ impl Store {
         }
     }
 
-    /// Reads a page of a collection; empty if there is no such key.
-    pub(super) async fn page(
-        &self,
-        key: &Key,
-        kind: Kind,
-        from: Start,
-        limit: usize,
-    ) -> Result<Page, Failure> {
-        match self.read(key, from, limit.min(MOST_AT_ONCE)).await? {
-            None => Ok(Page::default()),
-            Some((head, Content::Members { members, next })) if head.kind == kind => {
-                Ok(Page { members, next })
-            }
-            Some(_) => Err(Failure::WRONG_TYPE),
-        }
-    }
-
-    /// Reads a whole collection.
-    pub(super) async fn all(&self, key: &Key, kind: Kind) -> Result<Vec<Member>, Failure> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let from = Start {
-                after,
-                backwards: false,
-            };
-            let page = self.page(key, kind, from, MOST_AT_ONCE).await?;
-            all.extend(page.members);
-            if page.next.is_none() {
-                return Ok(all);
-            }
-            Self::check_size(all.len())?;
-            after = page.next;
-        }
-    }
-
-    /// Fails if a command reads more members than it may.
-    pub(super) fn check_size(members: usize) -> Result<(), Failure> {
-        if members <= MAX_MEMBERS {
-            return Ok(());
-        }
-        let message = format!("more than {MAX_MEMBERS} members: read them part by part");
-        Err(Failure::new(&message))
-    }
-
     /// Reads the members with these names, in their order.
     pub(super) async fn members(
         &self,
@@ -386,28 +340,33 @@ impl Store {
         self.ask_members(key, kind, names).await
     }
 
-    /// Returns the type of a key's value, its approximate number of members and its expiry; `None` if there is no such
-    /// key.
-    pub(super) async fn count(&self, key: &Key) -> Result<Option<Counted>, Failure> {
-        self.count_members(key, true).await
+    /// Returns the type of a key's value and its expiry; `None` if there is no such key.
+    pub(super) async fn head(&self, key: &Key) -> Result<Option<Head>, Failure> {
+        let found = self.count(key, Precision::Presence).await?;
+        Ok(found.map(|found| found.head))
     }
 
-    async fn count_members(&self, key: &Key, about: bool) -> Result<Option<Counted>, Failure> {
+    /// Returns whether there is such a collection; fails if the key has another type.
+    pub(super) async fn has(&self, key: &Key, kind: Kind) -> Result<bool, Failure> {
+        Ok(members_of(self.count(key, Precision::Presence).await?, kind)? > 0)
+    }
+
+    async fn count(&self, key: &Key, precision: Precision) -> Result<Option<Counted>, Failure> {
         if let Some(draft) = &self.draft {
             return draft.count(self, key).await;
         }
         self.hold(key).await?;
-        self.ask_count(key, about).await
+        self.ask_count(key, precision).await
     }
 
     /// Returns the exact number of members; 0 if there is no such key. Reads all members if others are changing them.
     pub(super) async fn length(&self, key: &Key, kind: Kind) -> Result<usize, Failure> {
-        members_of(self.count_members(key, false).await?, kind)
+        members_of(self.count(key, Precision::Exact).await?, kind)
     }
 
     /// Returns the number of members for clients. For thousands of members, it may differ by what others are changing.
     pub(super) async fn length_about(&self, key: &Key, kind: Kind) -> Result<usize, Failure> {
-        members_of(self.count(key).await?, kind)
+        members_of(self.count(key, Precision::Estimate).await?, kind)
     }
 
     /// Reads a page of the keyspace's keys.

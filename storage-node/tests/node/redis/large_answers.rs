@@ -30,7 +30,7 @@ async fn a_value_that_is_named_many_times_counts_each_time() {
     redis.read().await;
     redis.ask(&format!("mget{}", " big".repeat(200))).await;
     let answer = redis.ask("exec").await;
-    assert!(answer.contains("TRYAGAIN"), "{answer:.200}");
+    assert!(answer.contains("read part by part"), "{answer:.200}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,7 +204,7 @@ async fn tiny_members_take_memory_of_answers() {
     let answer = redis
         .ask(&format!("sintercard 900{}", " s".repeat(900)))
         .await;
-    assert!(answer.contains("yet to take answers"), "{answer}");
+    assert!(answer.contains("read part by part"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,7 @@ mod client;
 mod connections;
 mod half_done;
 mod large_answers;
+mod large_collections;
 mod races;
 mod scripts;
 mod slots;

@@ -58,3 +58,21 @@ async fn reads_skip_removed_members_and_find_those_that_return() {
     let each = (owner.engine.scanned() - before) / 200;
     assert!(each < 200, "{each} records were read for ten members");
 }
+
+#[tokio::test]
+async fn that_a_set_has_members_is_known_until_it_is_deleted() {
+    let owner = Fixture::new().await;
+    let set = key(&owner, "s");
+    update(&owner, &set, members(Kind::Set, [put("a")])).await;
+    let own = async || owner.replica.read(&set).await.unwrap();
+    let mut seen = Seen::default();
+    seen.any_member(&set, own().await.as_ref(), true);
+    let renew = PlacedStep {
+        expiry: Expiry::In(Duration::from_secs(9)),
+        ..step(&set, Change::Expire)
+    };
+    try_update(&owner, vec![renew]).await.unwrap();
+    assert_eq!(seen.has_any_member(&set, own().await.as_ref()), Some(true));
+    update(&owner, &set, Change::Delete).await;
+    assert_eq!(seen.has_any_member(&set, own().await.as_ref()), None);
+}

@@ -105,10 +105,10 @@ async fn expire_in(call: &Call, unit: Unit, command: &str) -> Answered {
     let at_ms = at_ms.ok_or_else(|| invalid_time(command))?;
     let conditions = Conditions::read(&call.words)?;
     if conditions.are_any() {
-        let Some(found) = call.store.count(&key).await? else {
+        let Some(found) = call.store.head(&key).await? else {
             return Ok(Reply::flag(false));
         };
-        if !conditions.allow(found.head.expires_at_ms, at_ms) {
+        if !conditions.allow(found.expires_at_ms, at_ms) {
             return Ok(Reply::flag(false));
         }
     }
@@ -177,8 +177,8 @@ impl Conditions {
 
 pub(crate) async fn persist(call: &Call) -> Answered {
     let key = call.words.key(1)?;
-    let found = call.store.count(&key).await?;
-    if found.is_none_or(|found| found.head.expires_at_ms.is_none()) {
+    let found = call.store.head(&key).await?;
+    if found.is_none_or(|found| found.expires_at_ms.is_none()) {
         return Ok(Reply::flag(false));
     }
     let change = call.store.change(&key, Change::Expire, Expiry::Never);
@@ -210,14 +210,14 @@ pub(crate) async fn pexpiretime(call: &Call) -> Answered {
 /// Returns the remaining time or expiry of a key as computed by `shown`; -2 if there is no such key, -1 if it has no
 /// expiry.
 async fn left(call: &Call, shown: fn(u64, u64) -> u64) -> Answered {
-    let found = call.store.count(&call.words.key(1)?).await?;
+    let found = call.store.head(&call.words.key(1)?).await?;
     let Some(found) = found else {
         return Ok(Reply::Integer(-2));
     };
-    let Some(at_ms) = found.head.expires_at_ms else {
+    let Some(at_ms) = found.expires_at_ms else {
         return Ok(Reply::Integer(-1));
     };
-    let shown = shown(at_ms, found.head.now_ms);
+    let shown = shown(at_ms, found.now_ms);
     Ok(Reply::Integer(i64::try_from(shown).unwrap_or(i64::MAX)))
 }
 

@@ -9,7 +9,7 @@ use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Kind, Member, MemberAnswer, MemberChange, MemberWrite, Only, Scalar,
+    Kind, Member, MemberAnswer, MemberChange, MemberWrite, Only, Scalar, Start,
 };
 
 /// Reads alternating fields and values.
@@ -96,7 +96,15 @@ pub(crate) async fn hgetall(call: &Call) -> Answered {
 }
 
 pub(crate) async fn hkeys(call: &Call) -> Answered {
-    let names = all(call).await?.into_iter().map(|member| member.name);
+    let (key, mut names, mut bytes) = (call.words.key(1)?, Vec::new(), 0);
+    let mut pages = call.store.pages(&key, Kind::Map, Start::default());
+    while let Some(page) = pages.next(usize::MAX).await? {
+        for member in page {
+            bytes += member.name.len();
+            names.push(Bytes::copy_from_slice(&member.name)); // it shares its memory with the value
+        }
+        call.store.keep_only(names.len(), bytes)?;
+    }
     Ok(Reply::list(names))
 }
 

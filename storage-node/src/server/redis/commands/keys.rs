@@ -7,8 +7,8 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Answer, Change, Counted, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar,
-    Start, Step, Store, at_once,
+    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar, Start,
+    Step, Store, at_once,
 };
 
 /// Longest string, in bytes, that Redis stores within its object, which it calls `embstr`.
@@ -30,8 +30,8 @@ pub(crate) async fn del(call: &Call) -> Answered {
 /// A key that is given twice is counted twice.
 pub(crate) async fn exists(call: &Call) -> Answered {
     let keys = call.words.keys(1)?;
-    let reads = keys.iter().map(|key| call.store.count(key)).collect();
-    let found: Vec<Option<Counted>> = at_once(reads).await?;
+    let reads = keys.iter().map(|key| call.store.head(key)).collect();
+    let found = at_once(reads).await?;
     Ok(Reply::count(found.iter().flatten().count()))
 }
 
@@ -47,8 +47,8 @@ pub(super) fn type_name(kind: Kind) -> &'static str {
 }
 
 pub(crate) async fn type_of(call: &Call) -> Answered {
-    let found = call.store.count(&call.words.key(1)?).await?;
-    let name = found.map_or("none", |found| type_name(found.head.kind));
+    let found = call.store.head(&call.words.key(1)?).await?;
+    let name = found.map_or("none", |found| type_name(found.kind));
     Ok(Reply::Status(name))
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn object(call: &Call) -> Answered {
         return Err(call.words.unknown_subcommand());
     };
     let key = call.words.key(2)?;
-    let Some(found) = call.store.count(&key).await? else {
+    let Some(found) = call.store.head(&key).await? else {
         return Ok(Reply::Null);
     };
     if call.words.is(1, "REFCOUNT") {
@@ -71,7 +71,7 @@ pub(crate) async fn object(call: &Call) -> Answered {
     if !call.words.is(1, "ENCODING") {
         return Err(call.words.unknown_subcommand());
     }
-    let encoding = match found.head.kind {
+    let encoding = match found.kind {
         Kind::Text | Kind::Number => {
             let text = call.store.text(&key).await?.map(|text| text.bytes);
             let text = text.unwrap_or_default();
@@ -105,10 +105,10 @@ pub(crate) async fn memory(call: &Call) -> Answered {
     if !options.is_over() {
         return Err(Failure::SYNTAX);
     }
-    let Some(found) = call.store.count(&key).await? else {
+    let Some(found) = call.store.head(&key).await? else {
         return Ok(Reply::Null);
     };
-    let kind = found.head.kind;
+    let kind = found.kind;
     let bytes = if kind.has_members() {
         // In Redis, 0 means all members; here, as many as one request returns.
         let limit = if samples == 0 { MOST_AT_ONCE } else { samples };
@@ -117,7 +117,7 @@ pub(crate) async fn memory(call: &Call) -> Answered {
         let sizes = sample
             .iter()
             .map(|member| RECORD_BYTES + member.name.len() + member.value.to_bytes().len());
-        let members = usize::try_from(found.members).unwrap_or(usize::MAX);
+        let members = call.store.length_about(&key, kind).await?;
         sizes.sum::<usize>().saturating_mul(members) / sample.len().max(1)
     } else {
         let text = call.store.text(&key).await?;
@@ -160,10 +160,10 @@ async fn read(
     (to, only): (&Key, Only),
     holds: bool,
 ) -> Result<Option<Value>, Failure> {
-    let Some(found) = store.count(key).await? else {
+    let Some(found) = store.head(key).await? else {
         return Ok(None);
     };
-    let (kind, mut expires_at_ms) = (found.head.kind, found.head.expires_at_ms);
+    let (kind, mut expires_at_ms) = (found.kind, found.expires_at_ms);
     let mut conditions = Vec::new();
     let parts = if let Kind::Text | Kind::Number = kind {
         let Some(text) = store.text(key).await? else {
@@ -310,7 +310,7 @@ async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
         if from == to {
             return Ok(may_replace);
         }
-        if !may_replace && call.store.count(&to).await?.is_some() {
+        if !may_replace && call.store.head(&to).await?.is_some() {
             return Ok(false);
         }
         if write(&call.store, value, &to, Some(&from)).await? {
@@ -360,7 +360,7 @@ pub(crate) async fn copy(call: &Call) -> Answered {
     let Some(value) = read(&call.store, &from, (&to, only), false).await? else {
         return Ok(Reply::flag(false));
     };
-    if !may_replace && target.count(&to).await?.is_some() {
+    if !may_replace && target.head(&to).await?.is_some() {
         return Ok(Reply::flag(false));
     }
     Ok(Reply::flag(write(target, value, &to, None).await?))

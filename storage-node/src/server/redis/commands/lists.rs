@@ -1,15 +1,20 @@
 //! Commands on lists. Elements are found by reading pages from the nearer end, so access deep inside a long list is
 //! slow.
 
+mod reading;
+
+use std::mem;
+
 use annulus_proto::model::Key;
 use bytes::Bytes;
 
+use self::reading::{Place, Search, from_end};
 use super::strings::part;
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Change, End, Expiry, Kind, Member, MemberChange, Only, Start, Step, Store,
+    Change, End, Expiry, Kind, Member, MemberChange, Only, Step, Store,
 };
 
 /// Most elements that one command pops.
@@ -17,6 +22,9 @@ const MOST_TAKEN: usize = 1_000_000;
 
 /// Approximate limit on the bytes of the elements that one command pops.
 const MOST_TAKEN_BYTES: usize = 32 << 20;
+
+/// Bytes of elements from which on `LREM` and `LTRIM` go on with another update. An owner has them in memory at once.
+const MOST_REMOVED_BYTES: usize = 16 << 20;
 
 /// Pushes a command's values. `condition` may refuse the first of them; then the answer is 0.
 async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
@@ -61,7 +69,7 @@ pub(crate) async fn rpush(call: &Call) -> Answered {
 
 async fn push_to_some(call: &Call, end: End) -> Answered {
     let key = call.words.key(1)?;
-    if call.store.length_about(&key, Kind::List).await? == 0 {
+    if !call.store.has(&key, Kind::List).await? {
         return Ok(Reply::count(0));
     }
     push(call, end, call.store.only_if(&key, Only::Present)).await
@@ -84,8 +92,7 @@ pub(super) async fn take(
     most: usize,
 ) -> Result<Option<Vec<Bytes>>, Failure> {
     if most == 0 {
-        let length = store.length(key, Kind::List).await?;
-        return Ok((length > 0).then(Vec::new));
+        return Ok(store.has(key, Kind::List).await?.then(Vec::new));
     }
     let most = most.min(MOST_TAKEN);
     let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -149,41 +156,9 @@ pub(crate) async fn llen(call: &Call) -> Answered {
     length_now(&call.store, &call.words.key(1)?).await
 }
 
-/// Reads `wanted` elements from one end after skipping the first ones. Returns them in the list's order.
-async fn from_end(
-    store: &Store,
-    key: &Key,
-    backwards: bool,
-    skipped: usize,
-    wanted: usize,
-) -> Result<Vec<Member>, Failure> {
-    let (mut found, mut after, mut skipped) = (Vec::new(), None, skipped);
-    while found.len() < wanted {
-        let missing = wanted - found.len();
-        let start = Start { after, backwards };
-        let limit = skipped.saturating_add(missing);
-        let page = store.page(key, Kind::List, start, limit).await?;
-        let passed = skipped.min(page.members.len());
-        skipped -= passed;
-        found.extend(page.members.into_iter().skip(passed).take(missing));
-        if found.is_empty() {
-            store.drop_rooms(); // the answer has none of the skipped elements
-        }
-        Store::check_size(found.len())?;
-        if page.next.is_none() {
-            break;
-        }
-        after = page.next;
-    }
-    if backwards {
-        found.reverse();
-    }
-    Ok(found)
-}
-
 /// Returns no elements, but fails if the key has another type.
-async fn no_elements(store: &Store, key: &Key) -> Result<Vec<Member>, Failure> {
-    from_end(store, key, false, 0, 1).await?;
+async fn no_elements<T>(store: &Store, key: &Key) -> Result<Vec<T>, Failure> {
+    store.has(key, Kind::List).await?;
     Ok(Vec::new())
 }
 
@@ -238,7 +213,7 @@ pub(crate) async fn lset(call: &Call) -> Answered {
     );
     let found = elements(&call.store, &key, at, at).await?;
     let Some(found) = found.into_iter().next() else {
-        let is_there = call.store.count(&key).await?.is_some();
+        let is_there = call.store.head(&key).await?.is_some();
         return Err(Failure::known(if is_there {
             "ERR index out of range"
         } else {
@@ -254,16 +229,24 @@ pub(crate) async fn lset(call: &Call) -> Answered {
 }
 
 /// Removes elements that were read, unless others have changed or removed them. Returns the number removed.
-async fn remove(store: &Store, key: &Key, elements: Vec<Member>) -> Result<usize, Failure> {
-    let removals = elements
-        .into_iter()
-        .map(|element| MemberChange::remove(element.id, Only::Unchanged(element.version)));
-    let removed = store.change_members(key, Kind::List, removals.collect());
-    let removed = removed.await?;
-    let removed = removed
-        .iter()
-        .filter(|answer| answer.existed && answer.done);
-    Ok(removed.count())
+async fn remove(store: &Store, key: &Key, elements: Vec<Place>) -> Result<usize, Failure> {
+    let (mut removed, mut removals, mut bytes) = (0, Vec::new(), 0);
+    let mut elements = elements.into_iter().peekable();
+    while let Some(element) = elements.next() {
+        bytes += element.bytes;
+        removals.push(MemberChange::remove(
+            element.id,
+            Only::Unchanged(element.version),
+        ));
+        let is_full = bytes >= MOST_REMOVED_BYTES && !store.is_in_transaction();
+        if is_full || elements.peek().is_none() {
+            let answers = store.change_members(key, Kind::List, mem::take(&mut removals));
+            let answers = answers.await?;
+            removed += answers.iter().filter(|it| it.existed && it.done).count();
+            bytes = 0;
+        }
+    }
+    Ok(removed)
 }
 
 /// If others remove some of the elements first, the next equal ones are removed instead.
@@ -280,19 +263,18 @@ pub(crate) async fn lrem(call: &Call) -> Answered {
     };
     let (until, mut removed) = (store.patience(), 0);
     loop {
-        let mut found = match store.all(&key, Kind::List).await {
+        let search = Search {
+            backwards: count < 0,
+            most: most - removed,
+            ..Search::equal_to(&value)
+        };
+        let found = match search.run(store, &key).await {
             // The client must learn of the elements that were already removed.
             Err(_) if removed > 0 => return Ok(Reply::count(removed)),
-            found => found?,
+            found => found?.places,
         };
-        found.retain(|element| element.value.to_bytes() == value);
-        if count < 0 {
-            found.reverse();
-        }
-        found.truncate(most - removed);
         let wanted = found.len();
         let done = remove(store, &key, found).await?;
-        store.drop_rooms(); // the answer has none of the elements
         removed += done;
         if done == wanted || count == 0 || store.check_patience(until).is_err() {
             return Ok(Reply::count(removed));
@@ -309,34 +291,52 @@ pub(crate) async fn ltrim(call: &Call) -> Answered {
     Ok(Reply::OK)
 }
 
-/// Reads the elements outside of a range of positions; negative ones count from the right end. Some elements may be
+/// Finds the elements outside of a range of positions; negative ones count from the right end. Some elements may be
 /// returned twice.
 async fn outside(
     store: &Store,
     key: &Key,
     (first, last): (i64, i64),
-) -> Result<Vec<Member>, Failure> {
-    // How many elements to remove at the near end, and from which position on at the far side; each with the direction.
-    let (near, far) = match (first >= 0, last >= 0) {
-        (true, true) | (false, false) if first > last => ((false, 0), (false, 0)),
-        (true, true) => ((false, first), (false, last.saturating_add(1))),
-        (false, false) => ((true, -(last + 1)), (true, first.saturating_neg())),
+) -> Result<Vec<Place>, Failure> {
+    let first_ones = |backwards, within| Search {
+        backwards,
+        within,
+        ..Search::ALL
+    };
+    let all_after = |backwards, skipped| Search {
+        backwards,
+        skipped,
+        ..Search::ALL
+    };
+    let searches = match (first >= 0, last >= 0) {
+        (true, true) | (false, false) if first > last => vec![Search::ALL],
+        (true, true) => vec![
+            first_ones(false, size(first)),
+            all_after(false, size(last.saturating_add(1))),
+        ],
+        (false, false) => vec![
+            first_ones(true, size(-(last + 1))),
+            all_after(true, size(first.saturating_neg())),
+        ],
         (true, false) if (first, last) == (0, -1) => return no_elements(store, key).await,
-        (true, false) => {
-            let mut outside = from_end(store, key, false, 0, size(first)).await?;
-            outside.extend(from_end(store, key, true, 0, size(-(last + 1))).await?);
-            return Ok(outside);
-        }
+        (true, false) => vec![
+            first_ones(false, size(first)),
+            first_ones(true, size(-(last + 1))),
+        ],
         (false, true) => {
             let length = store.length(key, Kind::List).await?;
             let kept = part(first, last, length).unwrap_or(length..length);
-            let mut outside = from_end(store, key, false, 0, kept.start).await?;
-            outside.extend(from_end(store, key, true, 0, length - kept.end).await?);
-            return Ok(outside);
+            vec![
+                first_ones(false, kept.start),
+                first_ones(true, length - kept.end),
+            ]
         }
     };
-    let mut outside = from_end(store, key, near.0, 0, size(near.1)).await?;
-    outside.extend(from_end(store, key, far.0, size(far.1), usize::MAX).await?);
+    let mut outside = Vec::new();
+    for search in searches {
+        outside.extend(search.run(store, key).await?.places);
+    }
+    store.keep_only(outside.len(), 0)?;
     Ok(outside)
 }
 
@@ -406,13 +406,13 @@ pub(crate) async fn linsert(call: &Call) -> Answered {
     }
     let until = call.store.patience();
     loop {
-        let found = call.store.all(&key, Kind::List).await?;
-        if found.is_empty() {
-            return Ok(Reply::Integer(0));
-        }
-        let is_pivot = |element: &Member| element.value.to_bytes() == pivot;
-        let Some(beside) = found.into_iter().find(is_pivot) else {
-            return Ok(Reply::Integer(-1));
+        let search = Search {
+            most: 1,
+            ..Search::equal_to(&pivot)
+        };
+        let mut found = search.run(&call.store, &key).await?;
+        let Some(beside) = found.places.pop() else {
+            return Ok(Reply::Integer(if found.read == 0 { 0 } else { -1 }));
         };
         let insert = Change::Insert {
             beside: beside.id,
@@ -451,20 +451,21 @@ pub(crate) async fn lpos(call: &Call) -> Answered {
             return Err(Failure::SYNTAX);
         }
     }
-    let elements = call.store.all(&key, Kind::List).await?;
-    let mut places: Vec<usize> = (0..elements.len()).collect();
-    if rank < 0 {
-        places.reverse();
-    }
-    if most > 0 {
-        places.truncate(most);
-    }
-    places.retain(|place| elements[*place].value.to_bytes() == value);
-    let passed = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let mut found = places.into_iter().skip(passed).map(Reply::count);
+    let or_all = |limit| if limit == 0 { usize::MAX } else { limit };
+    let search = Search {
+        backwards: rank < 0,
+        within: or_all(most),
+        skipped: size(rank.abs() - 1),
+        most: count.map_or(1, or_all),
+        // Positions count from the left end.
+        measures: rank < 0,
+        ..Search::equal_to(&value)
+    };
+    let found = search.run(&call.store, &key).await?;
+    let from_left = |at| if rank < 0 { found.read - 1 - at } else { at };
+    let mut positions = found.places.iter().map(|it| Reply::count(from_left(it.at)));
     Ok(match count {
-        None => found.next().unwrap_or(Reply::Null),
-        Some(0) => Reply::List(found.collect()),
-        Some(count) => Reply::List(found.take(count).collect()),
+        None => positions.next().unwrap_or(Reply::Null),
+        Some(_) => Reply::List(positions.collect()),
     })
 }

@@ -113,11 +113,11 @@ pub(crate) async fn scan(call: &Call) -> Answered {
 }
 
 async fn of_type(store: &Store, keys: Vec<Key>, name: &[u8]) -> Result<Vec<Key>, Failure> {
-    let counts = keys.iter().map(|key| store.count(key)).collect();
-    let counts = at_once(counts).await?;
+    let heads = keys.iter().map(|key| store.head(key)).collect();
+    let heads = at_once(heads).await?;
     let is_wanted = |kind| type_name(kind).as_bytes().eq_ignore_ascii_case(name);
-    let found = keys.into_iter().zip(counts);
-    let found = found.filter(|(_, count)| count.as_ref().is_some_and(|it| is_wanted(it.head.kind)));
+    let found = keys.into_iter().zip(heads);
+    let found = found.filter(|(_, head)| head.as_ref().is_some_and(|it| is_wanted(it.kind)));
     Ok(found.map(|(key, _)| key).collect())
 }
 
@@ -185,7 +185,7 @@ pub(crate) async fn randomkey(call: &Call) -> Answered {
     while store.door.clock.now() <= until {
         let listed = store.keys(Bytes::new(), after, LEAST).await?;
         for key in listed.keys {
-            if store.door.cluster.shows(&key) && store.count(&key).await?.is_some() {
+            if store.door.cluster.shows(&key) && store.head(&key).await?.is_some() {
                 return Ok(Reply::Bytes(key.to_bytes()));
             }
         }

@@ -13,8 +13,11 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
 use crate::server::redis::store::{
-    Answer, Change, Expiry, Kind, MemberChange, Only, Step, Store, at_once,
+    Answer, Change, Expiry, Kind, Member, MemberChange, Only, Start, Step, Store, at_once,
 };
+
+/// Number of members below which a set is small.
+const SMALL: usize = 1000;
 
 fn put(name: Bytes) -> MemberChange {
     MemberChange::put(name, Bytes::new(), Only::Always)
@@ -57,9 +60,8 @@ pub(crate) async fn smismember(call: &Call) -> Answered {
     Ok(Reply::List(are_in(call).await?))
 }
 
-async fn names(store: &Store, key: &Key) -> Result<Vec<Bytes>, Failure> {
-    let members = store.all(key, Kind::Set).await?;
-    Ok(members.into_iter().map(|member| member.name).collect())
+fn names_of(members: impl IntoIterator<Item = Member>) -> Vec<Bytes> {
+    members.into_iter().map(|member| member.name).collect()
 }
 
 fn reply(names: impl IntoIterator<Item = Bytes>) -> Reply {
@@ -67,7 +69,8 @@ fn reply(names: impl IntoIterator<Item = Bytes>) -> Reply {
 }
 
 pub(crate) async fn smembers(call: &Call) -> Answered {
-    Ok(reply(names(&call.store, &call.words.key(1)?).await?))
+    let members = call.store.all(&call.words.key(1)?, Kind::Set).await?;
+    Ok(reply(names_of(members)))
 }
 
 /// How several sets are combined.
@@ -92,13 +95,46 @@ fn combine(combined: Combined, sets: Vec<Vec<Bytes>>) -> BTreeSet<Bytes> {
     })
 }
 
+/// Reads and combines sets. If the result is part of a small one, its members are looked up in the large ones.
 async fn combine_keys(
     call: &Call,
     combined: Combined,
     keys: &[Key],
 ) -> Result<BTreeSet<Bytes>, Failure> {
-    let reads = keys.iter().map(|key| names(&call.store, key)).collect();
-    Ok(combine(combined, at_once(reads).await?))
+    let store = &call.store;
+    let begun = keys.iter().map(|key| async move {
+        let mut rest = store.pages(key, Kind::Set, Start::default());
+        Ok((names_of(rest.take(SMALL).await?), rest))
+    });
+    let begun = at_once(begun.collect()).await?;
+    // Sets that hold every member of the result.
+    let covering = match combined {
+        Combined::Union => 0,
+        Combined::Intersection => keys.len(),
+        Combined::Difference => 1,
+    };
+    let small = begun
+        .iter()
+        .take(covering)
+        .filter(|(_, rest)| rest.is_over());
+    let candidates = &small
+        .map(|(names, _)| names)
+        .min_by_key(|names| names.len())
+        .cloned();
+    let reads = begun
+        .into_iter()
+        .zip(keys)
+        .map(|((mut names, mut rest), key)| async move {
+            if let Some(candidates) = candidates
+                && !rest.is_over()
+            {
+                let found = store.members(key, Kind::Set, candidates.clone()).await?;
+                return Ok(names_of(found.into_iter().flatten()));
+            }
+            names.extend(names_of(rest.take(usize::MAX).await?));
+            Ok(names)
+        });
+    Ok(combine(combined, at_once(reads.collect()).await?))
 }
 
 pub(crate) async fn sunion(call: &Call) -> Answered {
@@ -179,7 +215,7 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     let store = &call.store;
     let found = store.members(&from, Kind::Set, vec![name.clone()]).await?;
     let is_there = found.iter().any(Option::is_some);
-    if !is_there && store.count(&from).await?.is_none() {
+    if !is_there && store.head(&from).await?.is_none() {
         return Ok(Reply::flag(false)); // whatever type the other key has
     }
     store.members(&to, Kind::Set, vec![name.clone()]).await?; // fails if it has another type
@@ -260,7 +296,7 @@ async fn take_some(store: &Store, key: &Key, count: usize) -> Result<Option<Vec<
     if members.is_empty() {
         return Ok(None);
     }
-    let names: Vec<Bytes> = members.into_iter().map(|member| member.name).collect();
+    let names = names_of(members);
     let removals = names
         .iter()
         .map(|name| MemberChange::remove(name.clone(), Only::Present));

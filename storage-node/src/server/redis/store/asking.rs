@@ -15,7 +15,7 @@ use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
 
-use super::{Kind, Member, Start, Store};
+use super::{Kind, Member, Precision, Start, Store};
 use crate::server::client_edge::Admitted;
 use crate::server::redis::failure::Failure;
 
@@ -155,7 +155,7 @@ impl Store {
         self.rooms.lock().push(room);
         if found.head.kind != kind {
             // A collection whose members were removed one by one counts as absent.
-            let is_there = self.ask_count(key, true).await?.is_some();
+            let is_there = self.ask_count(key, Precision::Presence).await?.is_some();
             return if is_there {
                 Err(Failure::WRONG_TYPE)
             } else {
@@ -165,28 +165,32 @@ impl Store {
         Ok(found.members)
     }
 
-    /// Returns the type of a key's value, the number of its members and its expiry. `about`: an estimate is enough.
+    /// Returns the type of a key's value, the number of its members and its expiry.
     pub(super) async fn ask_count(
         &self,
         key: &Key,
-        about: bool,
+        precision: Precision,
     ) -> Result<Option<Counted>, Failure> {
         for _ in 1..COUNT_TRIES {
-            let (counted, took_all) = self.count_once(key, about).await;
+            let (counted, took_all) = self.count_once(key, precision).await;
             if counted.is_ok() || !took_all {
                 return counted;
             }
-            // A long count is worth another try only if the owners answer at all. An estimate tells.
-            let (estimate, _) = self.count_once(key, true).await;
-            if about || !matches!(estimate, Ok(Some(_))) {
-                return estimate;
+            // A long count is worth another try only if the owners answer at all.
+            let (present, _) = self.count_once(key, Precision::Presence).await;
+            if precision == Precision::Presence || !matches!(present, Ok(Some(_))) {
+                return present;
             }
         }
-        self.count_once(key, about).await.0
+        self.count_once(key, precision).await.0
     }
 
     /// Counts with one request. Also returns whether that took all the time that a request has.
-    async fn count_once(&self, key: &Key, about: bool) -> (Result<Option<Counted>, Failure>, bool) {
+    async fn count_once(
+        &self,
+        key: &Key,
+        precision: Precision,
+    ) -> (Result<Option<Counted>, Failure>, bool) {
         let (admitted, deadline) = match self.begin().await {
             Ok(begun) => begun,
             Err(refused) => return (Err(refused.into()), false),
@@ -194,7 +198,7 @@ impl Store {
         let count = CountMembers {
             keyspace: self.keyspace.name.clone(),
             key: key.clone(),
-            about,
+            precision,
             read: None,
             deadline,
         };

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::held::as_counted;
 use super::key_draft::{KeyDraft, Known};
 use super::{
-    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Scalar,
-    Start, Step, Store, Updated, at_once, refused, watched_and_read,
+    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Precision,
+    Scalar, Start, Step, Store, Updated, at_once, refused, watched_and_read,
 };
 use crate::server::redis::failure::Failure;
 
@@ -104,7 +104,7 @@ async fn begin(store: &Store, key: &Key) -> Result<KeyDraft, Failure> {
             }
             Some((_, Content::Members { .. })) => {}
         }
-        let counted = store.ask_count(key, false).await?;
+        let counted = store.ask_count(key, Precision::Exact).await?;
         let found = as_counted(key, counted.as_ref());
         match counted {
             // All of its members were removed.

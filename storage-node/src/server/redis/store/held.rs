@@ -8,7 +8,7 @@ use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
 use annulus_ring::has_slots;
 
-use super::{Change, Counted, Draft, Only, Step, Store};
+use super::{Change, Counted, Draft, Only, Precision, Step, Store};
 use crate::server::redis::failure::Failure;
 use crate::server::redis::joint::Part;
 use crate::server::redis::shared_pops::{Popped, Take, Which};
@@ -130,7 +130,7 @@ impl Store {
 
     /// Returns a step that refuses an update if anything in the key has changed since now.
     pub(in crate::server::redis) async fn as_it_is(&self, key: &Key) -> Result<Step, Failure> {
-        let found = self.ask_count(key, false).await?;
+        let found = self.ask_count(key, Precision::Exact).await?;
         Ok(as_counted(key, found.as_ref()))
     }
 }

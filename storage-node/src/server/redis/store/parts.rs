@@ -1,4 +1,6 @@
 //! Changes of many keys or members, which are made in parts if one request can't hold them or their answers.
+//!
+//! Of former values, the answers keep only numbers and scores: a short `DEL` may remove gigabytes.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +9,11 @@ use annulus_replica::types::check_change;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use super::{AT_ONCE, Answer, Change, Kind, MemberAnswer, MemberChange, Step, Store};
+use super::{AT_ONCE, Answer, Change, Kind, MemberAnswer, MemberChange, Scalar, Step, Store};
 use crate::server::redis::failure::Failure;
+
+/// More bytes than any score has as text.
+const SCORE_BYTES: usize = 64;
 
 impl Store {
     /// Refuses a command before its first part is made, if a later part would be refused whatever its key holds.
@@ -75,13 +80,25 @@ impl Store {
             match self.update(steps_of(part)).await {
                 Err(failure) if failure == Failure::TOO_LARGE && may_halve => most = part.len() / 2,
                 answered => {
-                    answers.extend(answered?.unwrap_or_default());
+                    answers.extend(answered?.into_iter().flatten().map(without_long_values));
                     changes = rest;
                 }
             }
         }
         Ok(answers)
     }
+}
+
+/// Drops the long values of an answer. Short ones are copied, because they would keep their whole message in memory.
+fn without_long_values(mut answer: Answer) -> Answer {
+    answer.value = None;
+    for member in &mut answer.members {
+        if let Some(Scalar::Text(text)) = &member.value {
+            let copy = || Scalar::Text(Bytes::copy_from_slice(text));
+            member.value = (text.len() <= SCORE_BYTES).then(copy);
+        }
+    }
+    answer
 }
 
 /// Makes changes, some at a time, and returns their results in any order. After a failure it begins no more, but waits for

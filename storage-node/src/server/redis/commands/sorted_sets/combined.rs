@@ -88,10 +88,10 @@ impl Asked {
 
 /// Reads the members and scores of a sorted set, or of a set, where each score is 1.
 async fn read(store: &Store, key: &Key) -> Result<Scores, Failure> {
-    let Some(found) = store.count(key).await? else {
+    let Some(found) = store.head(key).await? else {
         return Ok(Scores::new());
     };
-    let is_set = found.head.kind == Kind::Set;
+    let is_set = found.kind == Kind::Set;
     let kind = if is_set { Kind::Set } else { Kind::SortedSet };
     let members = store.all(key, kind).await?.into_iter();
     let scored = members.map(|member| {

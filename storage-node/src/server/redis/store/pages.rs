@@ -1,0 +1,141 @@
+//! Reads collections page by page. A page may have fewer members than were asked for, even none, and still not be the last.
+
+use annulus_proto::model::Key;
+use annulus_replica::types::Content;
+use bytes::Bytes;
+
+use super::{Kind, MOST_AT_ONCE, Member, Store};
+use crate::server::redis::failure::Failure;
+
+/// Most members that a command keeps of one collection.
+const MAX_MEMBERS: usize = 1_000_000;
+
+/// Bytes that a command counts for each member of which it keeps only the id or the name, beside the name.
+const KEPT_BYTES: usize = 32;
+
+/// A page of members of a collection.
+#[derive(Default)]
+pub(in crate::server::redis) struct Page {
+    pub(in crate::server::redis) members: Vec<Member>,
+    /// Position after which the next page begins; `None` if this was the last one.
+    pub(in crate::server::redis) next: Option<Bytes>,
+}
+
+/// Position and direction of a page.
+#[derive(Default)]
+pub(in crate::server::redis) struct Start {
+    pub(in crate::server::redis) after: Option<Bytes>,
+    /// Whether to read from the right end to the left; only for lists.
+    pub(in crate::server::redis) backwards: bool,
+}
+
+/// The part of a collection that a command has not read yet.
+pub(in crate::server::redis) struct Pages<'a> {
+    store: &'a Store,
+    key: &'a Key,
+    kind: Kind,
+    /// `None` after the last page.
+    from: Option<Start>,
+}
+
+impl Store {
+    /// Reads a page of a collection; empty if there is no such key.
+    pub(in crate::server::redis) async fn page(
+        &self,
+        key: &Key,
+        kind: Kind,
+        from: Start,
+        limit: usize,
+    ) -> Result<Page, Failure> {
+        match self.read(key, from, limit.min(MOST_AT_ONCE)).await? {
+            None => Ok(Page::default()),
+            Some((head, Content::Members { members, next })) if head.kind == kind => {
+                Ok(Page { members, next })
+            }
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// Begins to read a collection.
+    pub(in crate::server::redis) fn pages<'a>(
+        &'a self,
+        key: &'a Key,
+        kind: Kind,
+        from: Start,
+    ) -> Pages<'a> {
+        Pages {
+            store: self,
+            key,
+            kind,
+            from: Some(from),
+        }
+    }
+
+    /// Reads a whole collection.
+    pub(in crate::server::redis) async fn all(
+        &self,
+        key: &Key,
+        kind: Kind,
+    ) -> Result<Vec<Member>, Failure> {
+        self.pages(key, kind, Start::default())
+            .take(usize::MAX)
+            .await
+    }
+
+    /// Gives back the memory of all that the command has read, except for so many ids, or names of `bytes` together.
+    pub(in crate::server::redis) fn keep_only(
+        &self,
+        members: usize,
+        bytes: usize,
+    ) -> Result<(), Failure> {
+        check_size(members)?;
+        self.drop_rooms();
+        self.reserve(members * KEPT_BYTES + bytes)
+    }
+}
+
+impl Pages<'_> {
+    /// Whether all members have been read.
+    pub(in crate::server::redis) fn is_over(&self) -> bool {
+        self.from.is_none()
+    }
+
+    /// Reads a page of `limit` members at most. `None` after the last one, or if the limit is 0.
+    pub(in crate::server::redis) async fn next(
+        &mut self,
+        limit: usize,
+    ) -> Result<Option<Vec<Member>>, Failure> {
+        let Some(from) = self.from.take_if(|_| limit > 0) else {
+            return Ok(None);
+        };
+        let backwards = from.backwards;
+        let page = self.store.page(self.key, self.kind, from, limit).await?;
+        self.from = page.next.map(|after| Start {
+            after: Some(after),
+            backwards,
+        });
+        Ok(Some(page.members))
+    }
+
+    /// Reads so many members; fewer only if there are no more.
+    pub(in crate::server::redis) async fn take(
+        &mut self,
+        wanted: usize,
+    ) -> Result<Vec<Member>, Failure> {
+        let mut found = Vec::new();
+        while let Some(page) = self.next(wanted.saturating_sub(found.len())).await? {
+            found.extend(page);
+            check_size(found.len())?;
+        }
+        Ok(found)
+    }
+}
+
+/// Fails if a command keeps more members than it may.
+pub(in crate::server::redis) fn check_size(members: usize) -> Result<(), Failure> {
+    if members <= MAX_MEMBERS {
+        return Ok(());
+    }
+    let message = format!("more than {MAX_MEMBERS} members: read them part by part");
+    Err(Failure::new(&message))
+}
