@@ -15,11 +15,12 @@ use std::time::Duration;
 use annulus_causality::{Cut, KeyState, Sight};
 use annulus_replica::replica::{Crowd, MembersPage, MembersWanted};
 use annulus_replica::storage::key_encoding::Member;
-use annulus_replica::types::{Field, Kind, id_of};
+use annulus_replica::types::{Field, Kind, MOST_MEMBERS, id_of};
 use annulus_ring::{NodeIndex, Placement};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use tokio::time::sleep;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{sleep, timeout_at};
 
 use self::compared::{Compared, compare};
 use super::get::Read;
@@ -140,7 +141,7 @@ impl Coordinator {
         cut: &Cut,
         enough: usize,
     ) -> Result<Crowd, RoundError> {
-        let Counts { crowds, all, .. } = self.crowds(placement, read, cut).await?;
+        let Counts { crowds, all, .. } = self.crowds(placement, read, cut, enough).await?;
         if let Some(same) = agreed(&crowds) {
             return Ok(Crowd {
                 cut: all,
@@ -165,17 +166,22 @@ impl Coordinator {
         (cut, kind): (&Cut, Kind),
     ) -> Result<u64, RoundError> {
         let has_some = |crowds: &[Crowd]| crowds.iter().all(|crowd| crowd.count(kind) > 0);
-        let mut counts = self.crowds(placement, read, cut).await?;
+        let mut counts = self.crowds(placement, read, cut, 0).await?;
         if counts.are_still && has_some(&counts.crowds) {
             let before = digests(&counts.crowds);
             sleep(STILL).await;
-            counts = self.crowds(placement, read, cut).await?;
+            counts = self.crowds(placement, read, cut, 0).await?;
             counts.are_still &= digests(&counts.crowds) == before;
         }
         if let Some(same) = agreed(&counts.crowds) {
             return Ok(same.count(kind));
         }
         if counts.are_still || !has_some(&counts.crowds) {
+            if counts.largest() > PAGE
+                && let Some(same) = self.crowd_of_any_quorum(placement, read, cut).await
+            {
+                return Ok(same.count(kind));
+            }
             let (cuts, kinds) = ((cut, counts.all), [kind]);
             let crowd = self.crowd_by_pages(placement, read, cuts, (&kinds, usize::MAX));
             return Ok(crowd.await?.count(kind));
@@ -189,6 +195,36 @@ impl Coordinator {
         };
         let known = known.map(|crowd| crowd.count(kind));
         Ok(known.or(most).unwrap_or(0))
+    }
+
+    /// Asks all owners, and returns a count that a read quorum of them agrees on: the one that differs may have been away.
+    /// This may take a quarter of the time that is left.
+    async fn crowd_of_any_quorum(
+        &self,
+        placement: &Placement,
+        read: &Read,
+        cut: &Cut,
+    ) -> Option<Crowd> {
+        let owners = self.by_preference(placement, read.address.partition());
+        let needed = self
+            .needed(placement, &read.address, read.needed)
+            .among(owners.len());
+        let ask = |owner| self.crowd_of(placement, owner, read, cut);
+        let mut answers: FuturesUnordered<_> =
+            self.up(placement, owners).into_iter().map(ask).collect();
+        let now = self.0.clock.now();
+        let until = now + read.deadline.saturating_duration_since(now) / 4;
+        let mut crowds = Vec::new();
+        loop {
+            match timeout_at(until, answers.next()).await.ok()?? {
+                Ok(crowd) if crowds.iter().filter(|it| crowd.same_as(it)).count() + 1 >= needed => {
+                    return Some(crowd);
+                }
+                Ok(crowd) => crowds.push(crowd),
+                Err(OwnerFailure::Stale(_)) => return None,
+                Err(OwnerFailure::Failed(_)) => {}
+            }
+        }
     }
 
     /// Returns whether a key has any members of a kind, apart from those that `cut` removes.
@@ -217,18 +253,20 @@ impl Coordinator {
         Ok(self.crowd(placement, read, cut, 1).await?.count(kind) > 0)
     }
 
-    /// Asks the owners of a read quorum for their counts, a few times if these don't agree at once.
+    /// Asks the owners of a read quorum for their counts, a few times if these don't agree at once. It
+    /// asks once more for each page that the caller would read otherwise, up to `enough` members: busy owners agree now and then.
     async fn crowds(
         &self,
         placement: &Arc<Placement>,
         read: &Read,
         cut: &Cut,
+        enough: usize,
     ) -> Result<Counts, RoundError> {
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
         let ask = |owner| self.crowd_of(placement, owner, read, cut);
         let mut counts = Counts::default();
-        for _ in 0..COUNTS {
+        for asked in 1.. {
             let what = "counted the members";
             let counted = self.ask_several(placement, (partition, needed), what, ask);
             let before = digests(&counts.crowds);
@@ -237,7 +275,8 @@ impl Coordinator {
             for crowd in &counts.crowds {
                 counts.all.join(&crowd.cut);
             }
-            if agreed(&counts.crowds).is_some() {
+            let pages = counts.largest().min(enough) / PAGE;
+            if agreed(&counts.crowds).is_some() || asked >= COUNTS + pages {
                 break;
             }
         }
@@ -338,6 +377,14 @@ struct Counts {
     /// Whether the owners gave the same counts the last two times. Then nobody is changing the members, and reading
     /// them all makes the owners agree.
     are_still: bool,
+}
+
+impl Counts {
+    /// Returns the most members of one kind that an owner has.
+    fn largest(&self) -> usize {
+        let most = self.crowds.iter().flat_map(|crowd| crowd.members).max();
+        usize::try_from(most.unwrap_or(0).min(MOST_MEMBERS)).unwrap_or(0)
+    }
 }
 
 /// Returns the counts' digests in ascending order, because owners answer in any order.

@@ -96,7 +96,7 @@ async fn a_set_goes_completely_some_time_after_its_last_member() {
 
 /// The owners of a busy collection always differ.
 #[tokio::test]
-async fn a_set_on_which_owners_differ_is_deleted_without_reading_it() {
+async fn a_set_on_which_owners_differ_is_counted_and_deleted_without_reading_it() {
     const MEMBERS: usize = 2_000;
     const SOON: Duration = Duration::from_secs(20);
     let cluster = Cluster::start_forgetful(3).await;
@@ -110,6 +110,23 @@ async fn a_set_on_which_owners_differ_is_deleted_without_reading_it() {
         .await
         .unwrap();
     cluster.heal();
+    let count = async |precision, level: &str| {
+        let counted = cluster.nodes[owners[0]].coordinator.count(CountMembers {
+            keyspace: ask.keyspace.clone(),
+            key: ask.key.clone(),
+            precision,
+            read: Some(level.parse().unwrap()),
+            deadline: SystemClock.now() + SOON,
+        });
+        counted.await.unwrap().map(|counted| counted.members)
+    };
+    cluster.take_traffic();
+    assert_eq!(
+        count(Precision::Estimate, "quorum").await,
+        Some(MEMBERS as u64)
+    );
+    let (messages, _) = cluster.take_traffic();
+    assert!(messages < MEMBERS / 4, "{messages} messages for a count");
     for change in [Change::Expire, Change::Delete] {
         cluster.take_traffic();
         let done = change_key(node, "s", change, SOON).await;
@@ -120,14 +137,7 @@ async fn a_set_on_which_owners_differ_is_deleted_without_reading_it() {
         let (messages, _) = cluster.take_traffic();
         assert!(messages < MEMBERS / 4, "{messages} messages");
     }
-    let count = CountMembers {
-        keyspace: ask.keyspace,
-        key: ask.key,
-        precision: Precision::Exact,
-        read: Some("all".parse().unwrap()),
-        deadline: SystemClock.now() + SOON,
-    };
-    assert_eq!(node.coordinator.count(count).await.unwrap(), None);
+    assert_eq!(count(Precision::Exact, "all").await, None);
 }
 
 #[tokio::test]
