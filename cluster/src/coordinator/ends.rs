@@ -6,13 +6,13 @@
 //!
 //! Bounds: [`MOST_KNOWN`], [`SPARE`], [`FRESH`], [`MOST_BYTES`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::Sight;
 use annulus_replica::replica::{Elements, KeyAddress, PlacedStep, Seen, Unsure};
-use annulus_replica::types::{Change, End, Field, Kind};
+use annulus_replica::types::{Answer, Change, End, Field, Kind};
 use annulus_ring::{Placement, RingEpoch};
 use bytes::Bytes;
 use futures::future::join;
@@ -154,7 +154,7 @@ impl Ends {
         known.entry(key).or_default().clone()
     }
 
-    /// Forgets the ends that an update was to pop from, because it was refused or cut short. The next pop, which may be
+    /// Forgets the ends that an update was to pop from, because it has not taken all that it was given. The next pop, which may be
     /// another try of the same client, must get the same elements, and not those behind them.
     pub(super) fn take_back(&self, steps: &[PlacedStep]) {
         let mut known = self.0.lock();
@@ -180,6 +180,28 @@ impl Ends {
             }
         }
     }
+}
+
+/// Returns whether an update that was made may have left elements that it was given: a pop was cut short, or came upon
+/// what an earlier step had pushed.
+pub(super) fn may_leave_given(placed: &Placed, answers: &[Answer]) -> bool {
+    let mut pushed = BTreeSet::new();
+    for (step, answer) in placed.steps.iter().zip(answers) {
+        let at = |end| (step.address.stored_bytes(), end == End::Right);
+        match step.change {
+            Change::Push { end, .. } | Change::PushPopped { end } => {
+                pushed.insert(at(end));
+            }
+            Change::Pop { end, .. } => {
+                let is_short = placed.short_pops && answer.bytes() >= Answer::SHORT_POP_BYTES;
+                if is_short || pushed.contains(&at(end)) {
+                    return true;
+                }
+            }
+            _ => {}
+        }
+    }
+    false
 }
 
 impl Coordinator {

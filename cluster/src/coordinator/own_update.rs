@@ -22,7 +22,7 @@ use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt as _, TryStrea
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::ends::EndFound;
+use super::ends::{EndFound, may_leave_given};
 use super::get::Read;
 use super::members::Wanted;
 use super::own_write::verdict_in_time;
@@ -60,6 +60,11 @@ impl Coordinator {
         let (coordinator, placement, job) = (self.clone(), placement.clone(), placed.clone());
         self.0.tasks.spawn(async move {
             let updated = coordinator.make(&placement, &job).await;
+            // Pops that time out in a long line must not make all others read again.
+            let is_in_time = coordinator.0.clock.now() < job.deadline;
+            if is_in_time && !matches!(updated, Ok(Updated::Done(_))) {
+                coordinator.0.ends.take_back(&job.steps);
+            }
             let _ = sender.send(updated); // nobody may be waiting any more
         });
         verdict_in_time(placed.deadline, verdict, placed.write_quorum).await
@@ -104,7 +109,6 @@ impl Coordinator {
                     self.clear_up(placement, placed, &unsure, &mut seen).await?;
                 }
                 Applied::Refused { step, why } => {
-                    self.0.ends.take_back(&placed.steps);
                     return Ok(Updated::Refused { step, why });
                 }
                 Applied::Done {
@@ -113,8 +117,7 @@ impl Coordinator {
                     relied_on,
                 } => {
                     self.0.ends.forget_inserted(&placed.steps);
-                    let is_full = |answer: &Answer| answer.bytes() >= Answer::SHORT_POP_BYTES;
-                    if placed.short_pops && answers.iter().any(is_full) {
+                    if may_leave_given(placed, &answers) {
                         self.0.ends.take_back(&placed.steps);
                     }
                     let spread = self.replicate_all(placement, (placed, began), written);

@@ -2,7 +2,8 @@
 //!
 //! The request that wrote such a record may have failed halfway, or may still be under way, so that only one owner has it:
 //! - a collection's own record, without which its members belong to nothing;
-//! - the tombstone that a removal finds in place of what it was to remove.
+//! - the tombstone that a removal finds in place of what it was to remove;
+//! - a record that already has the expiry that it was to get.
 //!
 //! So these are sent to all owners, unless this node remembers that a write quorum has them. Most updates send nothing.
 

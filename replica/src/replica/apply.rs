@@ -473,6 +473,9 @@ impl Turn<'_> {
         // That the key has the wanted expiry already is believed only of a read quorum.
         let is_known = step.expiry == Expiry::Keep || self.seen.knows(&step.address);
         if is_known && ends_at_ms == found.ends_at_ms {
+            if step.expiry != Expiry::Keep {
+                self.records.rely_on(&step.address);
+            }
             return Ok(());
         }
         // The value is written again, with a new timestamp. If this copy lacked a newer one, that would be lost.

@@ -239,7 +239,7 @@ pub enum Applied {
         /// The changed records.
         written: Vec<(KeyAddress, Minted)>,
         /// The unchanged records that the result relies on: those of the keys of which members were changed, and those
-        /// that removals found removed. It is not certain that other owners have them.
+        /// in which a step found its work done. It is not certain that other owners have them.
         relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// The update was refused, and nothing changed.

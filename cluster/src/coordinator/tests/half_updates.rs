@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_proto::model::{Consistency, Key, KeyspaceName, Outcome, RequestError};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::types::{
-    Change, End, Kind, MemberChange, Only, Scalar, Step, Update, Updated,
+    Change, End, Expiry, Kind, MemberChange, Only, Scalar, Step, Update, Updated,
 };
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
@@ -17,15 +17,23 @@ async fn ring() -> (Cluster, Vec<usize>) {
     (cluster, owners)
 }
 
-async fn update<const N: usize>(
+pub(super) async fn update<const N: usize>(
     node: &TestNode,
     write: Consistency,
     steps: [(&str, Change); N],
 ) -> Result<Updated, RequestError> {
     let steps = steps.map(|(key, change)| Step::new(Key::new(key.to_owned()).unwrap(), change));
+    update_by(node, write, steps.into()).await
+}
+
+async fn update_by(
+    node: &TestNode,
+    write: Consistency,
+    steps: Vec<Step>,
+) -> Result<Updated, RequestError> {
     let update = Update {
         keyspace: KeyspaceName::types(),
-        steps: steps.into(),
+        steps,
         read: None,
         write: Some(write),
         short_pops: false,
@@ -72,6 +80,29 @@ async fn a_removal_that_finds_its_first_try_still_needs_its_write_quorum() {
         }
         cluster.heal();
         at_all(removed).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_expiry_that_finds_its_first_try_still_needs_its_write_quorum() {
+    for made in [text(), member()] {
+        let (cluster, owners) = ring().await;
+        let node = &cluster.nodes[owners[0]];
+        update(node, Consistency::All, [("{t}", made)])
+            .await
+            .unwrap();
+        let step = Step {
+            key: Ask::key("{t}").key,
+            change: Change::Expire,
+            expiry: Expiry::At(SystemClock.wall_ms() + 1_000_000),
+        };
+        let expire = || update_by(node, Consistency::All, vec![step.clone()]);
+        cluster.fail(owners[2], Fault::Refuses);
+        for _ in 0..2 {
+            assert_eq!(expire().await.unwrap_err().outcome, Outcome::Unknown);
+        }
+        cluster.heal();
+        expire().await.unwrap();
     }
 }
 

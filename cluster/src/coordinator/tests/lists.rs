@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use annulus_proto::model::{Key, KeyspaceName};
+use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_replica::clock::{Clock as _, SystemClock};
-use annulus_replica::types::{Change, End, Expiry, Refusal, Scalar, Step, Update, Updated};
+use annulus_replica::types::{
+    Change, Content, End, Expiry, Kind, MemberChange, Only, ReadValue, Refusal, Scalar, Step,
+    Update, Updated,
+};
 use bytes::Bytes;
 use futures::future::join_all;
 
 use super::adds::change_key;
 use super::cluster::{Cluster, TestNode};
+use super::half_updates::update;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -148,4 +152,60 @@ async fn who_pops_more_in_one_update_than_it_may_is_told_so() {
     let popped = [first, pop(node, End::Left, most).await].concat();
     let numbers: Vec<u8> = popped.iter().map(|value| value[0]).collect();
     assert_eq!(numbers, (0..12).collect::<Vec<u8>>());
+}
+
+#[tokio::test]
+async fn a_pop_of_what_its_update_has_pushed_leaves_the_next_element_first() {
+    let cluster = Cluster::start(3).await;
+    let (node, end) = (&cluster.nodes[0], End::Left);
+    push(node, End::Right, 0..10).await;
+    for next in 0..5 {
+        let values = vec!["x".into()];
+        let steps = [
+            ("l", Change::Push { end, values }),
+            ("l", Change::Pop { end, most: 1 }),
+        ];
+        update(node, Consistency::All, steps).await.unwrap();
+        assert_eq!(pop(node, end, 1).await, [next.to_string()]);
+    }
+}
+
+#[tokio::test]
+async fn a_pop_passes_what_its_update_has_removed_in_a_few_reads() {
+    const REMOVED: usize = 500;
+    let cluster = Cluster::start(3).await;
+    let (node, end, kind) = (&cluster.nodes[0], End::Left, Kind::List);
+    let values = (0..600).map(|value| value.to_string().into()).collect();
+    let pushed = Change::Push {
+        end: End::Right,
+        values,
+    };
+    update(node, Consistency::All, [("l", pushed)])
+        .await
+        .unwrap();
+    let page = node.coordinator.read_value(ReadValue {
+        keyspace: KeyspaceName::types(),
+        key: Key::new("l".to_owned()).unwrap(),
+        after: None,
+        limit: REMOVED,
+        backwards: false,
+        read: None,
+        deadline: SystemClock.now() + SOON,
+    });
+    let Content::Members { members, .. } = page.await.unwrap().unwrap().content else {
+        panic!("no list");
+    };
+    let changes = members
+        .into_iter()
+        .map(|it| MemberChange::remove(it.id, Only::Always))
+        .collect();
+    cluster.take_traffic();
+    let steps = [
+        ("l", Change::Members { kind, changes }),
+        ("l", Change::Pop { end, most: 1 }),
+    ];
+    update(node, Consistency::All, steps).await.unwrap();
+    let (_, bytes) = cluster.take_traffic();
+    assert!(bytes < REMOVED * 2_000, "{bytes} bytes");
+    assert_eq!(pop(node, end, 1).await, ["501"]);
 }

@@ -115,7 +115,7 @@ impl Turn<'_> {
         };
         let place = (address.stored_bytes().clone(), end == End::Right);
         let mut passed = self.passed.get(&place).copied().unwrap_or(0);
-        let (mut taken, mut unsure, mut bytes) = (Vec::new(), 0, 0);
+        let (mut taken, mut unsure, mut gone, mut bytes) = (Vec::new(), 0, 0, 0);
         let fills_answer = |bytes: usize| seen.short_pops && bytes >= Answer::SHORT_POP_BYTES;
         while taken.len() + unsure < most && !fills_answer(bytes) {
             let next = self.next_element(address, (end, elements), &mut passed);
@@ -131,7 +131,8 @@ impl Turn<'_> {
             let state = self.records.state(&element);
             let Some(field) = state.and_then(|state| Field::of(state, Sight { cut, now_ms }))
             else {
-                continue; // an earlier step has taken it, or somebody else meanwhile
+                gone += 1; // an earlier step has taken it, or somebody else meanwhile
+                continue;
             };
             self.write_member(&element, Content::Tombstone, cut)?;
             bytes += field.value.len();
@@ -153,9 +154,9 @@ impl Turn<'_> {
             return Err(Stop::Refused(Refusal::TooLarge));
         }
         if !is_enough {
-            // The next step takes the elements after these.
+            // The next step takes the elements after these. Where some are gone, as many more may be.
             passed = passed.saturating_add(missing);
-            self.unsure.push(wanted(passed));
+            self.unsure.push(wanted(passed.saturating_add(gone)));
         }
         self.passed.insert(place, passed);
         if unsure > 0 || !is_enough {

@@ -16,7 +16,7 @@ use crate::server::redis::store::{
     Answer, Change, Expiry, Kind, Member, MemberChange, Only, Start, Step, Store, at_once,
 };
 
-/// Number of members below which a set is small.
+/// Number of members below which a set is small, if they fit one page.
 const SMALL: usize = 1000;
 
 fn put(name: Bytes) -> MemberChange {
@@ -104,7 +104,7 @@ async fn combine_keys(
     let store = &call.store;
     let begun = keys.iter().map(|key| async move {
         let mut rest = store.pages(key, Kind::Set, Start::default());
-        Ok((names_of(rest.take(SMALL).await?), rest))
+        Ok((names_of(rest.next(SMALL).await?.unwrap_or_default()), rest))
     });
     let begun = at_once(begun.collect()).await?;
     // Sets that hold every member of the result.

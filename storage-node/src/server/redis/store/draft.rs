@@ -441,8 +441,7 @@ async fn known(store: &Store, draft: &KeyDraft, step: &Step) -> Result<Known, Fa
             }
         }
         Change::Insert { .. } => {
-            let why =
-                "LINSERT works neither in scripts nor behind other changes that it depends on";
+            let why = "LINSERT works neither in scripts nor in a transaction whose writes read what it has changed";
             return Err(Failure::aborted(why));
         }
         _ => {}
