@@ -192,8 +192,11 @@ impl Coordinator {
         unsure: &[Unsure],
         seen: &mut Seen,
     ) -> Result<(), RoundError> {
+        let enough = members_needed(&placed.steps);
         for some in once_each(unsure).chunks(AT_ONCE) {
-            let looks = some.iter().map(|one| self.look_at(placement, placed, one));
+            let looks = some
+                .iter()
+                .map(|one| self.look_at(placement, placed, one, enough));
             for sight in try_join_all(looks).await? {
                 match sight {
                     Sight::Record(address) => seen.record(&address),
@@ -208,11 +211,13 @@ impl Coordinator {
         Ok(())
     }
 
+    /// Reads what an update is unsure of. `enough`: see [`members_needed`].
     async fn look_at(
         &self,
         placement: &Arc<Placement>,
         placed: &Placed,
         unsure: &Unsure,
+        enough: usize,
     ) -> Result<Sight, RoundError> {
         match unsure {
             Unsure::Record(address) => {
@@ -222,7 +227,6 @@ impl Coordinator {
             Unsure::Members(address) => {
                 let cut = self.own_cut(placement, placed, address).await?;
                 let read = as_read(address, placed);
-                let enough = members_needed(&placed.steps, address);
                 let crowd = self.crowd(placement, &read, &cut, enough).await?;
                 Ok(Sight::Members(address.clone(), crowd))
             }
@@ -408,13 +412,10 @@ pub(super) fn as_read(address: &KeyAddress, placed: &Placed) -> Read {
     }
 }
 
-/// Returns how many members of a key an update must know of: all if it compares them, and otherwise one more than it
+/// Returns how many members of a key an update must know of: all if it compares any, and otherwise one more than it
 /// can remove.
-fn members_needed(steps: &[PlacedStep], key: &KeyAddress) -> usize {
-    let of_key = steps
-        .iter()
-        .filter(|step| step.address.stored_bytes() == key.stored_bytes());
-    let needed = of_key.map(|step| match step.change {
+fn members_needed(steps: &[PlacedStep]) -> usize {
+    let needed = steps.iter().map(|step| match step.change {
         Change::Look {
             members: Some(_), ..
         } => usize::MAX,

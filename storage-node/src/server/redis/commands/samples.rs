@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{Kind, MOST_AT_ONCE, Member, Pages, Start, Store};
+use crate::server::redis::store::{Kind, MOST_AT_ONCE, Member, Start, Store};
 
 /// Number of members that are read even if fewer are wanted.
 const FEW: usize = 128;
@@ -48,31 +48,24 @@ async fn near_random(
     limit: usize,
 ) -> Result<Vec<Member>, Failure> {
     let mut pages = store.pages(key, kind, Start::default());
-    let mut members = at_least(&mut pages, least, limit).await?;
+    let mut members = pages.next(limit).await?.unwrap_or_default();
     if !pages.is_over() {
         let [first, second] = [(); 2].map(|()| store.door.randomness.u64().to_be_bytes());
         let random = Start {
             after: Some([first, second].concat().into()),
             backwards: false,
         };
-        let behind = at_least(&mut store.pages(key, kind, random), least, limit).await?;
+        let mut rest = store.pages(key, kind, random);
+        let mut behind = rest.next(limit).await?.unwrap_or_default();
+        behind.extend(rest.take(least.saturating_sub(behind.len())).await?);
         // The order is circular: after the last members come the first ones.
+        let missing = least.saturating_sub(behind.len() + members.len());
+        members.extend(pages.take(missing).await?);
         let known: HashSet<Bytes> = behind.iter().map(|member| member.id.clone()).collect();
         members.retain(|member| !known.contains(&member.id));
         members.truncate(limit.saturating_sub(behind.len()));
         members.extend(behind);
     }
-    Ok(members)
-}
-
-/// Reads a page of up to `limit` members, and more pages if it has fewer than `least`.
-async fn at_least(
-    pages: &mut Pages<'_>,
-    least: usize,
-    limit: usize,
-) -> Result<Vec<Member>, Failure> {
-    let mut members = pages.next(limit).await?.unwrap_or_default();
-    members.extend(pages.take(least.saturating_sub(members.len())).await?);
     Ok(members)
 }
 
@@ -108,13 +101,7 @@ pub(super) async fn counted(
     if wanted > MOST {
         return Err(Failure::known("ERR value is out of range"));
     }
-    let members = near_random(
-        store,
-        (key, kind),
-        1,
-        wanted.saturating_mul(2).clamp(FEW, MOST_AT_ONCE),
-    )
-    .await?;
+    let members = near_random(store, (key, kind), 1, MOST_AT_ONCE).await?;
     if members.is_empty() {
         return Ok(Vec::new());
     }
