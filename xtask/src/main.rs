@@ -81,7 +81,7 @@ enum Task {
     },
     /// Run the commands on which a release rests, and print each promise with its figures and its verdict.
     Promises {
-        /// Names from `xtask/promises.txt`, or `all`, which takes eight hours. For the others, their latest run counts.
+        /// Names from `xtask/promises.txt`, or `all`, which takes nine hours. For the others, their latest run counts.
         runs: Vec<String>,
         /// Write the tables into the release's page in `docs`.
         #[arg(long)]
