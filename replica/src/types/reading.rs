@@ -137,7 +137,7 @@ pub struct Counted {
 }
 
 /// Bytes that a member counts for beside its name and value, so that limits on bytes limit the number of tiny ones.
-const MEMBER_BYTES: usize = 32;
+pub const MEMBER_BYTES: usize = 32;
 
 impl ValuePage {
     /// Most bytes of all members of a page together; only a single member may be larger.

@@ -66,9 +66,11 @@ impl Turn<'_> {
     /// Reads a key like [`Self::find`], for a step that deletes no members: they are not counted if there are any.
     pub(super) fn find_uncounted(&mut self, address: &KeyAddress) -> Result<Found, Stop> {
         let found = self.look(address, true);
-        let is_collection = matches!(found.whole, Some(Whole::Members(_)));
-        let is_as_read = !self.has_written(address) && !self.has_removed_member(address, &found);
-        if is_collection && is_as_read && self.had_any_member(address)? {
+        if matches!(found.whole, Some(Whole::Members(_)))
+            && !self.has_written(address)
+            && !self.has_removed_member(address, &found)
+            && self.had_any_member(address)?
+        {
             return Ok(found);
         }
         self.find(address)

@@ -1,7 +1,7 @@
 //! Reads collections page by page. A page may have fewer members than were asked for, even none, and still not be the last.
 
 use annulus_proto::model::Key;
-use annulus_replica::types::Content;
+use annulus_replica::types::{Content, MEMBER_BYTES};
 use bytes::Bytes;
 
 use super::{Kind, MOST_AT_ONCE, Member, Store};
@@ -9,9 +9,6 @@ use crate::server::redis::failure::Failure;
 
 /// Most members that a command keeps of one collection.
 const MAX_MEMBERS: usize = 1_000_000;
-
-/// Bytes that a command counts for each member of which it keeps only the id or the name, beside the name.
-const KEPT_BYTES: usize = 32;
 
 /// A page of members of a collection.
 #[derive(Default)]
@@ -90,7 +87,7 @@ impl Store {
     ) -> Result<(), Failure> {
         check_size(members)?;
         self.drop_rooms();
-        self.reserve(members * KEPT_BYTES + bytes)
+        self.reserve(members * MEMBER_BYTES + bytes)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Changes of many keys or members, which are made in parts if one request can't hold them or their answers.
 //!
-//! Of former values, the answers keep only numbers and scores: a short `DEL` may remove gigabytes.
+//! These changes drop the values that they replace, except short ones of members, because one `DEL` may remove gigabytes.
 
 use std::collections::BTreeMap;
 
