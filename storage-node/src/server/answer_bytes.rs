@@ -25,6 +25,9 @@ const SMALL: usize = 16 << 10;
 /// Part of the limit that larger answers leave free.
 const LEFT_TO_SMALL: usize = 4;
 
+/// Start of the message that refuses an answer for lack of memory.
+pub(crate) const NO_ROOM: &str = "clients have yet to take answers";
+
 /// Limit on the bytes of values on their way to clients.
 #[derive(Debug)]
 pub(crate) struct AnswerBytes {
@@ -77,8 +80,7 @@ impl AnswerBytes {
         self.try_take(bytes).ok_or_else(|| {
             self.metrics.refuse();
             let limit = self.limit;
-            let message =
-                format!("clients have yet to take answers of {limit} bytes; try again later");
+            let message = format!("{NO_ROOM} of {limit} bytes; try again later");
             RequestError::overloaded(message, self.retry_after)
         })
     }

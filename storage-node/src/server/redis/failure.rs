@@ -6,6 +6,7 @@ use std::fmt::Display;
 use annulus_proto::model::{ErrorCode, FieldRefused, Outcome, RequestError};
 
 use super::reply::Reply;
+use crate::server::answer_bytes::NO_ROOM;
 
 /// Start of an error that leaves open whether anything was changed.
 const UNKNOWN: &str = "ERR outcome unknown:";
@@ -65,9 +66,10 @@ impl Failure {
         ) || self.is_unknown()
     }
 
-    /// Whether it tells the client that the node is busy.
-    pub(super) fn is_try_again(&self) -> bool {
-        self.0.starts_with("TRYAGAIN ")
+    /// Whether it tells the client to try again when there is memory for the answer.
+    pub(super) fn lacks_room(&self) -> bool {
+        let message = self.0.strip_prefix("TRYAGAIN ");
+        message.is_some_and(|message| message.starts_with(NO_ROOM))
     }
 
     /// Whether something may have been changed.

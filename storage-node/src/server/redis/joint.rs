@@ -173,7 +173,7 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
         match tried.map_err(Failure::of_transaction)? {
             Tried::Done(replies) => return Ok(Reply::List(replies)),
             Tried::Watched => return Ok(Reply::NullList),
-            Tried::Again => call.store.check_patience(until)?,
+            Tried::Again => call.store.begin_again(until)?,
         }
     }
 }

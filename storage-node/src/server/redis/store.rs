@@ -131,9 +131,9 @@ impl Store {
     /// Converts the error of a failed command for its client. Clients retry errors that mean that nothing was changed,
     /// so these are replaced if something may have been.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        let failure = self.unless_too_large(failure);
         // A command of a transaction may be at fault, whatever the others have changed.
         let is_its_answer = self.is_in_transaction() && !failure.is_of_node();
+        let failure = self.unless_too_large(failure);
         if self.has_changed.load(Ordering::Relaxed) && !is_its_answer {
             failure.halfway()
         } else {
@@ -146,7 +146,7 @@ impl Store {
         let most = largest_answer(self.edge.limits());
         let held: usize = self.rooms.lock().iter().map(AnswerRoom::bytes).sum();
         let next_read = ValuePage::MOST_BYTES.max(self.max_value_bytes()).min(held);
-        if !failure.is_try_again() || held + next_read <= most {
+        if !failure.lacks_room() || held + next_read <= most {
             return failure;
         }
         Failure::new(&format!(
@@ -267,7 +267,7 @@ impl Store {
             if self.change(key, set, Expiry::Keep).await?.is_some() {
                 return Ok(answer);
             }
-            self.check_patience(until)?;
+            self.begin_again(until)?;
         }
     }
 
@@ -296,7 +296,7 @@ impl Store {
             if answers.iter().all(|answer| answer.done) {
                 return Ok(answer);
             }
-            self.check_patience(until)?;
+            self.begin_again(until)?;
         }
     }
 
@@ -459,6 +459,13 @@ impl Store {
     /// Returns the time until which an update is retried while others change the same value.
     pub(super) fn patience(&self) -> Instant {
         self.door.clock.now() + PATIENCE
+    }
+
+    /// Prepares another try that reads everything anew, and so needs no memory of the last one. Fails as
+    /// [`Self::check_patience`] does.
+    pub(super) fn begin_again(&self, until: Instant) -> Result<(), Failure> {
+        self.drop_rooms();
+        self.check_patience(until)
     }
 
     /// Fails if an update may not be retried: its time is over, or the transaction is done that it belongs to.

@@ -1,6 +1,7 @@
 //! Commands whose answers would be far larger than they are themselves.
 
 use annulus_node::config::EngineKind;
+use futures::future::join_all;
 
 use super::client::{Redis, command};
 use super::{client, ring};
@@ -248,4 +249,20 @@ async fn popped_elements_take_memory_of_answers_and_none_is_lost() {
     assert!(taken < 32, "both answers don't fit");
     assert_eq!(redis.ask("llen l").await, (32 - taken).to_string());
     assert_eq!(slow.read().await.len() >> 20, 32);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_begins_again_gives_back_the_memory_of_its_earlier_try() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    with_large_value(&mut client(&ring, 0).await, &["set", "big"]).await;
+    // There is room for one copy of the value for each client, but not for two.
+    let mut clients = join_all((0..40).map(|_| client(&ring, 0))).await;
+    let asked = clients.iter_mut().map(|it| it.ask("setrange big 0 x"));
+    let answers = join_all(asked).await;
+    assert!(answers.iter().any(|it| it == "1048575"), "{answers:?}");
+    let lacks_memory = |it: &String| it.contains("take answers") || it.contains("part by part");
+    assert!(!answers.iter().any(lacks_memory), "{answers:?}");
 }

@@ -203,7 +203,7 @@ pub(crate) async fn bitop(call: &Call) -> Answered {
         if store.update(steps).await?.is_some() {
             return Ok(Reply::count(length));
         }
-        store.check_patience(until)?;
+        store.begin_again(until)?;
     }
 }
 

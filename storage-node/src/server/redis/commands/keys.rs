@@ -316,7 +316,7 @@ async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
         if write(&call.store, value, &to, Some(&from)).await? {
             return Ok(true);
         }
-        match call.store.check_patience(until) {
+        match call.store.begin_again(until) {
             // Reading a large collection may use up the time before the try that needs no luck.
             Err(_) if holds && !call.store.is_in_transaction() => tries = RENAME_TRIES,
             patience => patience?,

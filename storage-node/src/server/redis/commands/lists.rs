@@ -3,8 +3,6 @@
 
 mod reading;
 
-use std::mem;
-
 use annulus_proto::model::Key;
 use bytes::Bytes;
 
@@ -22,9 +20,6 @@ const MOST_TAKEN: usize = 1_000_000;
 
 /// Approximate limit on the bytes of the elements that one command pops.
 const MOST_TAKEN_BYTES: usize = 32 << 20;
-
-/// Bytes of elements from which on `LREM` and `LTRIM` go on with another update. An owner has them in memory at once.
-const MOST_REMOVED_BYTES: usize = 16 << 20;
 
 /// Pushes a command's values. `condition` may refuse the first of them; then the answer is 0.
 async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
@@ -230,23 +225,10 @@ pub(crate) async fn lset(call: &Call) -> Answered {
 
 /// Removes elements that were read, unless others have changed or removed them. Returns the number removed.
 async fn remove(store: &Store, key: &Key, elements: Vec<Place>) -> Result<usize, Failure> {
-    let (mut removed, mut removals, mut bytes) = (0, Vec::new(), 0);
-    let mut elements = elements.into_iter().peekable();
-    while let Some(element) = elements.next() {
-        bytes += element.bytes;
-        removals.push(MemberChange::remove(
-            element.id,
-            Only::Unchanged(element.version),
-        ));
-        let is_full = bytes >= MOST_REMOVED_BYTES && !store.is_in_transaction();
-        if is_full || elements.peek().is_none() {
-            let answers = store.change_members(key, Kind::List, mem::take(&mut removals));
-            let answers = answers.await?;
-            removed += answers.iter().filter(|it| it.existed && it.done).count();
-            bytes = 0;
-        }
-    }
-    Ok(removed)
+    let removal = |it: Place| MemberChange::remove(it.id, Only::Unchanged(it.version));
+    let removals = elements.into_iter().map(removal).collect();
+    let answers = store.change_members(key, Kind::List, removals).await?;
+    Ok(answers.iter().filter(|it| it.existed && it.done).count())
 }
 
 /// If others remove some of the elements first, the next equal ones are removed instead.
@@ -276,7 +258,7 @@ pub(crate) async fn lrem(call: &Call) -> Answered {
         let wanted = found.len();
         let done = remove(store, &key, found).await?;
         removed += done;
-        if done == wanted || count == 0 || store.check_patience(until).is_err() {
+        if done == wanted || count == 0 || store.begin_again(until).is_err() {
             return Ok(Reply::count(removed));
         }
     }
@@ -424,7 +406,7 @@ pub(crate) async fn linsert(call: &Call) -> Answered {
         if answer.is_some_and(|answer| answer.members.iter().any(|member| member.done)) {
             return length_after(&call.store, &key).await;
         }
-        call.store.check_patience(until)?;
+        call.store.begin_again(until)?;
     }
 }
 

@@ -284,7 +284,7 @@ async fn pop(store: &Store, key: &Key, count: usize) -> Result<Popped, Failure> 
             Err(failure) => return Err(failure),
         }
         if popped.is_empty() {
-            store.check_patience(until)?;
+            store.begin_again(until)?;
         }
     }
     Ok(popped)

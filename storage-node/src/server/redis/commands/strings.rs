@@ -103,7 +103,7 @@ async fn replace(
             None if only != Only::Always && old.is_some() == (only == Only::Absent) => {
                 return Ok(Reply::found(old.map(|old| old.bytes)));
             }
-            None => store.check_patience(until)?,
+            None => store.begin_again(until)?,
         }
     }
 }

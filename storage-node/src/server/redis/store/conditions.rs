@@ -83,7 +83,7 @@ impl Store {
                 self.change_members(key, kind, rest).await?;
                 return Ok(count);
             }
-            self.check_patience(until)?;
+            self.begin_again(until)?;
         }
     }
 }

@@ -72,8 +72,6 @@ pub(super) struct Place {
     pub(super) at: usize,
     pub(super) id: Bytes,
     pub(super) version: u64,
-    /// Size of the value.
-    pub(super) bytes: usize,
 }
 
 impl<'a> Search<'a> {
@@ -108,7 +106,6 @@ impl<'a> Search<'a> {
                         at,
                         id: Bytes::copy_from_slice(&element.id), // it shares its memory with the page
                         version: element.version,
-                        bytes: element.value.len(),
                     });
                 }
             }

@@ -369,7 +369,7 @@ async fn take_alone(
             let taken = taken.into_iter();
             return Ok(taken.map(|member| (member.name, member.score)).collect());
         }
-        store.check_patience(until)?;
+        store.begin_again(until)?;
     }
 }
 
@@ -407,7 +407,7 @@ async fn remove_range(call: &Call, by: By) -> Answered {
         removed += done;
         // A member that another client has changed meanwhile may still be in the range. Ranks have shifted by now.
         let is_over = done == wanted || matches!(by, By::Place(..));
-        if is_over || call.store.check_patience(until).is_err() {
+        if is_over || call.store.begin_again(until).is_err() {
             return Ok(Reply::count(removed));
         }
     }
