@@ -125,8 +125,10 @@ fn programs() -> Result<Vec<Command>> {
     if Command::new("go").arg("version").output().is_ok() {
         let built = target().join("redis-clients-go");
         let mut build = Command::new("go");
+        // With the options of the lab's programs, so that Go's own library is not compiled again.
         build
-            .args(["build", "-o"])
+            .env("CGO_ENABLED", "0")
+            .args(["build", "-trimpath", "-gcflags=all=-dwarf=false", "-o"])
             .arg(&built)
             .arg("applications.go");
         execute(build.current_dir(folder()))?;

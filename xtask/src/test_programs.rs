@@ -67,7 +67,10 @@ impl TestPrograms {
 
     /// Returns the command that builds all tests and programs.
     pub(crate) fn all() -> Command {
-        cargo(&["test", "--workspace", "--locked", "--no-run"])
+        let mut command = cargo(&["test", "--workspace", "--locked", "--no-run"]);
+        // The allocator's own build ignores the profile, and takes minutes for `-O3 -g3`.
+        command.env("EXTRA_CFLAGS", "-O1 -g0");
+        command
     }
 
     /// Returns the command that builds the project's programs as tests use them. After `make test` it has nothing to do.
