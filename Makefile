@@ -29,7 +29,7 @@ test: deps ## Run everything: checks, unit, property and process tests, and thos
 up: deps ## Start a real Kubernetes with the operator and a KVCluster; the first time compiles for 20 to 30 minutes
 	cargo xtask up
 
-down: ## End what `make up` started
+down: ## End the clusters of `make up`, or of an interrupted `make test`
 	cargo xtask down
 
 soak: deps ## Simulate clusters under faults, with ever new seeds, for half an hour: make soak MINUTES=5

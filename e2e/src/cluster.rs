@@ -39,7 +39,9 @@ pub enum Lab {
 impl Lab {
     /// Returns the provider that works on this machine, or what each of them lacks.
     pub fn detect() -> Result<Self, NoLab> {
+        let is_further = std::env::var_os("ANNULUS_LAB_NUMBER").is_some_and(|it| it != "1");
         let kind = match Kind::find() {
+            Ok(_) if is_further => "only the lab runs several clusters".to_owned(),
             Ok(kind) => return Ok(Self::Kind(kind)),
             Err(lacking) => lacking,
         };

@@ -5,7 +5,7 @@
 //! under test has its own sessions. So the command gets its own session, too, with the lowest weight. It ends together
 //! with the process that started it.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
@@ -14,9 +14,12 @@ use anyhow::{Context, Result};
 use crate::cache::{root, target};
 use crate::failures;
 
-/// Shell script that sets the priority. On systems without autogroups the first part has no effect.
-const IN_ITS_OWN_SESSION: &str =
-    "echo 19 2>/dev/null >/proc/self/autogroup; exec nice -n 19 \"$@\"";
+/// Shell script that sets the priority, and passes the signal of its parent's death on to all processes of the command. On
+/// systems without autogroups the first line has no effect.
+const IN_ITS_OWN_SESSION: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup
+trap 'trap - TERM; kill -TERM 0' TERM
+env --default-signal=INT,QUIT nice -n 19 "$@" &
+wait $!"#;
 
 /// A running background command. If this is dropped before the command ends, the command and its child processes are
 /// terminated.
@@ -28,12 +31,28 @@ pub(crate) struct Beside {
 impl Beside {
     /// Starts the command; its output goes to a file with this name.
     pub(crate) fn start(name: &str, command: &Command) -> Result<Self> {
+        Self::start_after(None, name, command)
+    }
+
+    /// Starts another command as soon as this one has ended, in whatever way.
+    pub(crate) fn then(&self, name: &str, command: &Command) -> Result<Self> {
+        Self::start_after(Some(self), name, command)
+    }
+
+    fn start_after(earlier: Option<&Self>, name: &str, command: &Command) -> Result<Self> {
         let log = target().join(format!("{name}.log"));
+        let _ = fs::remove_file(&log); // a process that an earlier run left may still hold its lock
         let file = File::create(&log).with_context(|| format!("create {}", log.display()))?;
+        // The command inherits the lock, which so lasts until it ends.
+        file.try_lock()
+            .with_context(|| format!("lock {}", log.display()))?;
         let mut nice = Command::new("setsid");
         nice.args(["setpriv", "--pdeathsig", "TERM", "sh", "-c"]);
-        nice.args([IN_ITS_OWN_SESSION, "sh"])
-            .arg(command.get_program());
+        nice.args([IN_ITS_OWN_SESSION, "sh"]);
+        if let Some(earlier) = earlier {
+            nice.args(["flock", "--close"]).arg(&earlier.log);
+        }
+        nice.arg(command.get_program());
         nice.args(command.get_args()).current_dir(root());
         for (key, value) in command.get_envs() {
             if let Some(value) = value {
@@ -48,7 +67,7 @@ impl Beside {
     /// Waits for the command and prints its output. Fails if the command failed.
     pub(crate) fn finish(mut self) -> Result<()> {
         let status = self.child.wait().context("wait for it")?;
-        let said = std::fs::read_to_string(&self.log)
+        let said = fs::read_to_string(&self.log)
             .with_context(|| format!("read {}", self.log.display()))?;
         println!("{}", said.trim_end());
         failures::judge(status, &said)
@@ -64,5 +83,43 @@ impl Drop for Beside {
         let end_group = format!("kill -TERM -{}", self.child.id());
         let _ = Command::new("sh").args(["-c", &end_group]).status();
         let _ = self.child.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::process::Stdio;
+
+    use super::*;
+
+    #[test]
+    fn the_signal_to_a_command_also_ends_what_it_has_started() {
+        let script = "(echo runs; sleep 30; echo survived) & wait";
+        let mut command = Command::new("setsid");
+        command.args(["sh", "-c", IN_ITS_OWN_SESSION, "sh", "sh", "-c", script]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut said = BufReader::new(child.stdout.take().unwrap()).lines();
+        assert_eq!(said.next().unwrap().unwrap(), "runs");
+        let kill = format!("kill -TERM {}", child.id());
+        Command::new("sh").args(["-c", &kill]).status().unwrap();
+        assert!(!child.wait().unwrap().success());
+        assert_eq!(said.next().map(Result::unwrap), None);
+    }
+
+    #[test]
+    fn a_command_follows_one_that_has_failed() {
+        let mut first = Command::new("sh");
+        first.args(["-c", "sleep 0.3; echo ended; exit 3"]);
+        let first = Beside::start("first of a test", &first).unwrap();
+        let mut second = Command::new("grep");
+        second.arg("ended").arg(&first.log);
+        first
+            .then("second of a test", &second)
+            .unwrap()
+            .finish()
+            .unwrap();
+        let failed = first.finish().unwrap_err().to_string();
+        assert!(failed.contains("exit status: 3"), "{failed}");
     }
 }

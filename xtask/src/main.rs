@@ -25,6 +25,7 @@ mod redis_clients;
 mod redis_tests;
 mod release;
 mod rocksdb;
+mod scenarios;
 mod secured;
 mod simulate;
 mod steps;

@@ -9,10 +9,11 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::beside::Beside;
-use crate::lab::Scenarios;
+use crate::lab::Lab;
+use crate::scenarios::{Scenarios, prepare};
 use crate::steps::Steps;
 use crate::test_programs::TestPrograms;
-use crate::{console, failures, lab, redis_clients, simulate, tidy, verify};
+use crate::{console, failures, lab, redis_clients, simulate, tidy, up, verify};
 
 /// Time for which applications with Redis clients run, in seconds.
 const SECONDS_OF_CLIENTS: u64 = 20;
@@ -71,20 +72,22 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
 fn on_kubernetes(steps: &mut Steps, simulations: &Command) -> Result<Beside> {
     let scenarios = Scenarios::find()?;
     steps.run("images", lab::build_images)?;
-    steps.run("cluster up", lab::up)?;
-    steps.run("operator installed", lab::install)?;
-    steps.run("image for rollouts", lab::load_next_image)?;
+    steps.run("image for rollouts", lab::build_next_image)?;
+    steps.run("cluster up", || prepare(Lab::FIRST))?;
     let measured = steps.run("scenario that measures", || scenarios.measured());
-    let simulations = Beside::start("simulations", simulations)?;
     let checks = Beside::start(
         "checks",
         Command::new(std::env::current_exe()?).arg("verify"),
     )?;
-    let others = steps.run("other scenarios", || scenarios.others());
-    let ended = steps.run("cluster down", lab::down);
+    // The checks come first: they lock cargo's directory, so no other tests can begin before they end.
+    let simulations = checks.then("simulations", simulations)?;
+    let sharing = steps.run("scenarios that share it", || scenarios.sharing());
+    let alone = steps.run("scenarios on two clusters", || scenarios.alone());
+    let ended = steps.run("clusters down", up::down);
     let checks = steps.run("checks, begun beside the scenarios", || checks.finish());
     measured?;
-    others?;
+    sharing?;
+    alone?;
     ended?;
     checks?;
     Ok(simulations)

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::lab;
+use crate::lab::{self, Lab};
 use crate::steps::{Steps, cargo};
 
 /// Starts a Kubernetes, installs the operator, applies the example and uses it.
@@ -14,9 +14,9 @@ pub(crate) fn up() -> Result<()> {
         &mut cargo(&["build", "--workspace", "--locked", "--bins"]),
     )?;
     steps.run("images", lab::build_images)?;
-    steps.run("cluster up", lab::up)?;
-    steps.run("operator installed", lab::install)?;
-    steps.run("example serves", lab::example)?;
+    steps.run("cluster up", || Lab::FIRST.up())?;
+    steps.run("operator installed", || Lab::FIRST.install())?;
+    steps.run("example serves", || Lab::FIRST.example())?;
     steps.finish();
     println!(
         "\nInside the cluster's network: e2e/lab/lab run kubectl get kvc,kvn,pods\nEnd it with: make down"
@@ -24,7 +24,7 @@ pub(crate) fn up() -> Result<()> {
     Ok(())
 }
 
-/// Stops what [`up`] started.
+/// Stops what [`up`] or the tests started.
 pub(crate) fn down() -> Result<()> {
-    lab::down()
+    Lab::FIRST.down().and(Lab::SECOND.down())
 }

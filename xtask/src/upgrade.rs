@@ -7,7 +7,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cache::{cache, target};
-use crate::lab::{self, Scenarios};
+use crate::lab::{self, Lab};
+use crate::scenarios::Scenarios;
 use crate::steps::{Steps, cargo, execute, output};
 
 /// The first commit whose nodes write their data format into their directory.
@@ -31,11 +32,14 @@ pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
         lab::requirements().context("leave Kubernetes out with --without-cluster")?;
         let scenarios = Scenarios::find()?;
         steps.run("images", lab::build_images)?;
-        steps.run("cluster up", lab::up)?;
-        steps.run("operator installed", lab::install)?;
-        steps.run("former image", || lab::load_former_image(&former))?;
+        steps.run("cluster up", || Lab::FIRST.up())?;
+        steps.run("operator installed", || Lab::FIRST.install())?;
+        steps.run("former image", || {
+            lab::build_former_image(&former)?;
+            Lab::FIRST.load(lab::FORMER)
+        })?;
         let tried = steps.run("on Kubernetes", || scenarios.there_and_back());
-        steps.run("cluster down", lab::down)?;
+        steps.run("cluster down", || Lab::FIRST.down())?;
         tried?;
     }
     steps.finish();

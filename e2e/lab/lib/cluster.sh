@@ -2,8 +2,9 @@
 # shellcheck shell=bash
 
 # Directories outside our state that Kubernetes has no option to move. `up` notes those that were
-# not there before, and `down` removes only these.
+# not there before, and the `down` of the last lab removes only these.
 FIXED_DIRECTORIES=(/var/lib/kubelet /var/lib/cni /var/log/containers /var/log/pods /run/containerd)
+NEW_DIRECTORIES=/var/lib/annulus-labs.new-directories
 
 node_numbers() {
   local directory
@@ -20,11 +21,12 @@ up() { # NODES
     return
   fi
   [ ! -e "$STATE" ] || down # what an unfinished start or a reboot has left
-  build_binaries
-  build_system_images
+  in_turn build_binaries
+  in_turn build_system_images
   SECONDS=0
   create_state
-  create_control_plane_network
+  in_turn create_control_plane_network
+  in_turn note_new_directories
   create_certificates
   create_cgroups 0
   start_etcd
@@ -32,7 +34,7 @@ up() { # NODES
   in_parallel create_node "${nodes[@]}"
   await "the API server" 60 api_is_ready
   start_controllers
-  for n in "${nodes[@]}"; do start_kubelet "$n"; done
+  for n in "${nodes[@]}"; do in_turn start_kubelet "$n"; done
   sed "s|@VOLUMES@|$STATE/volumes|" "$LAB_DIR/addons.yaml" | kubectl apply -f - >/dev/null
   await "the nodes" 90 nodes_are_ready "$1"
   await "DNS" 90 is_rolled_out daemonset/coredns
@@ -47,12 +49,15 @@ is_running() { # NODES
 }
 
 create_state() {
-  local directory
   mkdir -p "$STATE"/n0/{log,run}
   echo "made by e2e/lab; 'lab down' deletes this directory" >"$STATE/.annulus-lab"
+}
+
+note_new_directories() {
+  local directory
   for directory in "${FIXED_DIRECTORIES[@]}"; do
     [ -e "$directory" ] || echo "$directory"
-  done >"$STATE/new-directories"
+  done >>"$NEW_DIRECTORIES"
 }
 
 is_rolled_out() { kubectl -n kube-system rollout status "$1" --timeout=10s; } # OBJECT
@@ -72,15 +77,16 @@ down() {
     [ ! -e "/run/netns/$namespace" ] || ip netns del "$namespace"
   done
   remove_cgroups "$NAME"
-  remove_fixed_directories
+  in_turn remove_fixed_directories
   rm -rf "$STATE"
 }
 
 remove_fixed_directories() {
   local directory
   [ ! -d /var/log/containers ] || find /var/log/containers -lname "$STATE/*" -delete
-  [ -f "$STATE/new-directories" ] || return 0
-  while read -r directory; do rm -rf "$directory"; done <"$STATE/new-directories"
+  if [ ! -f "$NEW_DIRECTORIES" ] || compgen -G '/run/netns/annulus-lab*' >/dev/null; then return; fi
+  while read -r directory; do rm -rf "$directory"; done <"$NEW_DIRECTORIES"
+  rm "$NEW_DIRECTORIES"
 }
 
 need_cluster() { [ -f "$STATE/complete" ] || die "no cluster is up (run: $LAB_DIR/lab up)"; }

@@ -100,13 +100,13 @@ start_containerd() { # N
 }
 
 # All kubelets delete and bind a socket of the same name, and one that does so together with another ends. So this
-# returns when the socket is bound, and nodes are started one after the other.
+# returns when the socket is bound, and must be called `in_turn`.
 start_kubelet() { # N
   local bin
   bin=$(binaries_directory kubernetes)
   start "$1" kubelet "$bin/kubelet" --config="$STATE/n$1/etc/kubelet.yaml" \
     --kubeconfig="$STATE/pki/node$1.kubeconfig" --root-dir="$STATE/n$1/kubelet" --cert-dir="$STATE/n$1/run/pki" \
-    --hostname-override="node$1" --node-ip="10.250.$1.1" \
+    --hostname-override="node$1" --node-ip="10.250.$1.1" --housekeeping-interval=1m \
     --node-labels="topology.kubernetes.io/zone=z$((($1 - 1) % 3 + 1)),topology.kubernetes.io/region=lab"
   start "$1" kube-proxy "$bin/kube-proxy" --kubeconfig="$STATE/pki/proxy.kubeconfig" --proxy-mode=nftables \
     --hostname-override="node$1" --cluster-cidr="$POD_RANGE" --conntrack-max-per-core=0
@@ -130,7 +130,7 @@ kill_node() { # N
 restart_node() { # N
   has_no_processes "$1" || die "node $1 is running"
   start_containerd "$1"
-  start_kubelet "$1"
+  in_turn start_kubelet "$1"
 }
 
 set_link() { ip -n "$NAME" link set "lab-n$1" "$2"; } # N up|down

@@ -46,15 +46,18 @@ inside() { # N COMMAND...: in the network of a node. Not `ip netns exec`: that h
 # machines of its own; here a burst of the API server would make storage nodes wait, and what is measured of them with them.
 DAEMONS_NICENESS=10
 
+# Growth of a daemon's heap between two garbage collections, in percent. Processors are scarcer here than memory.
+DAEMONS_GARBAGE=400
+
 # start N PROGRAM COMMAND...: a daemon of node N, with its log and its process id kept.
 start() {
   local n=$1 program=$2
   shift 2
   # shellcheck disable=SC2016
-  setsid bash -c 'echo $$ >"$0" && { echo "$1" >/proc/self/autogroup; } 2>/dev/null; shift; exec "$@"' \
+  GOGC=$DAEMONS_GARBAGE setsid bash -c 'echo $$ >"$0" && { echo "$1" >/proc/self/autogroup; } 2>/dev/null; shift; exec "$@"' \
     "$(node_cgroup "$n")/daemons/cgroup.procs" "$DAEMONS_NICENESS" \
     nsenter --net="/run/netns/$(namespace_of "$n")" "$@" \
-    >>"$STATE/n$n/log/$program.log" 2>&1 </dev/null 9>&- &
+    >>"$STATE/n$n/log/$program.log" 2>&1 </dev/null 8>&- 9>&- &
   echo $! >"$STATE/n$n/run/$program.pid"
 }
 

@@ -1,13 +1,19 @@
 # Names, places and addresses of the lab, and the few functions that every part uses.
 # shellcheck shell=bash disable=SC2034
 
-NAME=annulus-lab                                      # network namespaces and cgroups carry it
+# Several labs can run side by side. All but the first have their number in their names.
+case ${ANNULUS_LAB_NUMBER:-1} in
+  1) SUFFIX='' ;;
+  [2-9]) SUFFIX=$ANNULUS_LAB_NUMBER ;;
+  *) echo "lab: ANNULUS_LAB_NUMBER must be from 1 to 9, not '$ANNULUS_LAB_NUMBER'" >&2 && exit 2 ;;
+esac
+NAME=annulus-lab$SUFFIX # network namespaces and cgroups carry it
 CACHE=${ANNULUS_CACHE:-$HOME/.cache/annulus}/kubernetes
 
 # Where certificates, disks and logs of a running cluster are: where it was started. Otherwise on the disk; in memory
 # where less than a quarter of the disk is free, for there the storage nodes would rightly take no copies.
 state_dir() {
-  local on_disk=/var/tmp/annulus-lab in_memory=/dev/shm/annulus-lab place avail size
+  local on_disk=/var/tmp/$NAME in_memory=/dev/shm/$NAME place avail size
   for place in "$on_disk" "$in_memory"; do
     if [ -f "$place/.annulus-lab" ]; then
       echo "$place"
@@ -21,7 +27,7 @@ state_dir() {
     echo "$on_disk"
   fi
 }
-STATE=${ANNULUS_LAB_STATE:-$(state_dir)}
+if [ -n "${ANNULUS_LAB_STATE:-}" ]; then STATE=${ANNULUS_LAB_STATE%/}$SUFFIX; else STATE=$(state_dir); fi
 
 # The nodes' network is 10.250.0.0/16 (node n is 10.250.n.1), pods of node n are in 10.244.n.0/24.
 CONTROL_PLANE_IP=10.250.0.1
@@ -72,10 +78,18 @@ in_parallel() {
   [ -z "$failed" ] || die "$function failed; the logs are in $STATE/n*/log"
 }
 
-# locked COMMAND...: one `up` or `down` at a time. Daemons must not inherit descriptor 9.
+# locked COMMAND...: one `up` or `down` of this lab at a time. Daemons must not inherit descriptor 9.
 locked() {
   mkdir -p "$CACHE"
-  exec 9>"$CACHE/lab.lock"
+  exec 9>"$CACHE/lab$SUFFIX.lock"
   flock -n 9 || die "another 'lab up' or 'lab down' is running"
   "$@"
+}
+
+# in_turn COMMAND...: for what all labs of this machine share; waits for the others. Daemons must not inherit descriptor 8.
+in_turn() {
+  {
+    flock 8
+    "$@"
+  } 8>/run/annulus-labs.lock
 }
