@@ -321,6 +321,11 @@ impl ClientEdge {
         self.0.answer_bytes.take(bytes)
     }
 
+    /// Reserves memory for an answer that can't be refused, as far as there is any.
+    pub(crate) fn room_up_to(&self, bytes: usize) -> Option<AnswerRoom> {
+        self.0.answer_bytes.take_up_to(bytes)
+    }
+
     pub(crate) fn contexts(&self) -> &Contexts {
         &self.0.contexts
     }

@@ -135,7 +135,7 @@ impl ClientEdge {
             }
         }
         if has_popped || former <= NEGLIGIBLE_BYTES {
-            return Ok((updated, self.0.answer_bytes.take_up_to(popped + former)));
+            return Ok((updated, self.room_up_to(popped + former)));
         }
         let room = self.room(popped + former);
         let room = room.map_err(|error| RequestError { outcome, ..error })?;

@@ -24,7 +24,8 @@ pub(super) enum Which {
     Highest,
 }
 
-/// Popped members, each with its score. Random ones have none, and 0 here.
+/// Popped members, each with its score. Random ones have none, and 0 here. Names are copies, so that they do not keep
+/// their page in memory.
 pub(super) type Popped = Vec<(Bytes, f64)>;
 
 type Given = Result<Popped, Failure>;

@@ -278,13 +278,16 @@ async fn pop(store: &Store, key: &Key, count: usize) -> Result<Popped, Failure> 
     while popped.len() < count && !store.is_after_transaction() {
         match take_some(store, key, count - popped.len()).await {
             Ok(None) => break,
-            Ok(Some(taken)) => popped.extend(taken.into_iter().map(|name| (name, 0.0))),
+            Ok(Some(taken)) => {
+                popped.extend(taken.iter().map(|name| (Bytes::copy_from_slice(name), 0.0)));
+            }
             // Members that were already removed belong to the client, even if a later request fails.
             Err(_) if !popped.is_empty() => break,
             Err(failure) => return Err(failure),
         }
+        store.keep_only_popped(&popped);
         if popped.is_empty() {
-            store.begin_again(until)?;
+            store.check_patience(until)?;
         }
     }
     Ok(popped)

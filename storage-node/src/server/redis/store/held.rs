@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
+use annulus_replica::types::MEMBER_BYTES;
 use annulus_ring::has_slots;
 
 use super::{Change, Counted, Draft, Only, Precision, Step, Store};
@@ -86,7 +87,16 @@ impl Store {
             return take(most).await;
         }
         let place = (self.keyspace.name.clone(), key.clone(), which);
-        self.door.pops.pop(place, most, take).await
+        let popped = self.door.pops.pop(place, most, take).await?;
+        self.keep_only_popped(&popped);
+        Ok(popped)
+    }
+
+    /// Like [`Self::keep_only`], but never fails: popped members are nowhere else.
+    pub(in crate::server::redis) fn keep_only_popped(&self, popped: &Popped) {
+        self.drop_rooms();
+        let bytes = popped.iter().map(|(name, _)| MEMBER_BYTES + name.len());
+        self.rooms.lock().extend(self.edge.room_up_to(bytes.sum()));
     }
 
     /// Whether keys of one slot can be changed together; otherwise each key changes by itself.

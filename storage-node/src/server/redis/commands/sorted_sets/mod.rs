@@ -367,7 +367,9 @@ async fn take_alone(
         let taken = remove(store, key, set).await?;
         if wanted == 0 || !taken.is_empty() {
             let taken = taken.into_iter();
-            return Ok(taken.map(|member| (member.name, member.score)).collect());
+            return Ok(taken
+                .map(|it| (Bytes::copy_from_slice(&it.name), it.score))
+                .collect());
         }
         store.begin_again(until)?;
     }
