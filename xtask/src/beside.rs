@@ -15,11 +15,15 @@ use crate::cache::{root, target};
 use crate::failures;
 
 /// Shell script that sets the priority, and passes the signal of its parent's death on to all processes of the command. On
-/// systems without autogroups the first line has no effect.
+/// systems without autogroups the first line has no effect. At the end it unlocks the log, which processes that the command
+/// has left may still have open.
 const IN_ITS_OWN_SESSION: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup
 trap 'trap - TERM; kill -TERM 0' TERM
 env --default-signal=INT,QUIT nice -n 19 "$@" &
-wait $!"#;
+wait $!
+ended=$?
+flock --unlock 1
+exit $ended"#;
 
 /// A running background command. If this is dropped before the command ends, the command and its child processes are
 /// terminated.
@@ -108,12 +112,17 @@ mod tests {
     }
 
     #[test]
-    fn a_command_follows_one_that_has_failed() {
+    fn a_command_follows_one_that_has_failed_and_left_a_process() {
         let mut first = Command::new("sh");
-        first.args(["-c", "sleep 0.3; echo ended; exit 3"]);
+        first.args([
+            "-c",
+            "(sleep 20; echo late) & sleep 0.3; echo ended; exit 3",
+        ]);
         let first = Beside::start("first of a test", &first).unwrap();
-        let mut second = Command::new("grep");
-        second.arg("ended").arg(&first.log);
+        let mut second = Command::new("sh");
+        second
+            .args(["-c", r#"test "$(cat "$0")" = ended"#])
+            .arg(&first.log);
         first
             .then("second of a test", &second)
             .unwrap()

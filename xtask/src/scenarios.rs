@@ -20,15 +20,17 @@ const NEEDS_FORMER: &str = "there_and_back";
 const LAST: &str = "namespaces_end";
 
 /// Scenarios that stop machines or the operator, and so need a cluster to themselves; the longest first.
-const ALONE: [&str; 7] = [
+const ALONE: [&str; 6] = [
     "changes_over",
     "machines_drained",
-    "guards_itself",
     "operator_upgraded",
     "survives_a_zone",
     "operator_killed",
     "nodes_can_be_lost",
 ];
+
+/// Scenario that stops the API server. The first cluster may be kind's, which can't do that.
+const ON_SECOND: &str = "guards_itself";
 
 /// Scenarios under load that need only their own namespace.
 const UNDER_LOAD: [&str; 4] = [
@@ -89,7 +91,12 @@ impl Scenarios {
         let tests = listing.lines().filter_map(|line| line.split_once("::"));
         let mut waiting: Vec<&str> = tests.map(|(module, _)| module).collect();
         waiting.dedup();
-        let placed = [&ALONE[..], &UNDER_LOAD, &[MEASURES, NEEDS_FORMER, LAST]].concat();
+        let placed = [
+            &ALONE[..],
+            &UNDER_LOAD,
+            &[MEASURES, NEEDS_FORMER, ON_SECOND, LAST],
+        ]
+        .concat();
         for name in placed {
             let at = waiting.iter().position(|it| *it == name);
             waiting.remove(at.with_context(|| format!("there is no scenario `{name}`"))?);
@@ -104,11 +111,14 @@ impl Scenarios {
     pub(crate) fn alone(&self) -> Result<()> {
         let taken = AtomicUsize::new(0);
         side_by_side([Lab::FIRST, Lab::SECOND], |lab| {
-            if lab == Lab::SECOND {
+            let own: &[&str] = if lab == Lab::SECOND {
                 prepare(lab)?;
-            }
+                &[ON_SECOND]
+            } else {
+                &[]
+            };
             let names = std::iter::from_fn(|| ALONE.get(taken.fetch_add(1, Ordering::Relaxed)));
-            self.run_all(lab, names.chain([&LAST]))
+            self.run_all(lab, own.iter().chain(names).chain([&LAST]))
         })
     }
 

@@ -71,6 +71,7 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
 /// Runs the scenarios, with the checks and the simulations in the background. The simulations may continue afterwards.
 fn on_kubernetes(steps: &mut Steps, simulations: &Command) -> Result<Beside> {
     let scenarios = Scenarios::find()?;
+    steps.run("earlier clusters down", up::down)?; // an interrupted run may have left them broken
     steps.run("images", lab::build_images)?;
     steps.run("image for rollouts", lab::build_next_image)?;
     steps.run("cluster up", || prepare(Lab::FIRST))?;

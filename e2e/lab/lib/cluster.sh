@@ -4,7 +4,7 @@
 # Directories outside our state that Kubernetes has no option to move. `up` notes those that were
 # not there before, and the `down` of the last lab removes only these.
 FIXED_DIRECTORIES=(/var/lib/kubelet /var/lib/cni /var/log/containers /var/log/pods /run/containerd)
-NEW_DIRECTORIES=/var/lib/annulus-labs.new-directories
+NEW_DIRECTORIES=/run/annulus-labs.new-directories # gone after a reboot, when they may belong to others
 
 node_numbers() {
   local directory
