@@ -110,7 +110,7 @@ enum Task {
     Pictures,
     /// Start a cluster with the operator and a KVCluster of three nodes, and write and read a key.
     Up,
-    /// End what `up` started.
+    /// End the clusters of `up`, or of an interrupted `test`.
     Down,
     /// Run a whole cluster in one thread under the faults of a seed, and judge what it did.
     Simulate(simulate::Asked),

@@ -7,7 +7,6 @@ use std::thread::ScopedJoinHandle;
 use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::lab::{Lab, NEXT};
-use crate::rocksdb;
 use crate::steps::{cargo, execute, output};
 
 /// Scenario that measures response times: nothing else may run at the same time.
@@ -57,9 +56,11 @@ impl Scenarios {
     pub(crate) fn find() -> Result<Self> {
         // Builds the whole workspace, because cargo would otherwise rebuild a hundred crates with other features.
         let artifacts = output(
-            cargo(&["test", "--workspace", "--locked", "--no-run"])
-                .args(["--test", "scenarios", "--message-format=json"])
-                .envs(rocksdb::environment()),
+            cargo(&["test", "--workspace", "--locked", "--no-run"]).args([
+                "--test",
+                "scenarios",
+                "--message-format=json",
+            ]),
         )?;
         let program = artifacts
             .lines()
