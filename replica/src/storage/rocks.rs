@@ -85,6 +85,7 @@ impl RocksEngine {
                 garbage: Garbage::default(),
                 compacting: Mutex::default(),
             })
+            .inspect(Self::load_garbage)
             .map_err(|error| failed("open the database", &error))
     }
 
@@ -267,10 +268,12 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), EngineError> {
+        self.store_garbage()?;
         self.flush_spaces(&Space::ALL, true)
     }
 
     fn trim_log(&self) -> Result<(), EngineError> {
+        self.store_garbage()?;
         if self.untrimmed_bytes.load(Ordering::Relaxed) < self.memtable_bytes {
             return Ok(());
         }

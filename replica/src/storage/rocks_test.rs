@@ -425,6 +425,44 @@ fn blob_files_that_found_no_room_are_rewritten_later_also_after_a_restart() {
     assert!(engine.blob_bytes() < full / 2);
 }
 
+#[test]
+fn deletes_free_their_space_also_after_a_restart() {
+    // The last thing that the engine does before a clean stop, and before a crash.
+    for last in [RocksEngine::flush, RocksEngine::trim_log] {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+        let (engine, size) = (open(), 8 << 10);
+        let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+        for number in 0..1500_u64 {
+            let key = number.to_be_bytes().to_vec();
+            puts.put(Space::Data, key.clone(), noise(number)[..size].to_vec());
+            deletes.put(Space::Data, key, &b"tombstone"[..]);
+            deletes.note_sizes(size, 0);
+        }
+        engine.write(&puts, Persistence::Buffered).unwrap();
+        engine.flush().unwrap();
+        let full = used(directory.path());
+        engine.write(&deletes, Persistence::Buffered).unwrap();
+        last(&engine).unwrap();
+        drop(engine);
+
+        let engine = open();
+        (0..2).for_each(|_| engine.shrink(&|| 1 << 30).unwrap());
+        last(&engine).unwrap();
+        drop(engine);
+        let left = used(directory.path());
+        assert!(left < full / 5, "{left} of {full} bytes");
+
+        let engine = open();
+        let mut batch = Batch::new();
+        batch.put(Space::Data, &b"k"[..], noise(1));
+        engine.write(&batch, Persistence::Buffered).unwrap();
+        let before = used(directory.path());
+        (0..2).for_each(|_| engine.shrink(&|| 1 << 30).unwrap());
+        assert_eq!(used(directory.path()), before, "it is compacted only once");
+    }
+}
+
 /// Returns 32 KiB that can't be compressed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;

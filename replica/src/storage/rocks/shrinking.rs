@@ -5,14 +5,17 @@
 //!
 //! A compaction needs room for its output before it frees its input, and a disk that fills up ends the node. So each
 //! step on the data is left out if its output might not fit. Delivered hints leave almost no output.
+//!
+//! The count of deleted bytes is stored when the log is trimmed, and with each flush, so that it outlasts a restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rocksdb::properties;
 
 use super::RocksEngine;
-use crate::storage::engine::{Engine as _, EngineError, KeyRange, Space};
+use crate::storage::engine::{Batch, Engine as _, EngineError, KeyRange, Persistence, Space};
 use crate::storage::rocks_error::failed;
 use crate::storage::rocks_options::{
     COLLECT_NO_BLOBS, COLLECT_OLD_BLOBS, COMPACTION_BYTES, COMPACTION_BYTES_MAX,
@@ -21,12 +24,22 @@ use crate::storage::rocks_options::{
 /// Fewest deleted bytes that are worth a compaction.
 const LEAST_BYTES: u64 = 8 << 20;
 
+/// Key of the count of deleted bytes in [`Space::Meta`].
+const KEY: &[u8] = b"deleted-bytes";
+
+/// Smallest change of the count that is stored, in bytes.
+const STORED_STEP_BYTES: u64 = 1 << 20;
+
 /// Counts by how many bytes the data is smaller than at its largest since the last compaction of this module. Writes
 /// take from the count, because they cause compactions by themselves.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     bytes: AtomicU64,
     at_last_look: AtomicU64,
+    /// Bytes that the running compaction is to free. They count again after a restart, which ends it.
+    being_freed: AtomicU64,
+    /// The count as it is on disk.
+    stored: Mutex<u64>,
     /// Whether the compaction waits for room, so that this is logged once.
     lacks_room: AtomicBool,
     /// Size of the blob files at the last look, and when they were last collected, in bytes.
@@ -52,6 +65,30 @@ impl Garbage {
 }
 
 impl RocksEngine {
+    /// Takes over the count of deleted bytes from the last run. It is an estimate, so an unreadable one counts as 0.
+    pub(super) fn load_garbage(&self) {
+        let record = self.get(Space::Meta, KEY).ok().flatten();
+        let record = record.and_then(|record| record[..].try_into().ok());
+        let bytes = record.map_or(0, u64::from_le_bytes);
+        self.garbage.bytes.store(bytes, Ordering::Relaxed);
+        *self.garbage.stored.lock() = bytes;
+    }
+
+    /// Writes the count of deleted bytes to the log, if it has changed enough.
+    pub(super) fn store_garbage(&self) -> Result<(), EngineError> {
+        let mut stored = self.garbage.stored.lock();
+        let being_freed = self.garbage.being_freed.load(Ordering::Relaxed);
+        let bytes = self.garbage.bytes.load(Ordering::Relaxed);
+        let bytes = bytes.saturating_add(being_freed);
+        if bytes.abs_diff(*stored) >= STORED_STEP_BYTES {
+            let mut batch = Batch::new();
+            batch.put(Space::Meta, KEY, bytes.to_le_bytes().to_vec());
+            self.write(&batch, Persistence::Buffered)?;
+            *stored = bytes;
+        }
+        Ok(())
+    }
+
     /// Frees the space of hints once all are delivered.
     pub(super) fn shrink_hints(&self) -> Result<(), EngineError> {
         if self.figure(Space::Hints, properties::LIVE_SST_FILES_SIZE) < LEAST_BYTES {
@@ -85,7 +122,11 @@ impl RocksEngine {
             return Ok(());
         }
         let deleted_bytes = self.garbage.bytes.swap(0, Ordering::Relaxed);
-        self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2))?;
+        let being_freed = &self.garbage.being_freed;
+        being_freed.store(deleted_bytes, Ordering::Relaxed);
+        let compacted = self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2));
+        being_freed.store(0, Ordering::Relaxed);
+        compacted?;
         tracing::info!(deleted_bytes, "deleted data was compacted");
         Ok(())
     }
