@@ -36,6 +36,8 @@ pub struct Rebuilder {
     /// Vnodes that gave up damaged data in this run and are not complete yet. Those that gave it up in an earlier run
     /// are not included, since they are no sign of new damage.
     given_up: BTreeSet<PartitionId>,
+    /// For each vnode that is held up by a state that it can't take, the reason that was logged last.
+    held_up: BTreeMap<PartitionId, String>,
     /// Whether the disk counts as lost. This lasts until all vnodes are complete.
     distrusts_disk: bool,
 }
@@ -61,6 +63,7 @@ impl Rebuilder {
             lost_at: BTreeMap::new(),
             waits_since: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            held_up: BTreeMap::new(),
             distrusts_disk: false,
             parts: parts.clone(),
             options,
@@ -151,9 +154,20 @@ impl Rebuilder {
             Some(_) => Ok(false),
         };
         mended.unwrap_or_else(|error| {
-            tracing::debug!(partition = %job.copy.partition, %error, "vnode not mended");
+            self.log_failure(job.copy.partition, &error);
             false
         })
+    }
+
+    /// Logs why an attempt failed. A state that can't be taken needs a person, so it is a warning, once for each reason.
+    fn log_failure(&mut self, partition: PartitionId, error: &ReplicaError) {
+        if let ReplicaError::NotTaken { detail, .. } = error
+            && self.held_up.insert(partition, detail.clone()).as_ref() != Some(detail)
+        {
+            tracing::warn!(%partition, %error, "vnode can't be filled");
+        } else {
+            tracing::debug!(%partition, %error, "vnode not mended");
+        }
     }
 
     /// Returns the job of rebuilding a vnode; `None`: it is not for this node to do. Owners rebuild their replicas, and
@@ -327,6 +341,7 @@ impl Rebuilder {
         replica.serve(copy.partition, copy.incarnation).await?;
         self.given_up.remove(&copy.partition);
         self.waits_since.remove(&copy.partition);
+        self.held_up.remove(&copy.partition);
         self.metrics.made_whole.inc();
         Ok(true)
     }

@@ -174,6 +174,15 @@ impl CopyFetcher<'_> {
             deadline: self.clock.now() + PAGE_TIMEOUT,
             fence: job.placement.epoch(),
         };
-        self.replica.merge(merge).await.map(drop)
+        match self.replica.merge(merge).await {
+            // The key can't be left out: the source may be the only other owner that has an acknowledged value.
+            Err(error @ ReplicaError::TooLarge { .. }) => {
+                let StoredState { keyspace, key, .. } = stored;
+                Err(not_taken(format!(
+                    "key {key} of keyspace {keyspace}: {error}"
+                )))
+            }
+            merged => merged.map(drop),
+        }
     }
 }

@@ -107,7 +107,7 @@ pub enum ReplicaError {
     /// The state that other owners sent for the key is larger than normal writes can have made it.
     #[error(
         "the key would have {bytes} bytes in {siblings} concurrent values and a clock of {actors} actors, more than a key can have: \
-         delete it, or find out who sent that"
+         read it with r=one and write or delete it with that context, or find out who sent that"
     )]
     TooLarge {
         /// Size of its values, in bytes.

@@ -45,6 +45,8 @@ mod moves;
 mod network;
 mod node;
 #[cfg(test)]
+mod oversized;
+#[cfg(test)]
 mod owners_down;
 #[cfg(test)]
 mod placements;
