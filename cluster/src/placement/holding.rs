@@ -19,8 +19,14 @@ pub(super) fn held_by(
         partition,
         fence: fences.of(partition),
         joins: joins(placement, partition, node),
+        is_before_stream: is_before_stream(placement, partition, node),
     })
     .collect()
+}
+
+fn is_before_stream(placement: &Placement, partition: PartitionId, node: NodeIndex) -> bool {
+    let mv = placement.move_of(partition);
+    mv.is_some_and(|mv| mv.add == Some(node) && mv.stage < Stage::Stream)
 }
 
 fn is_given_up(placement: &Placement, partition: PartitionId, node: NodeIndex) -> bool {
@@ -116,6 +122,9 @@ mod tests {
             let joining = joins(&placement, P, JOINS).is_some();
             assert_eq!(joining, !stage.serves_new());
             assert_eq!(joins(&placement, P, LEAVES), None);
+            let is_early = matches!(stage, Stage::Prepare | Stage::Dual);
+            assert_eq!(is_before_stream(&placement, P, JOINS), is_early);
+            assert!(!is_before_stream(&placement, P, LEAVES));
         }
     }
 }

@@ -28,6 +28,8 @@ pub struct HeldPartition {
     /// The partition move that is about to make this node an owner, whose replica starts empty. `None`: it is an
     /// owner.
     pub joins: Option<MoveId>,
+    /// Whether that move has yet to reach the stage STREAM.
+    pub is_before_stream: bool,
 }
 
 impl HeldPartition {
@@ -38,6 +40,7 @@ impl HeldPartition {
             partition,
             fence,
             joins,
+            is_before_stream: false,
         }
     }
 }

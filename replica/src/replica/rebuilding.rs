@@ -60,6 +60,9 @@ pub struct Rebuilding {
     /// Whether the vnode counts as older, but its disk had nothing of the partition.
     #[serde(default)]
     pub is_blank: bool,
+    /// Whether the vnode was created for a partition move before the stage STREAM, and has lost nothing since.
+    #[serde(default)]
+    pub predates_stream: bool,
     /// Progress for each owner that was read.
     pub sources: BTreeMap<NodeId, Source>,
 }
@@ -105,6 +108,7 @@ impl Rebuilding {
             since_ms,
             founds: false,
             is_blank: false,
+            predates_stream: false,
             sources,
         }
     }
@@ -167,6 +171,13 @@ impl Rebuilding {
     /// Returns whether the vnode has the data of the partition's earlier owners only if its sources have it.
     pub fn brings_nothing(&self) -> bool {
         self.is_blank || self.may_begin_empty()
+    }
+
+    /// Returns whether all reports on what its move has streamed were about this vnode, and none about a lost one.
+    ///
+    /// The origin alone does not tell: in a database that replaced a lost one, every new vnode counts as lost.
+    pub fn is_only_one_streamed(&self) -> bool {
+        self.origin == Origin::Joining || self.predates_stream
     }
 
     /// Returns whether the vnode may serve. `others` are the partition's other owners.

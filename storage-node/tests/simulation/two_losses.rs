@@ -130,6 +130,37 @@ fn other_losses_wait_until_people_give_both_disks_up() {
 }
 
 #[test]
+fn nodes_that_once_lost_their_databases_replace_two_destroyed_ones() {
+    let plan = plan();
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let [one, other, sound, spares @ ..] = arena.cluster.nodes() else {
+            panic!("the plan has five nodes");
+        };
+        write_all(sound).await;
+        for spare in spares {
+            // A node without a placement has had no data to lose.
+            spare.install((*arena.api.recorded()).clone()).await;
+            wipe(spare).await;
+        }
+        sleep(HEARD).await;
+        let operators = Operators::start(&plan, &arena, 0);
+        for node in [one, other] {
+            node.crash();
+            arena.invariants.restored(node.id());
+            arena.api.destroyed(node.id());
+            let chance = Chance::new(plan.seed, "spare");
+            arena.wishes.lock().replace(node.id(), &chance);
+        }
+        operators.finish(&arena).await.expect("the moves end");
+        sound.crash();
+        assert_eq!(read_all(&spares[0]).await, [true; KEYS]);
+    });
+}
+
+#[test]
 fn an_older_disk_waits_for_a_lost_copy_that_has_read_it_before_the_restore() {
     let plan = plan();
     in_simulation(&plan, async {

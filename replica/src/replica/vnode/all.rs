@@ -36,6 +36,7 @@ impl Wanted {
             rebuilding: origin.map(|origin| Rebuilding {
                 founds: is_first,
                 is_blank: origin == Origin::Older && !self.database.has_leftovers && !is_first,
+                predates_stream: held.is_before_stream,
                 ..Rebuilding::begin(origin, now_ms)
             }),
             joined: held.joins,
