@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use annulus_proto::model::{Key, KeyspaceName};
 use bytes::Bytes;
@@ -54,8 +55,15 @@ struct Waiting {
 }
 
 impl SharedPops {
-    /// Pops up to `most` members. `take` may be called for other clients, too.
-    pub(super) async fn pop(&self, place: Place, most: usize, take: Take<'_>) -> Given {
+    /// Pops up to `most` members. `take` may be called for other clients, too. It sets `has_changed` once it has
+    /// removed any.
+    pub(super) async fn pop(
+        &self,
+        place: Place,
+        most: usize,
+        take: Take<'_>,
+        has_changed: &AtomicBool,
+    ) -> Given {
         let line = self.0.lock().entry(place.clone()).or_default().clone();
         let (reply, mut given) = oneshot::channel();
         line.waiting.lock().push(Waiting { most, reply });
@@ -68,7 +76,7 @@ impl SharedPops {
                     let why = "ERR outcome unknown: members may have been removed for a client that disconnected";
                     break Err(Failure::known(why));
                 }
-                Err(oneshot::error::TryRecvError::Empty) => line.serve(take).await,
+                Err(oneshot::error::TryRecvError::Empty) => line.serve(take, has_changed).await,
             }
         };
         drop(turn);
@@ -83,7 +91,7 @@ impl SharedPops {
 impl Line {
     /// Pops once for those that wait, first for those that have waited longest. Who gets nothing goes on waiting, unless
     /// there is nothing.
-    async fn serve(&self, take: Take<'_>) {
+    async fn serve(&self, take: Take<'_>, has_changed: &AtomicBool) {
         let mut all = mem::take(&mut *self.waiting.lock());
         all.retain(|waiting| !waiting.reply.is_closed());
         let (mut wanted, mut count) = (0, 0);
@@ -94,7 +102,12 @@ impl Line {
             (wanted, count) = (wanted + waiting.most, count + 1);
         }
         let later = all.split_off(count);
-        let taken = take(wanted).await;
+        // What an earlier pop has removed went to other clients.
+        let had_changed = has_changed.swap(false, Ordering::Relaxed);
+        let mut taken = take(wanted).await;
+        if has_changed.fetch_or(had_changed, Ordering::Relaxed) {
+            taken = taken.map_err(Failure::halfway);
+        }
         let is_empty = taken.as_ref().map_or(true, Vec::is_empty);
         let mut taken = taken.map(Vec::into_iter);
         let mut unserved = Vec::new();
@@ -139,7 +152,8 @@ mod tests {
                 Ok(left.lock().by_ref().take(most.div_ceil(2)).collect())
             })
         };
-        let all = join_all((0..5).map(|_| pops.pop(place(), 2, &take))).await;
+        let has_changed = AtomicBool::default();
+        let all = join_all((0..5).map(|_| pops.pop(place(), 2, &take, &has_changed))).await;
         let mut sizes: Vec<usize> = all.into_iter().map(|own| own.unwrap().len()).collect();
         sizes.sort_unstable();
         assert_eq!(sizes, [0, 1, 1, 2, 2]);
@@ -154,7 +168,29 @@ mod tests {
             let failure = failure.clone();
             Box::pin(async { Err(failure) })
         };
-        let all = join_all((0..3).map(|_| pops.pop(place(), 1, &take))).await;
+        let has_changed = AtomicBool::default();
+        let all = join_all((0..3).map(|_| pops.pop(place(), 1, &take, &has_changed))).await;
         assert!(all.iter().all(|own| own == &Err(failure.clone())));
+    }
+
+    #[tokio::test]
+    async fn all_who_wait_learn_whether_a_failed_pop_has_removed_members() {
+        let (pops, failure) = (SharedPops::default(), Failure::known("TRYAGAIN later"));
+        for (had_changed, removes) in [(false, true), (true, false)] {
+            let has_changed = AtomicBool::new(had_changed);
+            let take = |_| -> BoxFuture<'_, Given> {
+                let (has_changed, failure) = (&has_changed, failure.clone());
+                Box::pin(async move {
+                    tokio::task::yield_now().await;
+                    has_changed.fetch_or(removes, Ordering::Relaxed);
+                    Err(failure)
+                })
+            };
+            let all = (0..3).map(|_| pops.pop(place(), 1, &take, &has_changed));
+            for own in join_all(all).await {
+                assert_eq!(own.unwrap_err().is_unknown(), removes);
+            }
+            assert!(has_changed.load(Ordering::Relaxed));
+        }
     }
 }

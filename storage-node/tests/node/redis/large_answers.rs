@@ -5,7 +5,7 @@ use futures::future::join_all;
 
 use super::client::{Redis, command};
 use super::{client, ring};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until};
 
 /// Sends a command whose last word is a value of nearly 1 MiB: the name of a field counts towards that limit, too.
 async fn with_large_value(redis: &mut Redis, words: &[&str]) {
@@ -249,6 +249,25 @@ async fn popped_elements_take_memory_of_answers_and_none_is_lost() {
     assert!(taken < 32, "both answers don't fit");
     assert_eq!(redis.ask("llen l").await, (32 - taken).to_string());
     assert_eq!(slow.read().await.len() >> 20, 32);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pop_of_many_members_holds_no_memory_for_those_that_stay() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let (mut redis, mut slow) = (client(&ring, 0).await, client(&ring, 0).await);
+    let rest = "m".repeat(100 << 10);
+    for number in 0..400 {
+        let added = redis.ask(&format!("zadd z {number} {number}{rest}")).await;
+        assert_eq!(added, "1");
+    }
+    slow.write(command(&["zpopmin", "z", "160"])).await;
+    until(async || redis.ask("zcard z").await == "240").await;
+    // The members that stay fit beside the popped ones, but not beside all that the pop has read.
+    until(async || redis.ask("zcount z -inf +inf").await == "240").await;
+    assert_eq!(slow.read().await.len() >> 20, 15);
 }
 
 #[tokio::test(flavor = "multi_thread")]

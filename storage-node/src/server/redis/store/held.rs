@@ -83,11 +83,13 @@ impl Store {
         most: usize,
         take: Take<'_>,
     ) -> Result<Popped, Failure> {
-        if self.part.is_some() || self.draft.is_some() || !(1..=MOST_SHARED).contains(&most) {
-            return take(most).await;
-        }
-        let place = (self.keyspace.name.clone(), key.clone(), which);
-        let popped = self.door.pops.pop(place, most, take).await?;
+        let popped = if self.is_in_transaction() || !(1..=MOST_SHARED).contains(&most) {
+            take(most).await?
+        } else {
+            let place = (self.keyspace.name.clone(), key.clone(), which);
+            let pops = &self.door.pops;
+            pops.pop(place, most, take, &self.has_changed).await?
+        };
         self.keep_only_popped(&popped);
         Ok(popped)
     }
