@@ -17,6 +17,11 @@ const MEMTABLE_FILTER_RATIO: f64 = 0.02;
 const BLOCK_BYTES: usize = 16 * 1024;
 /// Version of RocksDB's table format. A later RocksDB would choose a later one, which earlier ones can't read.
 const TABLE_FORMAT: i32 = 7;
+/// Level of Zstandard for the last level of tables. On blocks of JSON, 1 is half as fast again as the usual 3, and
+/// its output is 0.3 % larger.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default for a setting of zlib, which has to be given together with the level.
+const ZSTD_WINDOW_BITS: i32 = -14;
 
 /// Number of bytes after which background writes are synced, so that no burst of them delays the log.
 const BYTES_PER_SYNC: u64 = 1024 * 1024;
@@ -196,6 +201,7 @@ impl RocksOptions {
         options.set_block_based_table_factory(&block_options(cache, space));
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        options.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
         options.set_compaction_style(match self.compaction {
             Compaction::Leveled => DBCompactionStyle::Level,
             Compaction::Universal => DBCompactionStyle::Universal,
