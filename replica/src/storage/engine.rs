@@ -362,10 +362,10 @@ pub trait Engine: Send + Sync + 'static {
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError>;
 
-    /// Writes all data in memory to disk, so that the next open is fast. Blocks until done.
+    /// Writes all data in memory and the count of deleted bytes to disk, so that the next open is fast. Blocks until done.
     fn flush(&self) -> Result<(), EngineError>;
 
-    /// Lets the log shrink in small steps; call it about once a second. May block.
+    /// Lets the log shrink in small steps, and stores the count of deleted bytes; call it about once a second. May block.
     fn trim_log(&self) -> Result<(), EngineError> {
         Ok(())
     }

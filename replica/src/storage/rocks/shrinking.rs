@@ -36,10 +36,7 @@ const STORED_STEP_BYTES: u64 = 1 << 20;
 pub(super) struct Garbage {
     bytes: AtomicU64,
     at_last_look: AtomicU64,
-    /// Bytes that the running compaction is to free. They count again after a restart, which ends it.
-    being_freed: AtomicU64,
-    /// The count as it is on disk.
-    stored: Mutex<u64>,
+    lasting: Mutex<Lasting>,
     /// Whether the compaction waits for room, so that this is logged once.
     lacks_room: AtomicBool,
     /// Size of the blob files at the last look, and when they were last collected, in bytes.
@@ -47,7 +44,23 @@ pub(super) struct Garbage {
     blobs_collected: AtomicU64,
 }
 
+/// What is known about the count that outlasts a restart.
+#[derive(Debug, Default)]
+struct Lasting {
+    /// The count as it is on disk, in bytes.
+    stored: u64,
+    /// Bytes that the running compaction is to free. They count again after a restart, which ends it.
+    being_freed: u64,
+}
+
 impl Garbage {
+    /// Hands the counted bytes to a compaction, and returns them.
+    fn begin_freeing(&self) -> u64 {
+        let mut lasting = self.lasting.lock();
+        lasting.being_freed = self.bytes.swap(0, Ordering::Relaxed);
+        lasting.being_freed
+    }
+
     /// Notes by how many bytes a write has made the data grow.
     pub(super) fn note(&self, growth: i64) {
         let change = |bytes: u64| Some(bytes.saturating_add_signed(-growth));
@@ -71,20 +84,19 @@ impl RocksEngine {
         let record = record.and_then(|record| record[..].try_into().ok());
         let bytes = record.map_or(0, u64::from_le_bytes);
         self.garbage.bytes.store(bytes, Ordering::Relaxed);
-        *self.garbage.stored.lock() = bytes;
+        self.garbage.lasting.lock().stored = bytes;
     }
 
     /// Writes the count of deleted bytes to the log, if it has changed enough.
     pub(super) fn store_garbage(&self) -> Result<(), EngineError> {
-        let mut stored = self.garbage.stored.lock();
-        let being_freed = self.garbage.being_freed.load(Ordering::Relaxed);
+        let mut lasting = self.garbage.lasting.lock();
         let bytes = self.garbage.bytes.load(Ordering::Relaxed);
-        let bytes = bytes.saturating_add(being_freed);
-        if bytes.abs_diff(*stored) >= STORED_STEP_BYTES {
+        let bytes = bytes.saturating_add(lasting.being_freed);
+        if bytes.abs_diff(lasting.stored) >= STORED_STEP_BYTES {
             let mut batch = Batch::new();
             batch.put(Space::Meta, KEY, bytes.to_le_bytes().to_vec());
             self.write(&batch, Persistence::Buffered)?;
-            *stored = bytes;
+            lasting.stored = bytes;
         }
         Ok(())
     }
@@ -121,11 +133,9 @@ impl RocksEngine {
         if self.first_compaction_bytes()? > free_bytes() {
             return Ok(());
         }
-        let deleted_bytes = self.garbage.bytes.swap(0, Ordering::Relaxed);
-        let being_freed = &self.garbage.being_freed;
-        being_freed.store(deleted_bytes, Ordering::Relaxed);
+        let deleted_bytes = self.garbage.begin_freeing();
         let compacted = self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2));
-        being_freed.store(0, Ordering::Relaxed);
+        self.garbage.lasting.lock().being_freed = 0;
         compacted?;
         tracing::info!(deleted_bytes, "deleted data was compacted");
         Ok(())
