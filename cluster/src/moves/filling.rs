@@ -60,8 +60,7 @@ impl Moves {
         };
         // Only the operator knows which sources are gone for good, and it has ended STREAM with those that were read.
         // That says nothing about a replica that has lost its data since. Reads come only after enough comparisons.
-        let was_judged =
-            rebuilding.is_only_one_streamed() && !streamed(&rebuilding).from.is_empty();
+        let was_judged = rebuilding.holds_all_streamed() && !streamed(&rebuilding).from.is_empty();
         let at_least = if was_judged {
             sources.at_least.min(1)
         } else {

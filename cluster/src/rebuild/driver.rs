@@ -99,6 +99,8 @@ impl Rebuilder {
             self.parts.replica.distrust_disk();
             unsound = self.parts.replica.unsound();
         }
+        self.held_up
+            .retain(|partition, _| unsound.iter().any(|it| it.partition == *partition));
         let mut left = false;
         for vnode in unsound {
             left |= !self.mend(&placement, vnode).await;

@@ -176,7 +176,7 @@ impl Rebuilding {
     /// Returns whether all reports on what its move has streamed were about this vnode, and none about a lost one.
     ///
     /// The origin alone does not tell: in a database that replaced a lost one, every new vnode counts as lost.
-    pub fn is_only_one_streamed(&self) -> bool {
+    pub fn holds_all_streamed(&self) -> bool {
         self.origin == Origin::Joining || self.predates_stream
     }
 
