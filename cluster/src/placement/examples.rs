@@ -55,11 +55,11 @@ pub fn placement_of(nodes: u16, epoch: u64) -> Placement {
 
 /// Returns a replica in memory, with as few threads as possible.
 pub fn memory_replica() -> Replica {
-    memory_replica_with(TombstoneRule::default())
+    replica_over(Store::in_memory(), TombstoneRule::default())
 }
 
-/// Returns a replica in memory with the given rule for the age of tombstones.
-pub fn memory_replica_with(tombstones: TombstoneRule) -> Replica {
+/// Returns a replica over a store in memory, with the given rule for the age of tombstones.
+pub fn replica_over(store: Store, tombstones: TombstoneRule) -> Replica {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let mut options = ReplicaOptions {
         committers: 1,
@@ -67,7 +67,7 @@ pub fn memory_replica_with(tombstones: TombstoneRule) -> Replica {
         ..ReplicaOptions::default()
     };
     options.io.threads = 1;
-    let (store, randomness) = (Store::in_memory(), Arc::new(SystemRandomness));
+    let randomness = Arc::new(SystemRandomness);
     let mut registry = Registry::default();
     let replica = Replica::start(&options, store, &clock, randomness, &mut registry);
     replica.expect("starts in memory")

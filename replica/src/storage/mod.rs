@@ -7,6 +7,7 @@
 //! | `rocks_error` | what RocksDB's errors mean |
 //! | `record_cache` | records that were used lately, which are found without RocksDB |
 //! | [`memory`] | an engine without a disk, for tests and trials |
+//! | `test_engine` | an engine whose log waits or fails as a test says |
 //! | `conformance` | the test suite that every engine passes |
 //! | [`key_encoding`] | the stored form of keys: ordered by partition, then by hash |
 //! | [`sum_block`] | blocks of hash trees, and how an engine merges changes into them |
@@ -50,6 +51,8 @@ mod rocks_error;
 pub mod rocks_options;
 pub mod store;
 pub mod sum_block;
+#[cfg(any(test, feature = "simulation"))]
+pub mod test_engine;
 
 pub(crate) use cursor::Cursor;
 pub use data_dir::{DataDir, DataDirError};

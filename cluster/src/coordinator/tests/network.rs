@@ -32,6 +32,8 @@ pub enum Fault {
     Hangs,
     /// Requests wait on the way until it is given another fault, or none. Then they go on.
     Holds,
+    /// It answers reads, and merges wait as with [`Self::Holds`].
+    HoldsMerges,
     /// Each request takes [`SLOW`] longer.
     Slow,
     /// It answers reads, and merges never reach it.
@@ -72,7 +74,8 @@ impl Network {
                     why: "it is down",
                 });
             }
-            Some(Fault::HangsOnMerges) if !matches!(call.body, request::Body::Merge(_)) => {}
+            Some(Fault::HangsOnMerges | Fault::HoldsMerges)
+                if !matches!(call.body, request::Body::Merge(_)) => {}
             Some(Fault::Hangs | Fault::HangsOnMerges) => {
                 *self.stuck.lock() += 1;
                 sleep_until(deadline).await;
@@ -92,7 +95,9 @@ impl Network {
                     self.faults.lock().insert(to, Fault::Refuses);
                 }
             }
-            Some(Fault::Holds) => self.hold(to, deadline).await?,
+            Some(fault @ (Fault::Holds | Fault::HoldsMerges)) => {
+                self.hold(to, fault, deadline).await?
+            }
             Some(Fault::Slow) => sleep(SLOW).await,
             Some(Fault::LosesReplies | Fault::RefusesMerges) | None => {}
         }
@@ -135,9 +140,9 @@ impl Network {
         Ok(reply.body.unwrap())
     }
 
-    async fn hold(&self, to: NodeId, deadline: Instant) -> Result<(), PeerCallError> {
+    async fn hold(&self, to: NodeId, fault: Fault, deadline: Instant) -> Result<(), PeerCallError> {
         *self.stuck.lock() += 1;
-        let is_held = || self.faults.lock().get(&to) == Some(&Fault::Holds);
+        let is_held = || self.faults.lock().get(&to) == Some(&fault);
         while is_held() {
             if SystemClock.now() >= deadline {
                 let why = "the deadline passed";

@@ -12,6 +12,8 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
 use annulus_replica::replica::{
     KeyAddress, Merge, Reclaim, ReclaimStep, Reclaimed, Replica, TombstoneRule,
 };
+use annulus_replica::storage::Store;
+use annulus_replica::storage::test_engine::TestEngine;
 use annulus_ring::NodeId;
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
@@ -26,7 +28,7 @@ use crate::membership::{DiskState, MembershipView, OwnState};
 use crate::overload::{Bounds, Overload};
 use crate::parts::NodeParts;
 use crate::peer::{Peers, Transport};
-use crate::placement::examples::memory_replica_with;
+use crate::placement::examples::replica_over;
 use crate::placement::{PlacementStorage, PlacementStore};
 use crate::site_notes::SiteNotes;
 use crate::sites::OtherSites;
@@ -70,6 +72,7 @@ pub struct TestNode {
     /// The components. Only rebuilding runs by itself; tests start the other jobs that they need.
     pub components: Components,
     pub replica: Replica,
+    pub engine: Arc<TestEngine>,
     pub keyspaces: Arc<Keyspaces>,
     metrics: CoordinatorMetrics,
     pub hints: Hints,
@@ -111,7 +114,8 @@ impl TestNode {
         (tombstones, site_notes): (TombstoneRule, SiteNotes),
         transport: impl FnOnce(PlacementStore) -> Arc<dyn Transport>,
     ) -> Self {
-        let replica = memory_replica_with(tombstones);
+        let engine = Arc::new(TestEngine::default());
+        let replica = replica_over(Store::over(engine.clone()).unwrap(), tombstones);
         let placement = PlacementStore::open(id, PlacementStorage::Nowhere, replica.clone())
             .await
             .unwrap();
@@ -166,6 +170,7 @@ impl TestNode {
             placement,
             components,
             replica,
+            engine,
             keyspaces,
             metrics: metrics.coordinator,
             hints,

@@ -13,7 +13,6 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::engine::TestEngine;
 use super::one_node;
 use crate::clock::{Clock, ClockDoubt};
 use crate::entropy::SystemRandomness;
@@ -21,6 +20,7 @@ use crate::keyspace::{ConflictPolicy, Durability, Keyspace};
 use crate::replica::{KeyAddress, Merge, Replica, ReplicaOptions, Write};
 use crate::storage::free_space::FreeSpace;
 use crate::storage::pace::Pace;
+use crate::storage::test_engine::TestEngine;
 use crate::storage::{Batch, Persistence, Store};
 
 pub(super) const EPOCH: RingEpoch = RingEpoch(5);

@@ -4,7 +4,6 @@ mod caches;
 mod committing;
 mod costs;
 mod damage;
-mod engine;
 mod fencing;
 mod fixture;
 #[path = "../../../../storage-node/tests/one_node/mod.rs"]

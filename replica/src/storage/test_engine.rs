@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
-use crate::storage::{
+use super::{
     Batch, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
     MemoryEngine, Persistence, ScanLimit, Space,
 };
 
 /// The engine for tests.
 #[derive(Default)]
-pub(super) struct TestEngine {
+pub struct TestEngine {
     inner: MemoryEngine,
     fails: AtomicBool,
     cold: AtomicBool,
@@ -39,65 +39,65 @@ pub(super) struct TestEngine {
 
 impl TestEngine {
     /// Delays all writes from now on.
-    pub(super) fn hold(&self) {
+    pub fn hold(&self) {
         self.hold_after(0);
     }
 
     /// Lets `writes` more writes succeed, and delays later ones.
-    pub(super) fn hold_after(&self, writes: usize) {
+    pub fn hold_after(&self, writes: usize) {
         *self.held.lock() = Some(writes);
     }
 
     /// Lets delayed writes continue.
-    pub(super) fn release(&self) {
+    pub fn release(&self) {
         *self.held.lock() = None;
         self.released.notify_all();
     }
 
     /// Makes writes fail from now on, but only after they were applied, so that their callers can't know what
     /// happened.
-    pub(super) fn fail_writes(&self) {
+    pub fn fail_writes(&self) {
         self.fails.store(true, Ordering::SeqCst);
     }
 
     /// Makes every lookup need the disk from now on.
-    pub(super) fn make_cold(&self) {
+    pub fn make_cold(&self) {
         self.cold.store(true, Ordering::SeqCst);
     }
 
     /// Makes lookups succeed in memory again.
-    pub(super) fn make_warm(&self) {
+    pub fn make_warm(&self) {
         self.cold.store(false, Ordering::SeqCst);
     }
 
     /// Sets whether reads of clients' keys from the disk are delayed.
-    pub(super) fn hold_reads(&self, held: bool) {
+    pub fn hold_reads(&self, held: bool) {
         *self.reads_held.lock() = held;
         self.reads_released.notify_all();
     }
 
     /// Makes compactions last until the engine is told to end them.
-    pub(super) fn hold_compactions(&self) {
+    pub fn hold_compactions(&self) {
         *self.compactions_held.lock() = true;
     }
 
     /// Returns whether a compaction has begun.
-    pub(super) fn compacts(&self) -> bool {
+    pub fn compacts(&self) -> bool {
         self.compacts.load(Ordering::SeqCst)
     }
 
     /// Returns how often a client's key was looked up.
-    pub(super) fn reads(&self) -> usize {
+    pub fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
     }
 
     /// Returns the number of scans so far that cache nothing.
-    pub(super) fn scans(&self) -> usize {
+    pub fn scans(&self) -> usize {
         self.scans.load(Ordering::SeqCst)
     }
 
     /// Returns the number of records that scans for clients have read so far.
-    pub(super) fn scanned(&self) -> usize {
+    pub fn scanned(&self) -> usize {
         self.scanned.load(Ordering::SeqCst)
     }
 
@@ -108,27 +108,27 @@ impl TestEngine {
     }
 
     /// Returns the writes of clients' keys so far.
-    pub(super) fn writes(&self) -> Vec<(usize, Persistence)> {
+    pub fn writes(&self) -> Vec<(usize, Persistence)> {
         self.writes.lock().clone()
     }
 
     /// Returns the number of changes written so far, in all spaces, and their size in bytes.
-    pub(super) fn changed(&self) -> (usize, usize) {
+    pub fn changed(&self) -> (usize, usize) {
         *self.changed.lock()
     }
 
     /// Returns how often the log was synced, for any kind of write.
-    pub(super) fn syncs(&self) -> usize {
+    pub fn syncs(&self) -> usize {
         self.syncs.load(Ordering::SeqCst)
     }
 
     /// Makes scans of caches meet a damaged file from now on.
-    pub(super) fn damage_caches(&self) {
+    pub fn damage_caches(&self) {
         self.caches_damaged.store(true, Ordering::SeqCst);
     }
 
     /// Flips a bit in the middle of the only record.
-    pub(super) fn damage_the_only_record(&self) {
+    pub fn damage_the_only_record(&self) {
         let limit = ScanLimit {
             entries: 2,
             bytes: usize::MAX,
@@ -136,7 +136,7 @@ impl TestEngine {
         let found = self
             .inner
             .scan(Space::Data, &KeyRange::default(), limit)
-            .unwrap();
+            .expect("memory does not fail");
         let [entry] = &found[..] else {
             panic!("{} records", found.len())
         };
@@ -145,7 +145,9 @@ impl TestEngine {
         damaged[middle] ^= 0x10;
         let mut batch = Batch::new();
         batch.put(Space::Data, entry.key.clone(), damaged);
-        self.inner.write(&batch, Persistence::Synced).unwrap();
+        self.inner
+            .write(&batch, Persistence::Synced)
+            .expect("memory does not fail");
     }
 }
 
