@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use annulus_causality::Sight;
@@ -73,8 +74,10 @@ impl EndFound {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct State {
     epoch: RingEpoch,
-    /// Number that changes when an element is pushed to this end.
+    /// Number that changes when this node's log gets an element at this end, from whichever owner.
     pushes: u64,
+    /// See [`ListEnd::additions`].
+    additions: u64,
 }
 
 /// Elements at one end of a list that were read and not given yet.
@@ -137,15 +140,21 @@ impl Known {
     }
 }
 
-/// One end of a list. Whoever needs its elements holds the lock, also while they are read.
-type Turn = Arc<tokio::sync::Mutex<Known>>;
+/// One end of a list.
+#[derive(Debug, Default)]
+struct ListEnd {
+    /// Whoever needs elements holds the lock, also while they are read.
+    known: tokio::sync::Mutex<Known>,
+    /// Number of this node's finished updates that may have added an element among the next ones.
+    additions: AtomicU64,
+}
 
 /// The ends of the lists that were popped last, by the list's stored key; `true` for the right end.
 #[derive(Debug, Default)]
-pub(super) struct Ends(Mutex<BTreeMap<(Bytes, bool), Turn>>);
+pub(super) struct Ends(Mutex<BTreeMap<(Bytes, bool), Arc<ListEnd>>>);
 
 impl Ends {
-    fn of(&self, list: &KeyAddress, end: End) -> Turn {
+    fn of(&self, list: &KeyAddress, end: End) -> Arc<ListEnd> {
         let mut known = self.0.lock();
         let key = (list.stored_bytes().clone(), end == End::Right);
         if known.len() >= MOST_KNOWN && !known.contains_key(&key) {
@@ -168,15 +177,22 @@ impl Ends {
         }
     }
 
-    /// Forgets the ends of lists that an update has inserted into: the new element may be among the next ones.
-    pub(super) fn forget_inserted(&self, steps: &[PlacedStep]) {
-        let inserts = steps
-            .iter()
-            .filter(|step| matches!(step.change, Change::Insert { .. }));
-        for step in inserts {
-            let mut known = self.0.lock();
-            for is_right in [false, true] {
-                known.remove(&(step.address.stored_bytes().clone(), is_right));
+    /// Makes the next pops read again where an update has added elements.
+    ///
+    /// Call it after the update is replicated, and before it is answered. Until then a read may miss the elements, and
+    /// this node's own log may get them later still.
+    pub(super) fn note_added(&self, steps: &[PlacedStep]) {
+        for step in steps {
+            let ends: &[End] = match &step.change {
+                Change::Push { end, .. } | Change::PushPopped { end } => std::slice::from_ref(end),
+                Change::Insert { .. } => &[End::Left, End::Right],
+                _ => &[],
+            };
+            for end in ends {
+                let key = (step.address.stored_bytes().clone(), *end == End::Right);
+                if let Some(list_end) = self.0.lock().get(&key) {
+                    list_end.additions.fetch_add(1, Ordering::Relaxed);
+                }
             }
         }
     }
@@ -217,15 +233,9 @@ impl Coordinator {
             let Unsure::Elements { list, end, most } = one else {
                 continue;
             };
-            let (known, wanted) = (self.0.ends.of(list, *end), (list, *end, *most));
-            let found = match timeout_at(placed.deadline, known.lock()).await {
-                Ok(mut known) => {
-                    let next = self.next_elements(placement, placed, wanted, &mut known);
-                    next.await?
-                }
-                // Its time is over: the read fails, and says so.
-                Err(_) => self.read_end(placement, placed, wanted).await?,
-            };
+            let found = self
+                .next_elements(placement, placed, (list, *end, *most))
+                .await?;
             found.note(list, *end, seen);
         }
         Ok(())
@@ -236,12 +246,17 @@ impl Coordinator {
         placement: &Arc<Placement>,
         placed: &Placed,
         (list, end, most): (&KeyAddress, End, usize),
-        known: &mut Known,
     ) -> Result<EndFound, RoundError> {
+        let list_end = self.0.ends.of(list, end);
+        let Ok(mut known) = timeout_at(placed.deadline, list_end.known.lock()).await else {
+            // Its time is over: the read fails, and says so.
+            return self.read_end(placement, placed, (list, end, most)).await;
+        };
         loop {
             let state = State {
                 epoch: placement.epoch(),
                 pushes: self.0.replica.pushes(list, end),
+                additions: list_end.additions.load(Ordering::Relaxed),
             };
             let now = (self.0.clock.now(), state);
             // An owner beyond a cut pops from the same list, and this one does not hear of it.

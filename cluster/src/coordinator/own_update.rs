@@ -116,13 +116,13 @@ impl Coordinator {
                     written,
                     relied_on,
                 } => {
-                    self.0.ends.forget_inserted(&placed.steps);
                     if may_leave_given(placed, &answers) {
                         self.0.ends.take_back(&placed.steps);
                     }
                     let spread = self.replicate_all(placement, (placed, began), written);
                     let replicated = self.replicate_unchanged(placement, placed, relied_on);
                     let (spread, replicated) = join(spread, replicated).await;
+                    self.0.ends.note_added(&placed.steps);
                     spread.and(replicated)?;
                     return Ok(Updated::Done(answers));
                 }
