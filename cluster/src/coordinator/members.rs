@@ -40,6 +40,10 @@ const COUNTS: usize = 3;
 /// agree. Busy owners may give the same count twice, between two changes.
 const STILL: Duration = Duration::from_millis(20);
 
+/// Asks [`Coordinator::crowd`] for all members, whose digest is their version. It is never newer than what is read next:
+/// otherwise a transaction would take an old member for the current one.
+pub(super) const ALL_MEMBERS: usize = usize::MAX;
+
 /// One page of a key's members.
 #[derive(Debug, Default)]
 pub(super) struct Page {
@@ -190,7 +194,10 @@ impl Coordinator {
         let most = numbers.max();
         let owners = self.up(placement, self.minting_order(placement, &read.address));
         let known = match owners.first() {
-            Some(owner) => self.crowd_of(placement, *owner, read, cut).await.ok(),
+            Some(owner) => self
+                .crowd_of(placement, *owner, read, (cut, false))
+                .await
+                .ok(),
             None => None,
         };
         let known = known.map(|crowd| crowd.count(kind));
@@ -209,7 +216,7 @@ impl Coordinator {
         let needed = self
             .needed(placement, &read.address, read.needed)
             .among(owners.len());
-        let ask = |owner| self.crowd_of(placement, owner, read, cut);
+        let ask = |owner| self.crowd_of(placement, owner, read, (cut, false));
         let mut answers: FuturesUnordered<_> =
             self.up(placement, owners).into_iter().map(ask).collect();
         let now = self.0.clock.now();
@@ -264,7 +271,7 @@ impl Coordinator {
     ) -> Result<Counts, RoundError> {
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
-        let ask = |owner| self.crowd_of(placement, owner, read, cut);
+        let ask = |owner| self.crowd_of(placement, owner, read, (cut, enough == ALL_MEMBERS));
         let mut counts = Counts::default();
         for asked in 1.. {
             let what = "counted the members";
@@ -352,15 +359,15 @@ impl Coordinator {
         placement: &Placement,
         owner: NodeIndex,
         read: &Read,
-        cut: &Cut,
+        (cut, readable): (&Cut, bool),
     ) -> Result<Crowd, OwnerFailure> {
         let (address, deadline) = (&read.address, read.deadline);
         if self.is_self(placement, owner) {
-            let crowd = in_time(deadline, self.0.replica.crowd(address, cut)).await?;
+            let crowd = in_time(deadline, self.0.replica.crowd(address, cut, readable)).await?;
             return self.still_own(placement, address.partition(), crowd);
         }
         let (owner, epoch) = (placement.node(owner), placement.epoch());
-        let question = (address, cut);
+        let question = (address, cut, readable);
         let crowd = self.0.peers.crowd(owner.id, epoch, question, deadline);
         crowd
             .await

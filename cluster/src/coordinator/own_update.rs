@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ends::{EndFound, may_leave_given};
 use super::get::Read;
-use super::members::Wanted;
+use super::members::{ALL_MEMBERS, Wanted};
 use super::own_write::verdict_in_time;
 use super::owners::OwnerFailure;
 use super::unchanged::Holding;
@@ -418,7 +418,7 @@ fn members_needed(steps: &[PlacedStep]) -> usize {
     let needed = steps.iter().map(|step| match step.change {
         Change::Look {
             members: Some(_), ..
-        } => usize::MAX,
+        } => ALL_MEMBERS,
         _ => step.change.members(),
     });
     needed.fold(1, usize::saturating_add)

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::get::Read;
 use super::hot_keys::Use;
-use super::members::Wanted;
+use super::members::{ALL_MEMBERS, Wanted};
 use super::{Coordinator, RoundError, quorum_of};
 
 /// Most members that are looked up at the same time.
@@ -238,7 +238,7 @@ impl Coordinator {
                 (self.count_about(placement, read, (cut, kind)).await?, 0)
             }
             (Whole::Members(kind), Precision::Exact) => {
-                let crowd = self.crowd(placement, read, cut, usize::MAX).await?;
+                let crowd = self.crowd(placement, read, cut, ALL_MEMBERS).await?;
                 (crowd.count(kind), crowd.digest)
             }
         };

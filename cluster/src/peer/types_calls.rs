@@ -71,17 +71,19 @@ impl Peers {
         }
     }
 
-    /// Asks a peer that owns the key how many members it knows, without those that the cut deletes.
+    /// Asks a peer that owns the key how many members it knows, without those that the cut deletes. `readable`: it
+    /// answers once its reads show them.
     pub async fn crowd(
         &self,
         to: NodeId,
         epoch: RingEpoch,
-        (address, cut): (&KeyAddress, &Cut),
+        (address, cut, readable): (&KeyAddress, &Cut, bool),
         deadline: Instant,
     ) -> Result<Crowd, PeerFailure> {
         let ask = ask_types::Ask::Count(CountMembers {
             key: Some(wire::record_ref(address)),
             cut: Some(write_cut(cut)),
+            readable,
         });
         match self.ask_types(to, epoch, ask, deadline).await? {
             types_reply::Answer::Crowd(crowd) => {

@@ -76,7 +76,11 @@ impl Responder {
     ) -> Result<types_reply::Answer, RequestError> {
         let address = self.address(whole(count.key), placement)?;
         let cut = read_cut(count.cut.as_ref())?;
-        let crowd = in_time(deadline, self.0.replica.crowd(&address, &cut)).await??;
+        let crowd = in_time(
+            deadline,
+            self.0.replica.crowd(&address, &cut, count.readable),
+        )
+        .await??;
         Ok(write_crowd(&crowd))
     }
 }

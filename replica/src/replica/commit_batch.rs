@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use super::address::KeyAddress;
 use super::changed_leaves::LeafWatch;
+use super::crowds::Unwritten;
 use super::error::ReplicaError;
 use super::operation::Merged;
 use super::tombstones::Reclaimed;
@@ -28,7 +29,6 @@ use super::{caches, deleted};
 use crate::hash_tree::Changes;
 use crate::keyspace::{Durability, Keyspace};
 use crate::mistake::{self, Mistake};
-use crate::storage::key_encoding::Member;
 use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
 
 /// A caller that waits for the log write.
@@ -136,8 +136,7 @@ struct OfVnode {
     tree: Changes,
     /// Keys that become tombstones or stop being ones.
     deleted: Vec<deleted::Change>,
-    /// List elements that this log write adds or changes, each with its list.
-    elements: Vec<(Bytes, Member)>,
+    unwritten: Unwritten,
     /// Stored keys of the members that may exist after this log write.
     members: Vec<Bytes>,
 }
@@ -148,7 +147,7 @@ impl OfVnode {
             vnode,
             tree: Changes::default(),
             deleted: Vec::new(),
-            elements: Vec::new(),
+            unwritten: Unwritten::default(),
             members: Vec::new(),
         }
     }
@@ -167,8 +166,10 @@ impl LogWrite {
         let of_vnode = of_vnode.or_insert_with(|| OfVnode::new(vnode.clone()));
         let key = address.stored();
         of_vnode.tree.add(address.leaf(), key, before, after);
-        let element = vnode.crowds.lock().changed(address, before, after);
-        of_vnode.elements.extend(element);
+        vnode
+            .crowds
+            .lock()
+            .changed(address, before, after, &mut of_vnode.unwritten);
         let deleted = deleted::Change::of(key, before, after);
         of_vnode.deleted.extend(deleted);
         let mut siblings = after.iter().flat_map(|after| after.siblings());
@@ -203,7 +204,7 @@ impl LogWrite {
             for member in &changed.members {
                 changed.vnode.crowds.lock().gaps.written(member);
             }
-            for (list, element) in &changed.elements {
+            for (list, element) in &changed.unwritten.elements {
                 changed.vnode.crowds.lock().lists.came(list, element);
             }
         }

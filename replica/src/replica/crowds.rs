@@ -4,6 +4,10 @@
 //! meanwhile are counted if the scan has already passed them. After the scan, the count changes with each write. It
 //! is dropped when a deletion covers only some of the members, when the key is deleted and had none since the scan
 //! began, and when too many keys are counted.
+//!
+//! A count changes when a write is applied. Reads show that write only later, once it is in the log.
+
+use std::sync::Arc;
 
 use annulus_causality::{Cut, HlcStamp, KeyState, Sight};
 use bytes::Bytes;
@@ -88,6 +92,16 @@ struct Count {
     /// The last stored key that is counted; `None`: the scan has not begun.
     through: Option<Bytes>,
     is_whole: bool,
+    /// Each counted change that is not in the log yet has a clone.
+    unwritten: Arc<()>,
+}
+
+/// The changes of members in one log write. They count as written once this is dropped.
+#[derive(Debug, Default)]
+pub(super) struct Unwritten {
+    /// List elements that are added or changed, each with its list.
+    pub(super) elements: Vec<(Bytes, Member)>,
+    counts: Vec<Arc<()>>,
 }
 
 impl Count {
@@ -187,6 +201,12 @@ impl Crowds {
         None
     }
 
+    /// Returns whether the key's count includes changes that no read shows yet.
+    pub(super) fn is_ahead(&self, address: &KeyAddress) -> bool {
+        let count = self.counts.get(address.stored());
+        count.is_some_and(|count| Arc::strong_count(&count.unwritten) > 1)
+    }
+
     /// Returns the approximate number of the key's members, if they are counted.
     pub(super) fn known(&self, address: &KeyAddress) -> Option<u64> {
         let count = self.counts.get(address.stored())?;
@@ -220,18 +240,18 @@ impl Crowds {
         }
     }
 
-    /// Applies a change or removal of a record to the counts. If it is an existing list element, returns the list and
-    /// the element.
+    /// Applies a change or removal of a record to the counts, and notes it for its log write.
     pub(super) fn changed(
         &mut self,
         address: &KeyAddress,
         before: Option<&KeyState>,
         after: Option<&KeyState>,
-    ) -> Option<(Bytes, Member)> {
+        unwritten: &mut Unwritten,
+    ) {
         let stored = address.stored();
         let Some(member) = address.member() else {
             if self.counts.is_empty() {
-                return None;
+                return;
             }
             let cut = after.and_then(|after| after.cut(0)).unwrap_or_default();
             let is_deleted = after.is_none_or(|after| after.value_bytes() == 0);
@@ -243,20 +263,24 @@ impl Crowds {
             if count.is_some_and(is_over) {
                 self.counts.remove(stored);
             }
-            return None;
+            return;
         };
-        let key = key_encoding::key_of_member(stored)?;
+        let Some(key) = key_encoding::key_of_member(stored) else {
+            return;
+        };
         if let Some(count) = self.counts.get_mut(&key)
             && (count.is_whole || count.through.as_ref() >= Some(stored))
         {
             count.change(member, before, after);
+            unwritten.counts.push(count.unwritten.clone());
         }
         if kind_of(member) != Some(Kind::List) {
-            return None;
+            return;
         }
         self.lists.writes(&key, member);
-        let is_there = after.is_some_and(|after| after.value_bytes() > 0);
-        is_there.then(|| (key, member.clone()))
+        if after.is_some_and(|after| after.value_bytes() > 0) {
+            unwritten.elements.push((key, member.clone()));
+        }
     }
 }
 

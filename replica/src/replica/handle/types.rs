@@ -130,7 +130,7 @@ impl Replica {
                 self.measure(list, &vnode).await?;
             }
             for key in apply.compared() {
-                self.count_crowd(key, &Cut::default()).await?;
+                self.count_crowd(key, &Cut::default(), false).await?;
             }
             was_read = true;
         }
@@ -163,13 +163,25 @@ impl Replica {
 
     /// Returns the counted members of a key, without those that the cut or the key's own record deletes. The first
     /// call must read all members, and takes accordingly long.
-    pub async fn crowd(&self, address: &KeyAddress, cut: &Cut) -> Result<Crowd, ReplicaError> {
-        let crowd = self.count_crowd(address, cut).await;
+    ///
+    /// The count may include changes that no read shows yet. With `readable`, this returns only once reads show them.
+    pub async fn crowd(
+        &self,
+        address: &KeyAddress,
+        cut: &Cut,
+        readable: bool,
+    ) -> Result<Crowd, ReplicaError> {
+        let crowd = self.count_crowd(address, cut, readable).await;
         self.shared.metrics.count("crowd", &crowd);
         crowd
     }
 
-    async fn count_crowd(&self, address: &KeyAddress, cut: &Cut) -> Result<Crowd, ReplicaError> {
+    async fn count_crowd(
+        &self,
+        address: &KeyAddress,
+        cut: &Cut,
+        readable: bool,
+    ) -> Result<Crowd, ReplicaError> {
         let vnode = self.shared.vnode(address.partition())?;
         let since = vnode.readable()?;
         let own = self.load(address).await?;
@@ -177,7 +189,15 @@ impl Replica {
         let mut cut = cut.clone();
         cut.join(&own.unwrap_or_default());
         loop {
-            if let Some(crowd) = vnode.crowds.lock().ask(address, &cut) {
+            let (crowd, is_ahead) = {
+                let mut crowds = vnode.crowds.lock();
+                (crowds.ask(address, &cut), crowds.is_ahead(address))
+            };
+            if let Some(crowd) = crowd {
+                if readable && is_ahead {
+                    let settle = |reply| Operation::Settle { reply };
+                    self.in_turn(address.partition(), settle).await?;
+                }
                 vnode.still_readable(since)?;
                 return Ok(crowd);
             }

@@ -142,7 +142,7 @@ async fn update(owner: &Fixture, address: &KeyAddress, change: Change) -> Answer
 }
 
 async fn crowd(owner: &Fixture, address: &KeyAddress) -> Crowd {
-    let crowd = owner.replica.crowd(address, &Cut::default()).await;
+    let crowd = owner.replica.crowd(address, &Cut::default(), false).await;
     crowd.unwrap()
 }
 
