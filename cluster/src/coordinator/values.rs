@@ -12,8 +12,8 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::storage::key_encoding::Member as MemberName;
 use annulus_replica::types::{
-    Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, Precision,
-    ReadMembers, ReadValue, ValuePage, Whole, id_of, member_at, member_named,
+    Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, MembersVersion,
+    Precision, ReadMembers, ReadValue, ValuePage, Whole, id_of, member_at, member_named,
 };
 use annulus_replica::versions::KNOWS_TYPES;
 use annulus_ring::Placement;
@@ -228,18 +228,20 @@ impl Coordinator {
             return Ok(None);
         };
         let (placement, read, cut) = (&placement, &root.read, &root.cut);
+        let unknown = MembersVersion::default();
         let (members, members_version) = match (root.whole, asked.precision) {
-            (Whole::One(_), _) => (1, 0),
+            (Whole::One(_), _) => (1, unknown),
             (Whole::Members(kind), Precision::Presence) => {
                 let has_any = self.has_any_member(placement, read, (cut, kind)).await?;
-                (has_any.into(), 0)
+                (has_any.into(), unknown)
             }
-            (Whole::Members(kind), Precision::Estimate) => {
-                (self.count_about(placement, read, (cut, kind)).await?, 0)
-            }
+            (Whole::Members(kind), Precision::Estimate) => (
+                self.count_about(placement, read, (cut, kind)).await?,
+                unknown,
+            ),
             (Whole::Members(kind), Precision::Exact) => {
                 let crowd = self.crowd(placement, read, cut, ALL_MEMBERS).await?;
-                (crowd.count(kind), crowd.digest)
+                (crowd.count(kind), crowd.version(root.head.now_ms))
             }
         };
         let counted = Counted {

@@ -33,8 +33,8 @@ use super::update::{PlacedStep, Seen, Unsure};
 use super::version::next_stamp;
 use crate::mistake::{self, Mistake};
 use crate::types::{
-    Answer, Change, Expiry, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal,
-    Scalar, Span, Whole, kind_of,
+    Answer, Change, Expiry, Field, Kind, MemberAnswer, MemberChange, MemberWrite, MembersVersion,
+    Only, Refusal, Scalar, Span, Whole, kind_of,
 };
 
 /// The result of applying an update.
@@ -446,7 +446,7 @@ impl Turn<'_> {
         &mut self,
         step: &PlacedStep,
         only: Only,
-        members: Option<u64>,
+        members: Option<MembersVersion>,
     ) -> Result<Answer, Stop> {
         let address = &step.address;
         if !self.is_seen(address) {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{Cut, HlcStamp, KeyState, Sight};
+use annulus_causality::{Cut, HlcStamp, KeyState, MAX_SKEW_MS, Sight};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -19,7 +19,7 @@ use super::gaps::Gaps;
 use super::lists::Lists;
 use super::recent::Recent;
 use crate::storage::key_encoding::{self, Member};
-use crate::types::{Field, Kind, kind_of};
+use crate::types::{Field, Kind, MembersVersion, kind_of};
 
 /// The members of a key, counted and summarized.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,6 +53,30 @@ impl Crowd {
     /// Returns whether another owner knows the same members. The cuts may differ.
     pub fn same_as(&self, other: &Self) -> bool {
         (self.members, self.digest) == (other.members, other.digest)
+    }
+
+    /// Returns the version of these members, whose count began at this wall time.
+    ///
+    /// Whatever was surely written before that is no change: an owner may know of a removed member that the counted
+    /// ones never had, or have reaped.
+    pub fn version(&self, began_ms: u64) -> MembersVersion {
+        let surely_before = HlcStamp::at_ms(began_ms.saturating_sub(MAX_SKEW_MS));
+        MembersVersion {
+            digest: self.digest,
+            stamp: Some(self.last_write().max(surely_before)),
+        }
+    }
+
+    /// Returns whether no member has changed since this version.
+    pub(super) fn is_still(&self, version: MembersVersion) -> bool {
+        self.digest == version.digest
+            && version.stamp.is_none_or(|stamp| self.last_write() <= stamp)
+    }
+
+    /// Returns the stamp of the last write of any member, removed ones included.
+    fn last_write(&self) -> HlcStamp {
+        let (floor, vnodes) = self.cut.parts();
+        vnodes.iter().map(|(_, stamp)| *stamp).fold(floor, Ord::max)
     }
 
     /// Counts one more member, unless the key's cut has deleted it.
@@ -297,6 +321,15 @@ mod tests {
             is_whole: true,
             ..Count::default()
         }
+    }
+
+    #[test]
+    fn a_removal_that_the_counted_owners_lack_is_a_change_only_while_it_may_be_new() {
+        let (counted, mut own) = (Crowd::default(), Crowd::default());
+        own.cut.raise(VnodeId(1), HlcStamp::at_ms(10_000));
+        assert!(own.is_still(own.version(9_000)));
+        assert!(!own.is_still(counted.version(10_001)));
+        assert!(own.is_still(counted.version(10_001 + MAX_SKEW_MS)));
     }
 
     #[test]

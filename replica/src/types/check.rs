@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn an_owner_can_count_the_members_of_all_keys_that_are_compared() {
-        let (only, members) = (Only::Always, Some(1));
+        let (only, members) = (Only::Always, Some(crate::types::MembersVersion::default()));
         let looks = |count| iter::repeat_n(("k", Change::Look { only, members }), count);
         assert_eq!(refused(looks(MOST_COMPARED)), None);
         assert_eq!(refused(looks(MOST_COMPARED + 1)), Some("steps"));

@@ -26,8 +26,8 @@ pub use check::{MOST_MEMBERS, check, check_change};
 pub use naming::{id_of, kind_of, member_at, member_brought, member_named};
 pub use positions::{Span, between};
 pub use reading::{
-    Content, CountMembers, Counted, Head, MEMBER_BYTES, Member, MembersFound, Precision,
-    ReadMembers, ReadValue, ValuePage,
+    Content, CountMembers, Counted, Head, MEMBER_BYTES, Member, MembersFound, MembersVersion,
+    Precision, ReadMembers, ReadValue, ValuePage,
 };
 pub use update::{
     Answer, Change, End, Expiry, MemberAnswer, MemberChange, MemberWrite, Only, Refusal, Step,

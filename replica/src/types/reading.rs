@@ -1,5 +1,6 @@
 //! Reads of typed values, and their answers. A key that is absent, deleted, expired or without members has no answer.
 
+use annulus_causality::HlcStamp;
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -131,9 +132,18 @@ pub struct Counted {
     pub head: Head,
     /// Number of members; 1 for a string or number.
     pub members: u64,
-    /// A version that changes whenever any member changes, for [`super::Change::Look`]. 0 unless the count is
+    /// A version that changes whenever any member changes, for [`super::Change::Look`]. The default unless the count is
     /// [`Precision::Exact`].
-    pub members_version: u64,
+    pub members_version: MembersVersion,
+}
+
+/// The version of all members of a key. The default is that of a key without any.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MembersVersion {
+    /// Digest over the existing members.
+    pub digest: u64,
+    /// A later write of any member is a change, also if that member has come and gone. `None`: only the digest counts.
+    pub stamp: Option<HlcStamp>,
 }
 
 /// Bytes that a member counts for beside its name and value, so that limits on bytes limit the number of tiny ones.

@@ -6,6 +6,7 @@ use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::reading::MembersVersion;
 use super::value::{Kind, Scalar};
 
 /// A list of changes that are applied in order and atomically, by one owner.
@@ -89,7 +90,7 @@ pub enum Change {
         only: Only,
         /// A second condition: the key's members before this update are those that a count returned with this
         /// `members_version`. `None`: any.
-        members: Option<u64>,
+        members: Option<MembersVersion>,
     },
     /// Pushes the element that the previous step removed from a list to an end of this one. Does nothing if there was
     /// none.
@@ -248,7 +249,7 @@ impl Step {
     pub fn delete_emptied(key: &Key) -> Vec<Self> {
         let has_none = Change::Look {
             only: Only::Absent,
-            members: Some(0), // also at the moment of the change, and not only when a quorum was asked
+            members: Some(MembersVersion::default()), // also at the moment of the change, and not only when a quorum was asked
         };
         vec![Self::new(key.clone(), has_none), Self::delete(key.clone())]
     }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use annulus_causality::HlcStamp;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::{member_change, scalar, step};
 use annulus_proto::model::{Consistency, FieldRefused, Key, KeyspaceName};
 use tokio::time::Instant;
 
+use super::reading::MembersVersion;
 use super::update::{
     Answer, Change, End, Expiry, MemberAnswer, MemberChange, MemberWrite, Only, Step, Update,
 };
@@ -83,7 +85,10 @@ fn read_step(step: pb::Step) -> Result<Step, FieldRefused> {
         step::Change::Delete(pb::DeleteKey {}) => Change::Delete,
         step::Change::Look(look) => Change::Look {
             only: read_only(look.condition, look.version)?,
-            members: look.members_version,
+            members: look.members_version.map(|digest| MembersVersion {
+                digest,
+                stamp: look.members_stamp.map(HlcStamp),
+            }),
         },
         step::Change::PushPopped(push) => Change::PushPopped {
             end: read_end(push.left),
@@ -145,7 +150,8 @@ fn write_step(step: &Step) -> pb::Step {
             step::Change::Look(pb::LookAtKey {
                 condition,
                 version,
-                members_version: *members,
+                members_version: members.map(|members| members.digest),
+                members_stamp: members.and_then(|members| Some(members.stamp?.0)),
             })
         }
         Change::PushPopped { end } => step::Change::PushPopped(pb::PushPopped {
@@ -343,7 +349,10 @@ mod tests {
             Change::Delete,
             Change::Look {
                 only,
-                members: Some(8),
+                members: Some(MembersVersion {
+                    digest: 8,
+                    stamp: Some(HlcStamp(9)),
+                }),
             },
             Change::PushPopped { end: End::Left },
         ];

@@ -14,8 +14,8 @@ use annulus_proto::model::{
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::types::{
-    Content, CountMembers, Counted, Expiry, Head, MembersFound, ReadMembers, ReadValue, Update,
-    Updated, ValuePage,
+    Content, CountMembers, Counted, Expiry, Head, MembersFound, MembersVersion, ReadMembers,
+    ReadValue, Update, Updated, ValuePage,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -132,7 +132,7 @@ impl Coordinator {
         Ok(found.await?.map(|(head, _)| Counted {
             head,
             members: 1,
-            members_version: 0,
+            members_version: MembersVersion::default(),
         }))
     }
 

@@ -7,7 +7,7 @@ use crate::clock::milliseconds;
 use crate::replica::KeyAddress;
 use crate::replica::crowds::{Crowd, mark};
 use crate::replica::update::{PlacedStep, Unsure};
-use crate::types::{Change, Expiry, Field, Only, Scalar, Whole, kind_of};
+use crate::types::{Change, Expiry, Field, MembersVersion, Only, Scalar, Whole, kind_of};
 
 /// The content of a key.
 pub(super) struct Found {
@@ -219,18 +219,18 @@ impl Turn<'_> {
         })
     }
 
-    /// Returns whether the key's members have this digest, both at a read quorum before and on this replica now.
+    /// Returns whether the key's members have this version, both at a read quorum before and on this replica now.
     pub(super) fn has_members(
         &mut self,
         address: &KeyAddress,
-        digest: Option<u64>,
+        version: Option<MembersVersion>,
     ) -> Result<bool, Stop> {
-        let Some(digest) = digest else {
+        let Some(version) = version else {
             return Ok(true);
         };
-        let known = self.crowd(address)?.digest;
+        let known = self.crowd(address)?;
         let own = self.counted.get(address.stored());
-        Ok(known == digest && own.is_some_and(|own| own.digest == digest))
+        Ok(known.is_still(version) && own.is_some_and(|own| own.is_still(version)))
     }
 
     /// Returns when the key expires after this step.

@@ -485,7 +485,7 @@ async fn a_look_sees_whether_anything_has_changed() {
     let version = one.replica.digest(&set_key).await.unwrap().unwrap();
     let same = Change::Look {
         only: Only::Unchanged(version),
-        members: Some(crowd(&one, &set_key).await.digest),
+        members: Some(crowd(&one, &set_key).await.version(0)),
     };
     let add = || step(&other, Change::Add(1));
     let steps = vec![step(&set_key, same.clone()), add()];

@@ -114,7 +114,8 @@ async fn read(
         let counted = counted.ok_or_else(nothing)?;
         let answer = pb::ReadResponse {
             count: counted.members,
-            members_version: counted.members_version,
+            members_version: counted.members_version.digest,
+            members_stamp: counted.members_version.stamp.map(|stamp| stamp.0),
             ..answer(&counted.head)
         };
         return Ok((answer, None));

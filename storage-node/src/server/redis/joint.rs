@@ -25,7 +25,8 @@ use super::call::{Call, OnData};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
 use super::store::{
-    Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused, watched_and_read,
+    Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused, wants_absent,
+    watched_and_read,
 };
 use super::transactions::Queued;
 
@@ -141,6 +142,16 @@ impl Part {
             return Ok(Some(!known.read.contains_key(key)));
         }
         Err(known.refuse())
+    }
+
+    /// Returns whether the transaction has the condition that a key is absent.
+    pub(super) fn rests_on_absent(&self, key: &Key) -> bool {
+        self.joint
+            .known
+            .lock()
+            .read
+            .get(key)
+            .is_some_and(wants_absent)
     }
 
     /// Makes this step a condition of the transaction.

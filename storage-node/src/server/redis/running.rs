@@ -80,7 +80,7 @@ pub(super) async fn carry_out(
     (words, is_left, queue): (Arguments, CancellationToken, Arc<Queue>),
     run: OnData,
 ) -> Answer {
-    let store = match Store::open(door, edge, (&keyspace, right)).await {
+    let mut store = match Store::open(door, edge, (&keyspace, right)).await {
         Ok(store) => store,
         Err(failure) => {
             let (reply, rooms) = (failure.into(), Vec::new());
@@ -88,7 +88,7 @@ pub(super) async fn carry_out(
         }
     };
     if queue.watches() {
-        store.look_closely();
+        store.read_for(queue.clone());
     }
     let call = Call {
         words,

@@ -11,6 +11,7 @@ mod key_draft;
 mod pages;
 mod parts;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,12 +23,13 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub(super) use self::conditions::watched_and_read;
+pub(super) use self::conditions::{wants_absent, watched_and_read};
 pub(super) use self::draft::{Draft, Written};
 pub(super) use self::pages::{Pages, Start, check_size};
 use super::Door;
 use super::failure::Failure;
 use super::joint::Part;
+use super::transactions::Queue;
 use crate::server::answer_bytes::{AnswerRoom, largest_answer};
 use crate::server::client_edge::{Admitted, ClientEdge, usual_expiry};
 use annulus_cluster::access::Right;
@@ -70,6 +72,10 @@ pub(super) struct Store {
     part: Option<Part>,
     /// Whether reads ask all owners: see `asking`.
     sees_all: Arc<AtomicBool>,
+    /// The client's watched keys; `None` if it has none.
+    watcher: Option<Arc<Queue>>,
+    /// Keys that must be absent for the command's next update.
+    absent: Mutex<BTreeSet<Key>>,
     /// What the script has read and changed that the command belongs to; `None` outside of one.
     draft: Option<Arc<Draft>>,
 }
@@ -101,6 +107,8 @@ impl Store {
             part: None,
             draft: None,
             sees_all: Arc::default(),
+            watcher: None,
+            absent: Mutex::default(),
         })
     }
 
@@ -187,6 +195,7 @@ impl Store {
     /// transaction.
     pub(super) async fn try_update(&self, steps: Vec<Step>) -> Result<Updated, Failure> {
         let (admitted, deadline) = self.begin().await?;
+        self.absent.lock().clear();
         let is_sure = steps.iter().any(|step| changes_surely(&step.change));
         let looks = steps.iter().map(|step| only_looks(&step.change));
         let looks: Vec<bool> = looks.collect();

@@ -15,7 +15,7 @@ use super::decode::{MAX_COMMAND_BYTES, weight};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
 use super::session::Session;
-use super::store::{Step, at_once};
+use super::store::{Step, at_once, wants_absent};
 use super::table::{Command, Run};
 use super::{joint, numbers};
 
@@ -45,6 +45,8 @@ struct State {
     flaw: Option<&'static str>,
     /// Watched keys, each with the condition that it has not changed.
     watched: BTreeMap<Key, Step>,
+    /// Whether the client has read a key that was absent when it began to watch it.
+    saw_change: bool,
 }
 
 /// A queued command that waits for `EXEC`.
@@ -114,6 +116,12 @@ impl Queue {
         !self.0.lock().watched.is_empty()
     }
 
+    /// Notes that the client has read something of a key.
+    pub(super) fn note_found(&self, key: &Key) {
+        let mut state = self.0.lock();
+        state.saw_change |= state.watched.get(key).is_some_and(wants_absent);
+    }
+
     fn open(&self) -> Answered {
         let mut state = self.0.lock();
         if state.commands.is_some() {
@@ -142,8 +150,9 @@ impl Queue {
         Ok(Reply::Status("QUEUED"))
     }
 
-    /// Ends the transaction. Returns its commands and the conditions for the watched keys.
-    fn take(&self) -> Result<(Vec<Queued>, Vec<Step>), Failure> {
+    /// Ends the transaction. Returns its commands and the conditions for the watched keys; `None` if one of
+    /// these is known to have changed.
+    fn take(&self) -> Result<(Vec<Queued>, Option<Vec<Step>>), Failure> {
         let mut state = self.0.lock();
         if state.commands.is_none() {
             return Err(Failure::known("ERR EXEC without MULTI"));
@@ -152,8 +161,8 @@ impl Queue {
         if let Some(why) = state.flaw {
             return Err(Failure::known(why));
         }
-        let watched = state.watched.into_values();
-        Ok((state.commands.unwrap_or_default(), watched.collect()))
+        let watched = (!state.saw_change).then(|| state.watched.into_values().collect());
+        Ok((state.commands.unwrap_or_default(), watched))
     }
 
     fn watch(&self, keys: Vec<Step>) -> Answered {
@@ -257,7 +266,9 @@ pub(super) async fn watch(call: &Call) -> Answered {
 
 /// `EXEC`.
 pub(super) async fn exec(call: &Call) -> Answered {
-    let (queued, watched) = call.queue.take()?;
+    let (queued, Some(watched)) = call.queue.take()? else {
+        return Ok(Reply::NullList);
+    };
     let mut keys: Vec<Key> = watched.iter().map(|step| step.key.clone()).collect();
     for one in &queued {
         keys.extend(one.keys()?);

@@ -220,3 +220,34 @@ async fn a_read_that_waits_for_its_transaction_holds_nobody_up() {
         assert!(done.starts_with("[0 ") && !done.contains('!'), "{done}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watcher_does_not_take_what_came_and_was_taken_meanwhile() {
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let (mut watcher, mut other) = (client(&ring, 0).await, client(&ring, 1).await);
+    other.ask("zadd full 9 later").await;
+    let mut taken = Vec::new();
+    for (key, add, read, take) in [
+        (
+            "full",
+            "zadd full 1 job",
+            "zrange full 0 0",
+            "zrem full job",
+        ),
+        ("l", "rpush l job", "lindex l 0", "lpop l"),
+        ("h", "hset h f job", "hget h f", "hdel h f"),
+        ("s", "sadd s job", "scard s", "srem s job"),
+        ("t", "set t job", "get t", "del t"),
+    ] {
+        watcher.ask(&format!("watch {key}")).await;
+        other.ask(add).await;
+        watcher.ask(read).await;
+        other.ask(take).await;
+        taken.push(transact(&mut watcher, &[take]).await);
+        // What is over before the watch begins does not count.
+        watcher.ask(&format!("watch {key}")).await;
+        watcher.ask(read).await;
+        assert_ne!(transact(&mut watcher, &[take]).await, "nil", "{key}");
+    }
+    assert_eq!(taken, ["nil"; 5]);
+}

@@ -53,6 +53,9 @@ impl Store {
         from: Start,
         limit: usize,
     ) -> Result<Option<(Head, Content)>, Failure> {
+        if self.is_held_absent(key) {
+            return Ok(None);
+        }
         let mut level = self.first_level();
         let found = loop {
             let (admitted, deadline) = self.begin_at(level).await?;
@@ -73,6 +76,9 @@ impl Store {
         };
         Ok(found.map(|(page, room)| {
             self.rooms.lock().push(room);
+            if !matches!(&page.content, Content::Members { members, .. } if members.is_empty()) {
+                self.note_found(key);
+            }
             (page.head, page.content)
         }))
     }
@@ -133,6 +139,9 @@ impl Store {
         names: Vec<Bytes>,
     ) -> Result<Vec<Option<Member>>, Failure> {
         let nothing = vec![None; names.len()];
+        if self.is_held_absent(key) {
+            return Ok(nothing);
+        }
         let mut level = self.first_level();
         let found = loop {
             let (admitted, deadline) = self.begin_at(level).await?;
@@ -162,6 +171,9 @@ impl Store {
                 Ok(nothing)
             };
         }
+        if found.members.iter().any(Option::is_some) {
+            self.note_found(key);
+        }
         Ok(found.members)
     }
 
@@ -171,6 +183,9 @@ impl Store {
         key: &Key,
         precision: Precision,
     ) -> Result<Option<Counted>, Failure> {
+        if self.is_held_absent(key) {
+            return Ok(None);
+        }
         for _ in 1..COUNT_TRIES {
             let (counted, took_all) = self.count_once(key, precision).await;
             if counted.is_ok() || !took_all {
@@ -203,6 +218,9 @@ impl Store {
             deadline,
         };
         let counted = self.edge.count(admitted, &self.keyspace, count).await;
+        if let Ok(Some(_)) = counted {
+            self.note_found(key);
+        }
         let took_all = self.door.clock.now() >= deadline;
         (counted.map_err(Failure::from), took_all)
     }

@@ -13,13 +13,41 @@ pub(in crate::server::redis) fn watched_and_read(
 ) -> Vec<Step> {
     let is_new = |read: &Step| {
         let found = watched.binary_search_by(|it| it.key.cmp(&read.key));
-        !found.is_ok_and(|at| watched[at] == *read)
+        !found.is_ok_and(|at| compared(&watched[at]) == compared(read))
     };
     let read = read.into_iter().filter(is_new);
     watched.iter().cloned().chain(read).collect()
 }
 
+/// Returns what a condition compares, without the time at which it was read.
+fn compared(condition: &Step) -> Option<(Only, Option<u64>)> {
+    match condition.change {
+        Change::Look { only, members } => Some((only, members.map(|members| members.digest))),
+        _ => None,
+    }
+}
+
+/// Returns whether a condition is that its key is absent. That is so again after the key has come and gone.
+pub(in crate::server::redis) fn wants_absent(condition: &Step) -> bool {
+    matches!(compared(condition), Some((Only::Absent, _)))
+}
+
 impl Store {
+    /// Returns whether the command's update has the condition that this key is absent. Until then its reads must find
+    /// nothing, for the update would not notice a value that is gone again.
+    pub(super) fn is_held_absent(&self, key: &Key) -> bool {
+        self.open_part()
+            .is_some_and(|part| part.rests_on_absent(key))
+            || self.absent.lock().contains(key)
+    }
+
+    /// Notes that a read has shown something of a key, which the client may be watching as an absent one.
+    pub(super) fn note_found(&self, key: &Key) {
+        if let Some(watcher) = &self.watcher {
+            watcher.note_found(key);
+        }
+    }
+
     /// Returns a step that refuses an update if the key has changed since now. `None` in transactions and scripts, which have
     /// such steps for all that they read, and where each key changes by itself.
     pub(in crate::server::redis) async fn unchanged(
@@ -30,7 +58,12 @@ impl Store {
             return Ok(None);
         }
         self.look_closely();
-        self.as_it_is(key).await.map(Some)
+        self.absent.lock().remove(key);
+        let condition = self.as_it_is(key).await?;
+        if wants_absent(&condition) {
+            self.absent.lock().insert(key.clone());
+        }
+        Ok(Some(condition))
     }
 
     /// Returns a step like [`Self::unchanged`] if the key is one of the sources of its own next value.

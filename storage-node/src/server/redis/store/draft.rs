@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::{iter, mem};
 
 use annulus_proto::model::Key;
-use annulus_replica::types::{Content, Counted, Head, Refusal, id_of, member_named};
+use annulus_replica::types::{
+    Content, Counted, Head, MembersVersion, Refusal, id_of, member_named,
+};
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -93,7 +95,7 @@ async fn begin(store: &Store, key: &Key) -> Result<KeyDraft, Failure> {
         match store.ask_value(key, Start::default(), 1).await? {
             None => return Ok(KeyDraft::absent(as_counted(key, None))),
             Some((head, Content::One(scalar))) => {
-                let (members, members_version) = (1, 0);
+                let (members, members_version) = (1, MembersVersion::default());
                 let counted = Counted {
                     head,
                     members,

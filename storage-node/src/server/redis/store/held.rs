@@ -13,6 +13,7 @@ use super::{Change, Counted, Draft, Only, Precision, Step, Store};
 use crate::server::redis::failure::Failure;
 use crate::server::redis::joint::Part;
 use crate::server::redis::shared_pops::{Popped, Take, Which};
+use crate::server::redis::transactions::Queue;
 
 /// Most members that a client pops together with others.
 const MOST_SHARED: usize = 100;
@@ -59,13 +60,20 @@ impl Store {
         let own = Self::open(self.door.clone(), self.edge.clone(), keyspace).await?;
         Ok(Self {
             sees_all: draft.sees_all.clone(),
+            watcher: self.watcher.clone(),
             draft: Some(draft),
             ..own
         })
     }
 
     /// From now on, reads for a client that watches keys: what it reads now must be what it watches.
-    pub(in crate::server::redis) fn look_closely(&self) {
+    pub(in crate::server::redis) fn read_for(&mut self, watcher: Arc<Queue>) {
+        self.watcher = Some(watcher);
+        self.look_closely();
+    }
+
+    /// From now on, reads ask all owners.
+    pub(super) fn look_closely(&self) {
         self.sees_all.store(true, Ordering::Relaxed);
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
 use annulus_replica::clock::milliseconds;
-use annulus_replica::types::{Counted, Head, Refusal};
+use annulus_replica::types::{Counted, Head, MembersVersion, Refusal};
 use bytes::Bytes;
 
 use super::{
@@ -165,7 +165,7 @@ impl KeyDraft {
                 Value::One(..) => 1,
                 Value::Members { count, .. } => *count,
             },
-            members_version: 0,
+            members_version: MembersVersion::default(),
         })
     }
 

@@ -51,7 +51,7 @@ fn list() -> (KeyDraft, Vec<Member>) {
     let counted = Counted {
         head,
         members: 2,
-        members_version: 9,
+        members_version: MembersVersion::default(),
     };
     let stored = vec![element(1, "a"), element(2, "b")];
     (KeyDraft::collection(found(), &counted), stored)
