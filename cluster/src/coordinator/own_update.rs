@@ -108,7 +108,13 @@ impl Coordinator {
                 Applied::Unsure(unsure) => {
                     self.clear_up(placement, placed, &unsure, &mut seen).await?;
                 }
-                Applied::Refused { step, why } => {
+                Applied::Refused {
+                    step,
+                    why,
+                    relied_on,
+                } => {
+                    let replicated = self.replicate_unchanged(placement, placed, relied_on);
+                    replicated.await.map_err(RoundError::rejected)?;
                     return Ok(Updated::Refused { step, why });
                 }
                 Applied::Done {
@@ -146,12 +152,13 @@ impl Coordinator {
                 reads.push_back(self.see_record(placement, placed, address));
             }
             for &(step, address) in some {
-                bytes += reads.try_next().await?.unwrap_or_default();
+                let shown = reads.try_next().await?.unwrap_or_default();
+                bytes += shown.bytes;
                 if bytes > MOST_NAMED_BYTES {
                     let why = Refusal::TooLarge;
                     return Ok(Some(Updated::Refused { step, why }));
                 }
-                seen.record(address);
+                seen.record_shown(address, shown.digest);
             }
         }
         Ok(None)
@@ -276,25 +283,25 @@ impl Coordinator {
         Ok(own.map_err(|error| OwnerFailure::of_own(error, placement))?)
     }
 
-    /// Brings one record of this node's copy up to what a read quorum knows. Returns the bytes of its values.
+    /// Brings one record of this node's copy up to what a read quorum knows.
     pub(super) async fn see_record(
         &self,
         placement: &Arc<Placement>,
         placed: &Placed,
         address: &KeyAddress,
-    ) -> Result<usize, RoundError> {
+    ) -> Result<Shown, RoundError> {
         let read = as_read(address, placed);
         let Some(state) = self.read_round(placement, &read).await? else {
-            return Ok(0);
+            return Ok(Shown::default());
         };
-        let bytes = state.value_bytes();
+        let (bytes, digest) = (state.value_bytes(), Some(state.digest()));
         let own = self.0.replica.digest(address).await;
         let own = own.map_err(|error| OwnerFailure::of_own(error, placement))?;
-        if own != Some(state.digest()) {
+        if own != digest {
             self.learn(placement, address, state, placed.deadline)
                 .await?;
         }
-        Ok(bytes)
+        Ok(Shown { bytes, digest })
     }
 
     /// Finds ids for elements that are inserted beside another one: they lie between that element and its neighbour.
@@ -389,6 +396,15 @@ impl Coordinator {
         }
         verdict
     }
+}
+
+/// A record as a read quorum has shown it.
+#[derive(Default)]
+pub(super) struct Shown {
+    /// Size of its values.
+    bytes: usize,
+    /// `None`: there is no record.
+    digest: Option<u64>,
 }
 
 /// What was read before an update, and is now known to be up to date.

@@ -3,7 +3,8 @@
 //! The request that wrote such a record may have failed halfway, or may still be under way, so that only one owner has it:
 //! - a collection's own record, without which its members belong to nothing;
 //! - the tombstone that a removal finds in place of what it was to remove;
-//! - a record that already has the expiry that it was to get.
+//! - a record that already has the expiry that it was to get;
+//! - a record that a condition finds, and that the read before it did not show: who is told that a key is taken must find it.
 //!
 //! So these are sent to all owners, unless this node remembers that a write quorum has them. Most updates send nothing.
 
@@ -63,8 +64,8 @@ impl Replicated {
 }
 
 impl Coordinator {
-    /// Sends records to all owners, except for those that a write quorum is known to have. The update was made already,
-    /// so the outcome of any error is `unknown`.
+    /// Sends records to all owners, except for those that a write quorum is known to have. The outcome of any
+    /// error is `unknown`.
     pub(super) async fn replicate_unchanged(
         &self,
         placement: &Arc<Placement>,

@@ -50,7 +50,11 @@ pub(super) enum Outcome {
         latest: HlcStamp,
     },
     /// A step was refused; nothing changes.
-    Refused { step: usize, why: Refusal },
+    Refused {
+        step: usize,
+        why: Refusal,
+        relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
+    },
     /// More must be read from other owners first; nothing changes until then.
     Unsure(Vec<Unsure>),
 }
@@ -99,7 +103,11 @@ pub(super) fn apply(
             Ok(answer) => answers.push(answer),
             Err(Stop::Unsure) => {} // the next ones may be, too
             Err(Stop::Refused(why)) if turn.unsure.is_empty() => {
-                return Ok(Outcome::Refused { step: at, why });
+                return Ok(Outcome::Refused {
+                    step: at,
+                    why,
+                    relied_on: turn.records.refused_by(step, turn.seen),
+                });
             }
             Err(Stop::Refused(_)) => break,
             Err(Stop::Unsound(error)) => return Err(error),
@@ -111,7 +119,7 @@ pub(super) fn apply(
     Ok(Outcome::Done {
         answers,
         latest: turn.latest,
-        relied_on: turn.records.relied_on(),
+        relied_on: turn.records.relied_on(turn.seen),
         changed: turn.records.into_changed(),
     })
 }

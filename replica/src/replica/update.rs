@@ -84,6 +84,14 @@ impl Apply {
 }
 
 impl PlacedStep {
+    /// Returns whether the step is refused by any change of its key.
+    pub(super) fn compares_versions(&self) -> bool {
+        let (Change::Set { only, .. } | Change::Look { only, .. }) = self.change else {
+            return false;
+        };
+        matches!(only, Only::Unchanged(_))
+    }
+
     /// Returns whether the key can have more members afterwards.
     pub(super) fn adds_members(&self) -> bool {
         let has_members = matches!(
@@ -124,6 +132,8 @@ pub struct PlacedStep {
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     records: BTreeSet<Bytes>,
+    /// Digests that the quorum showed of the records on which conditions rest; `None`: it showed no record.
+    shown: BTreeMap<Bytes, Option<u64>>,
     crowds: BTreeMap<Bytes, Crowd>,
     /// Whether keys have any members, and the cuts that their own records had then.
     inhabited: BTreeMap<Bytes, (Option<Cut>, bool)>,
@@ -156,6 +166,18 @@ impl Seen {
     /// Notes that this replica knows what a read quorum knows of a record.
     pub fn record(&mut self, address: &KeyAddress) {
         self.records.insert(address.stored().clone());
+    }
+
+    /// Notes a record like [`Self::record`], with the digest of what the quorum showed.
+    pub fn record_shown(&mut self, address: &KeyAddress, digest: Option<u64>) {
+        self.record(address);
+        self.shown.insert(address.stored().clone(), digest);
+    }
+
+    /// Returns whether this state has come after [`Self::record_shown`], so that reads may not show it yet.
+    pub(super) fn is_newer(&self, address: &KeyAddress, state: &KeyState) -> bool {
+        let shown = self.shown.get(address.stored());
+        shown.is_some_and(|shown| *shown != Some(state.digest()))
     }
 
     /// Notes which members of a key a read quorum knows.
@@ -238,8 +260,9 @@ pub enum Applied {
         answers: Vec<Answer>,
         /// The changed records.
         written: Vec<(KeyAddress, Minted)>,
-        /// The unchanged records that the result relies on: those of the keys of which members were changed, and those
-        /// in which a step found its work done. It is not certain that other owners have them.
+        /// The unchanged records that the result relies on: those of the keys of which members were changed, those
+        /// in which a step found its work done, and those that others have changed since they were read.
+        /// It is not certain that other owners have them.
         relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// The update was refused, and nothing changed.
@@ -248,6 +271,8 @@ pub enum Applied {
         step: usize,
         /// The reason.
         why: Refusal,
+        /// The records that have changed since they were read. It is not certain that other owners have them.
+        relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// Nothing changed: these must be read from other owners first.
     Unsure(Vec<Unsure>),

@@ -146,8 +146,12 @@ impl Committer {
             |address: &KeyAddress| vnode.crowds.lock().known(address) >= Some(MOST_MEMBERS);
         let mut steps = apply.steps.iter();
         if let Some(step) = steps.position(|step| step.adds_members() && is_full(&step.address)) {
-            let why = Refusal::TooMany;
-            return Ok(Some(Applied::Refused { step, why }));
+            let (why, relied_on) = (Refusal::TooMany, Vec::new());
+            return Ok(Some(Applied::Refused {
+                step,
+                why,
+                relied_on,
+            }));
         }
         let now_ms = self.clock.wall_ms();
         let events = apply.events();
@@ -167,7 +171,15 @@ impl Committer {
         let outcome = outcome.map_err(|error| ReplicaError::VnodeUnsound { partition, error });
         Ok(Some(match sound(vnode, outcome)? {
             Outcome::Unsure(unsure) => Applied::Unsure(unsure),
-            Outcome::Refused { step, why } => Applied::Refused { step, why },
+            Outcome::Refused {
+                step,
+                why,
+                relied_on,
+            } => Applied::Refused {
+                step,
+                why,
+                relied_on,
+            },
             Outcome::Done {
                 answers,
                 changed,

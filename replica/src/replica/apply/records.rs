@@ -7,7 +7,7 @@ use std::sync::Arc;
 use annulus_causality::KeyState;
 use bytes::Bytes;
 
-use crate::replica::KeyAddress;
+use crate::replica::{KeyAddress, PlacedStep, Seen};
 use crate::storage::key_encoding;
 
 /// The touched records, by their stored keys.
@@ -26,6 +26,17 @@ pub(in crate::replica) struct Touched {
 }
 
 impl Touched {
+    /// Returns whether another update has changed the record since a quorum was asked for it.
+    fn is_newer(&self, seen: &Seen) -> bool {
+        self.before
+            .as_ref()
+            .is_some_and(|before| seen.is_newer(&self.address, before))
+    }
+
+    fn as_before(&self) -> Option<(KeyAddress, Arc<KeyState>)> {
+        Some((self.address.clone(), self.before.clone()?))
+    }
+
     pub(super) fn state(&self) -> Option<&KeyState> {
         self.after.as_ref().or(self.before.as_deref())
     }
@@ -76,15 +87,29 @@ impl Records {
     }
 
     /// Returns the unchanged records that steps rely on, and those of the keys of which members were changed.
-    pub(super) fn relied_on(&self) -> Vec<(KeyAddress, Arc<KeyState>)> {
+    pub(super) fn relied_on(&self, seen: &Seen) -> Vec<(KeyAddress, Arc<KeyState>)> {
         let has_changed_members = |key: &KeyAddress| {
             key.member().is_none() && self.members_of(key).any(|it| it.after.is_some())
         };
         let unchanged = self.0.values().filter(|it| it.after.is_none());
         unchanged
-            .filter(|it| it.is_relied_on || has_changed_members(&it.address))
-            .filter_map(|it| Some((it.address.clone(), it.before.clone()?)))
+            .filter(|it| it.is_relied_on || it.is_newer(seen) || has_changed_members(&it.address))
+            .filter_map(Touched::as_before)
             .collect()
+    }
+
+    /// Returns the records that a step's refusal may rest on, though reads don't show them yet. A client that is only
+    /// told that a version is outdated learns nothing about them, and tries again.
+    pub(super) fn refused_by(
+        &self,
+        step: &PlacedStep,
+        seen: &Seen,
+    ) -> Vec<(KeyAddress, Arc<KeyState>)> {
+        if step.compares_versions() {
+            return Vec::new();
+        }
+        let newer = self.0.values().filter(|it| it.is_newer(seen));
+        newer.filter_map(Touched::as_before).collect()
     }
 
     pub(super) fn into_changed(self) -> Vec<Touched> {
