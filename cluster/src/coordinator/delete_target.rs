@@ -31,6 +31,9 @@ pub(super) enum DeleteTarget {
 impl Coordinator {
     /// Finds out whether the delete has anything to remove. If it has a context, it is believed: unless this node's
     /// own copy shows that nothing covered by it is left, the delete is made without a read.
+    ///
+    /// Not so where the last writer wins: its tombstone also replaces what the context does not cover. Then as many owners
+    /// are read as the delete needs anyway, and no more than a read quorum.
     pub(super) async fn find_deletable(
         &self,
         placement: &Arc<Placement>,
@@ -39,24 +42,30 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<DeleteTarget, RoundError> {
         let context = &write.context;
+        let is_lww = address.keyspace().conflict == ConflictPolicy::Lww;
+        let mut needed = write.read_quorum;
         if !context.is_empty() {
             let mut local = self.0.replica.read(address).await;
             let is_behind = !matches!(&local, Ok(Some(local)) if local.clock().descends(context));
-            if is_behind && local.is_ok() && address.keyspace().conflict == ConflictPolicy::Lww {
+            if is_behind && local.is_ok() && is_lww {
                 // The tombstone would replace all that this copy catches up with, whether the client saw it or not.
                 Box::pin(self.catch_up(placement, address, write, deadline)).await?;
                 local = self.0.replica.read(address).await;
             }
             let local = local.map_err(|error| OwnerFailure::of_own(error, placement))?;
             if sees_victim(local.as_ref(), write, self.0.clock.wall_ms()) {
-                return Ok(DeleteTarget::Something {
-                    context: context.clone(),
-                });
+                let has_siblings = local.is_some_and(|local| !local.siblings().is_empty());
+                let may_lack_newer = is_lww && !is_behind && has_siblings;
+                if !may_lack_newer || write.sloppy {
+                    let context = context.clone();
+                    return Ok(DeleteTarget::Something { context });
+                }
+                needed = needed.min(write.write_quorum);
             }
         }
         let read = Read {
             address: address.clone(),
-            needed: write.read_quorum,
+            needed,
             min_context: None,
             deadline,
         };
