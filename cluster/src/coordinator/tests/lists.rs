@@ -5,15 +5,16 @@ use std::time::Duration;
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::types::{
-    Change, Content, End, Expiry, Kind, MemberChange, Only, ReadValue, Refusal, Scalar, Step,
-    Update, Updated,
+    Change, Content, End, Expiry, Kind, Member, MemberChange, Only, ReadValue, Refusal, Scalar,
+    Step, Update, Updated,
 };
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use super::adds::change_key;
-use super::cluster::{Cluster, TestNode};
+use super::cluster::{Ask, Cluster, Fault, TestNode};
 use super::half_updates::update;
+use super::slow_logs::before_the_logs;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -32,6 +33,22 @@ async fn pop(node: &TestNode, end: End, most: usize) -> Vec<Bytes> {
     let taken = answers.iter().flat_map(|answer| &answer.members);
     let values = taken.filter_map(|taken| taken.value.as_ref());
     values.map(Scalar::to_bytes).collect()
+}
+
+async fn first_elements(node: &TestNode, limit: usize) -> Vec<Member> {
+    let page = node.coordinator.read_value(ReadValue {
+        keyspace: KeyspaceName::types(),
+        key: Key::new("l".to_owned()).unwrap(),
+        after: None,
+        limit,
+        backwards: false,
+        read: None,
+        deadline: SystemClock.now() + SOON,
+    });
+    let Content::Members { members, .. } = page.await.unwrap().unwrap().content else {
+        panic!("no list");
+    };
+    members
 }
 
 #[tokio::test]
@@ -98,6 +115,50 @@ async fn what_is_pushed_to_an_end_is_popped_there_first() {
     }
     assert_eq!(pop(node, End::Left, 2).await, ["1", "2"]);
     assert_eq!(pop(node, End::Right, 2).await, ["98", "97"]);
+}
+
+/// Gives all owners the list 0 to 9. Returns the owner that changes it, and the positions of the others.
+async fn ten_elements(cluster: &Cluster) -> (&TestNode, Vec<usize>) {
+    let (mut owners, _) = cluster.owners(&Ask::key("l").typed());
+    let (node, end) = (&cluster.nodes[owners.remove(0)], End::Right);
+    let values = (0..10).map(|value| value.to_string().into()).collect();
+    let steps = [("l", Change::Push { end, values })];
+    update(node, Consistency::All, steps).await.unwrap();
+    (node, owners)
+}
+
+#[tokio::test]
+async fn a_push_that_only_the_other_owners_have_written_is_popped_first() {
+    let cluster = Cluster::start(3).await;
+    let ((node, _), end) = (ten_elements(&cluster).await, End::Left);
+    let steps = [("l", Change::Pop { end, most: 1 })];
+    update(node, Consistency::All, steps).await.unwrap();
+    node.engine.hold();
+    push(node, end, [77]).await;
+    assert_eq!(before_the_logs(&cluster, pop(node, end, 1)).await, ["77"]);
+}
+
+#[tokio::test]
+async fn a_pop_during_an_insertion_does_not_hide_it_from_the_next_pop() {
+    let cluster = Cluster::start(3).await;
+    let (node, others) = ten_elements(&cluster).await;
+    let insert = Change::Insert {
+        beside: first_elements(node, 2).await[1].id.clone(),
+        before: true,
+        values: vec!["new".into()],
+    };
+    node.engine.hold();
+    for other in others {
+        cluster.fail(other, Fault::HoldsMerges);
+    }
+    let during = async {
+        cluster.until_stuck(2).await;
+        before_the_logs(&cluster, pop(node, End::Left, 1)).await
+    };
+    let (inserted, popped) = join(change_key(node, "l", insert, SOON), during).await;
+    assert!(matches!(inserted, Ok(Updated::Done(_))), "{inserted:?}");
+    assert_eq!(popped, ["0"]);
+    assert_eq!(pop(node, End::Left, 1).await, ["new"]);
 }
 
 #[tokio::test]
@@ -183,19 +244,8 @@ async fn a_pop_passes_what_its_update_has_removed_in_a_few_reads() {
     update(node, Consistency::All, [("l", pushed)])
         .await
         .unwrap();
-    let page = node.coordinator.read_value(ReadValue {
-        keyspace: KeyspaceName::types(),
-        key: Key::new("l".to_owned()).unwrap(),
-        after: None,
-        limit: REMOVED,
-        backwards: false,
-        read: None,
-        deadline: SystemClock.now() + SOON,
-    });
-    let Content::Members { members, .. } = page.await.unwrap().unwrap().content else {
-        panic!("no list");
-    };
-    let changes = members
+    let changes = first_elements(node, REMOVED)
+        .await
         .into_iter()
         .map(|it| MemberChange::remove(it.id, Only::Always))
         .collect();

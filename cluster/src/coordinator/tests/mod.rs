@@ -60,6 +60,8 @@ mod sloppy;
 #[cfg(test)]
 mod slow_disks;
 #[cfg(test)]
+mod slow_logs;
+#[cfg(test)]
 mod strong;
 #[cfg(test)]
 mod together;
