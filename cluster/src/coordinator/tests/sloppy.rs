@@ -105,6 +105,7 @@ async fn a_delete_can_be_sloppy_too() {
         .await
         .unwrap();
     assert!(deleted.existed && deleted.sloppy);
+    node.replica.settled().await.unwrap(); // the stand-ins may have been faster
     assert!(node.values(&ask.r("one")).await.is_empty());
 }
 
