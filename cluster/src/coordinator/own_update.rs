@@ -10,7 +10,7 @@ use std::sync::Arc;
 use annulus_causality::{Cut, KeyState};
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::{
-    Applied, Apply, Crowd, KeyAddress, Minted, PlacedStep, Seen, Unsure,
+    Applied, Apply, Crowd, KeyAddress, MembersWanted, Minted, PlacedStep, Seen, Unsure,
 };
 use annulus_replica::types::{
     Answer, Change, End, Kind, Only, Refusal, Updated, Whole, between, id_of, member_at,
@@ -235,6 +235,9 @@ impl Coordinator {
                 let cut = self.own_cut(placement, placed, address).await?;
                 let read = as_read(address, placed);
                 let crowd = self.crowd(placement, &read, &cut, enough).await?;
+                if crowd.is_empty() {
+                    Box::pin(self.see_own_members(placement, placed, address, &cut)).await?;
+                }
                 Ok(Sight::Members(address.clone(), crowd))
             }
             Unsure::AnyMember(address) => {
@@ -302,6 +305,43 @@ impl Coordinator {
                 .await?;
         }
         Ok(Shown { bytes, digest })
+    }
+
+    /// Brings the members that this node's copy has of a key up to what a read quorum knows.
+    async fn see_own_members(
+        &self,
+        placement: &Arc<Placement>,
+        placed: &Placed,
+        key: &KeyAddress,
+        cut: &Cut,
+    ) -> Result<(), RoundError> {
+        let (replica, failed) = (&self.0.replica, |error| {
+            OwnerFailure::of_own(error, placement)
+        });
+        let own = replica.crowd(key, cut, false).await.map_err(failed)?;
+        for kind in Kind::OF_MEMBERS {
+            let (mut left, mut after) = (own.count(kind), None);
+            while left > 0 {
+                let wanted = MembersWanted {
+                    kind,
+                    after,
+                    backwards: false,
+                    most: AT_ONCE,
+                    cut: cut.clone(),
+                    states: false,
+                };
+                let page = replica.members(key, wanted).await.map_err(failed)?;
+                left = left.saturating_sub(page.members.len() as u64);
+                let seen = page.members.into_iter().map(|known| async {
+                    let member = key.clone().with_member(Some(known.member));
+                    self.see_record(placement, placed, &member).await
+                });
+                try_join_all(seen).await?;
+                let Some(through) = page.through else { break };
+                after = Some(id_of(&through));
+            }
+        }
+        Ok(())
     }
 
     /// Finds ids for elements that are inserted beside another one: they lie between that element and its neighbour.

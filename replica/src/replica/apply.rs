@@ -7,7 +7,7 @@
 //! | changing when a key expires | what a read quorum knows of the record, because its value is written again |
 //! | deleting, removing, refusing, anything with a condition | what a read quorum knows of the record |
 //! | adding to an absent value | the same: the value may just not have arrived here yet |
-//! | deleting or replacing a key with members | what a read quorum knows of the members |
+//! | deleting or replacing a key with members | what a read quorum knows of the members, and what this replica has now |
 //! | adding to a key with members that expires, or changing when it does | whether a read quorum knows any members |
 //!
 //! Members lie in records of their own. The key's record says of which kind they are, when they expire, and which of

@@ -48,19 +48,9 @@ impl Apply {
         steps.map(|step| &step.address)
     }
 
-    /// Returns the keys whose members are counted again in its turn: those that must not have changed, and those that
-    /// had none when they were read.
+    /// Returns the keys whose members are counted again in its turn: those that a quorum was asked to count.
     pub(super) fn compared(&self) -> impl Iterator<Item = &KeyAddress> {
-        let compares = |step: &&PlacedStep| match step.change {
-            Change::Look {
-                members: Some(_), ..
-            } => true,
-            Change::Delete
-            | Change::Set {
-                only: Only::Always, ..
-            } => false,
-            _ => self.seen.crowd(&step.address).is_some_and(Crowd::is_empty),
-        };
+        let compares = |step: &&PlacedStep| self.seen.crowd(&step.address).is_some();
         let steps = self.steps.iter().filter(compares);
         steps.map(|step| &step.address)
     }
@@ -180,7 +170,8 @@ impl Seen {
         shown.is_some_and(|shown| *shown != Some(state.digest()))
     }
 
-    /// Notes which members of a key a read quorum knows.
+    /// Notes which members of a key a read quorum knows. If none, this replica must have learnt of their removal:
+    /// those that it has count as newer.
     pub fn members(&mut self, address: &KeyAddress, crowd: Crowd) {
         self.crowds.insert(address.stored().clone(), crowd);
     }

@@ -99,6 +99,14 @@ async fn it_counts_no_members_of_a_deleted_key() {
 }
 
 #[tokio::test]
+async fn it_counts_no_members_that_only_it_has_not_removed() {
+    let cluster = Cluster::start(3).await;
+    let back = missed(&cluster, ten("f"), [field("f", MemberWrite::Remove)]).await;
+    back.disks.assume_slow(true, []); // so its reads neither ask nor repair its own copy
+    assert!(!update(back, "quorum", step(Change::Add(1))).await.existed);
+}
+
+#[tokio::test]
 async fn after_an_absence_it_continues_no_field_of_a_deleted_key() {
     let cluster = Cluster::start(3).await;
     let back = missed(&cluster, ten("f"), [step(Change::Delete)]).await;

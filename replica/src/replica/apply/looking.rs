@@ -1,5 +1,7 @@
 //! Reads the records that an update touches, and decides whether more must be read from other owners first.
 
+use std::iter;
+
 use annulus_causality::{Cut, KeyState, Sight};
 
 use super::{Stop, Turn};
@@ -87,26 +89,23 @@ impl Turn<'_> {
         };
         let read = self.crowd(address)?;
         let mut all = cut.clone();
-        all.join(&read.cut);
-        let crowd = self.added_since(address, &read, &all).unwrap_or(&read);
-        all.join(&crowd.cut);
         let own = found.whole.as_ref().map(Whole::kind);
         let own = own.filter(|kind| kind.has_members());
         let sight = Sight {
             cut,
             now_ms: self.now_ms,
         };
-        // Earlier steps may have deleted them all, or one by one.
-        let mut left = crowd.digest;
-        for removed in self.records.members_of(address) {
-            let after = removed.after.as_ref();
-            let is_gone = after.is_some_and(|after| Field::of(after, sight).is_none());
-            let before = removed.before.as_deref().filter(|_| is_gone);
-            if let (Some(member), Some(before)) = (removed.address.member(), before) {
-                left ^= mark(member, before, cut).unwrap_or_default();
+        let (removed, mut shows) = (self.digest_of_removed(address, sight), None);
+        // The quorum knows what this replica has missed, and this replica what has come since the quorum was asked.
+        for crowd in iter::once(&read).chain(self.counted.get(address.stored())) {
+            let mut wider = cut.clone();
+            wider.join(&crowd.cut);
+            // They may have been deleted since: all at once, or one by one in earlier steps.
+            if wider != *cut && crowd.digest != removed {
+                shows = shows.or(crowd.kind(own));
             }
+            all.join(&wider);
         }
-        let mut shows = crowd.kind(own).filter(|_| all != *cut && left != 0);
         for member in self.records.members_of(address) {
             let Some(state) = member.state() else {
                 continue;
@@ -129,13 +128,14 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Returns the members that other updates have given a key on this replica since it was read as empty. `known`
-    /// covers what the read has met, also members that only this replica had not yet removed.
-    fn added_since(&self, address: &KeyAddress, read: &Crowd, known: &Cut) -> Option<&Crowd> {
-        let now = self.counted.get(address.stored())?;
-        let mut all = known.clone();
-        all.join(&now.cut);
-        (read.is_empty() && all != *known).then_some(now)
+    /// Returns the digest over the members of a key that earlier steps have removed.
+    fn digest_of_removed(&self, address: &KeyAddress, sight: Sight<'_>) -> u64 {
+        let marks = self.records.members_of(address).filter_map(|touched| {
+            let is_gone = Field::of(touched.after.as_ref()?, sight).is_none();
+            let before = touched.before.as_deref().filter(|_| is_gone)?;
+            mark(touched.address.member()?, before, sight.cut)
+        });
+        marks.fold(0, |all, mark| all ^ mark)
     }
 
     /// Returns whether a collection that expires may have lost its last member, so that the step begins it anew. Others

@@ -1,6 +1,7 @@
 //! Tests of typed values: several owners change them at the same time, and exchange their states later.
 
 mod churn;
+mod overtaken;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -538,22 +539,6 @@ async fn a_member_that_was_added_since_its_set_was_read_as_empty_is_not_written_
         let refused = try_after(&one, seen, vec![step(&address, change)]).await;
         assert_eq!(refused, Err(why));
     }
-}
-
-#[tokio::test]
-async fn a_member_that_a_quorum_knows_as_removed_does_not_keep_its_key_taken() {
-    let (one, _, address) = two(vec![members(Kind::Set, [put("old")])]).await;
-    let cut = crowd(&one, &address).await.cut;
-    let mut seen = Seen::default();
-    seen.members(
-        &address,
-        Crowd {
-            cut,
-            ..Crowd::default()
-        },
-    );
-    let answers = try_after(&one, seen, vec![step(&address, Change::Add(1))]).await;
-    assert!(!answers.unwrap()[0].existed);
 }
 
 /// Returns more keys of one partition than a vnode remembers.

@@ -110,11 +110,8 @@ async fn commands_on_lists_and_sorted_sets_notice_the_changes_of_another_client(
         let (inserted, _) = tokio::join!(one.ask("linsert l after p x"), other.ask("lpop l"));
         let left = if inserted == "-1" { "[q]" } else { "[x q]" };
         assert_eq!(one.ask("lrange l 0 -1").await, left);
-        // A delete removes the elements that it has read.
         tokio::join!(one.ask("rpushx l n"), other.ask("del l"));
-        let left = one.ask("lrange l 0 -1").await;
-        assert!(left == "[]" || left == "[n]", "{left}");
-        one.ask("del l").await;
+        assert_eq!(one.ask("lrange l 0 -1").await, "[]");
 
         one.ask("zadd z 1 m").await;
         let (removed, _) =

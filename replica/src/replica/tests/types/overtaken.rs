@@ -1,0 +1,49 @@
+//! Tests of updates that another one overtakes: it has its turn after their count of the members, and before their own.
+
+use super::*;
+
+/// Makes a set of `a` that expires, counts it, makes the changes of `between`, and then those that the count was for.
+/// Returns whether these were made, and how many members are left.
+async fn overtaken(between: Vec<Change>, changes: Vec<Change>) -> (bool, u64) {
+    let owner = Fixture::new().await;
+    let address = key(&owner, "s");
+    let steps = |changes: Vec<Change>| changes.into_iter().map(|it| step(&address, it)).collect();
+    let mut first = step(&address, add("a"));
+    first.expiry = Expiry::In(Duration::from_secs(100));
+    try_update(&owner, vec![first]).await.unwrap();
+    let mut seen = Seen::default();
+    seen.members(&address, crowd(&owner, &address).await);
+    try_update(&owner, steps(between)).await.unwrap();
+    let is_made = try_after(&owner, seen, steps(changes)).await.is_ok();
+    (is_made, crowd(&owner, &address).await.count(Kind::Set))
+}
+
+fn add(name: &str) -> Change {
+    members(Kind::Set, [put(name)])
+}
+
+#[tokio::test]
+async fn a_key_that_was_deleted_and_filled_again_is_not_absent() {
+    let (only, members) = (Only::Absent, None);
+    let lock = vec![Change::Look { only, members }, add("c")];
+    let left = overtaken(vec![Change::Delete, add("b")], lock).await;
+    assert_eq!(left, (false, 1));
+}
+
+#[tokio::test]
+async fn replacing_the_last_counted_member_keeps_one_that_came_since() {
+    let replace = vec![members(Kind::Set, [remove("a")]), add("c")];
+    assert_eq!(overtaken(vec![add("b")], replace).await, (true, 2));
+}
+
+#[tokio::test]
+async fn of_two_replacements_only_the_later_one_stays() {
+    let replace = |name| vec![Change::Delete, add(name)];
+    assert_eq!(overtaken(replace("b"), replace("c")).await, (true, 1));
+}
+
+#[tokio::test]
+async fn a_delete_removes_what_came_since_its_count() {
+    let left = overtaken(vec![add("b")], vec![Change::Delete]).await;
+    assert_eq!(left, (true, 0));
+}
