@@ -310,7 +310,7 @@ impl Coordinator {
         let (mut elements, mut bytes) = (Vec::new(), 0);
         // This node's copy may lack a deletion of the list. The others are asked while they send the first page.
         let seen = self.see_record(placement, placed, list);
-        let (seen, first) = join(seen, self.page(placement, &read, &wanted)).await;
+        let (seen, first) = join(seen, self.page_of_whole_pushes(placement, &read, &wanted)).await;
         seen?;
         let cut = self.own_cut(placement, placed, list).await?;
         let mut first = Some(first?).filter(|_| cut == wanted.cut);
@@ -318,7 +318,7 @@ impl Coordinator {
         loop {
             let page = match first.take() {
                 Some(page) => page,
-                None => self.page(placement, &read, &wanted).await?,
+                None => self.page_of_whole_pushes(placement, &read, &wanted).await?,
             };
             let (cut, now_ms) = (&wanted.cut, 0); // elements don't end by themselves
             let there = page

@@ -9,6 +9,7 @@
 
 mod compared;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +44,9 @@ const STILL: Duration = Duration::from_millis(20);
 /// Asks [`Coordinator::crowd`] for all members, whose digest is their version. It is never newer than what is read next:
 /// otherwise a transaction would take an old member for the current one.
 pub(super) const ALL_MEMBERS: usize = usize::MAX;
+
+/// An owner, and the page that it has sent.
+type OwnerPage = (NodeIndex, MembersPage);
 
 /// One page of a key's members.
 #[derive(Debug, Default)]
@@ -84,6 +88,61 @@ impl Coordinator {
         read: &Read,
         wanted: &Wanted,
     ) -> Result<Page, RoundError> {
+        let pages = self.ask_pages(placement, read, wanted).await?;
+        self.merge_pages(placement, read, wanted, pages).await
+    }
+
+    /// Returns a page of a list that has all elements of each push by this node, or none.
+    ///
+    /// Other owners get them one by one, and may be faster than this node's log, which gets them in one write.
+    pub(super) async fn page_of_whole_pushes(
+        &self,
+        placement: &Arc<Placement>,
+        read: &Read,
+        wanted: &Wanted,
+    ) -> Result<Page, RoundError> {
+        let mut pages = self.ask_pages(placement, read, wanted).await?;
+        if let Some(at) = pages
+            .iter()
+            .position(|(owner, _)| self.is_self(placement, *owner))
+            && self.lacks_elements(read, &pages[at].1, &pages).await
+        {
+            let settled = self.0.replica.settled_in(read.address.partition());
+            let settled = in_time(read.deadline, settled).await?;
+            settled.map_err(|error| OwnerFailure::of_own(error, placement))?;
+            pages[at] = self
+                .members_of(placement, pages[at].0, read, (wanted, true))
+                .await?;
+        }
+        self.merge_pages(placement, read, wanted, pages).await
+    }
+
+    /// Returns whether other pages have an element that is not in this node's page, and that it has not removed.
+    async fn lacks_elements(&self, read: &Read, own: &MembersPage, pages: &[OwnerPage]) -> bool {
+        let listed: BTreeSet<_> = own.members.iter().map(|it| &it.member).collect();
+        for (_, page) in pages {
+            for known in &page.members {
+                if !listed.contains(&known.member) {
+                    let element = read.address.clone().with_member(Some(known.member.clone()));
+                    let state = self.0.replica.read(&element).await;
+                    if !matches!(state, Ok(Some(state)) if state.value_bytes() == 0) {
+                        return true;
+                    }
+                }
+                if own.through.as_ref() == Some(&known.member) {
+                    break; // the merged page ends here
+                }
+            }
+        }
+        false
+    }
+
+    async fn ask_pages(
+        &self,
+        placement: &Placement,
+        read: &Read,
+        wanted: &Wanted,
+    ) -> Result<Vec<OwnerPage>, RoundError> {
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
         // Only the preferred owner sends whole states, if it answers; the others send digests.
@@ -92,8 +151,19 @@ impl Coordinator {
         let ask = |owner| self.members_of(placement, owner, read, (wanted, Some(owner) == first));
         let what = "listed the members";
         let pages = self.ask_several(placement, (partition, needed), what, ask);
-        let pages = pages.await?;
-        let is_asked = pages.iter().any(|(is_self, _)| *is_self);
+        pages.await
+    }
+
+    async fn merge_pages(
+        &self,
+        placement: &Arc<Placement>,
+        read: &Read,
+        wanted: &Wanted,
+        pages: Vec<OwnerPage>,
+    ) -> Result<Page, RoundError> {
+        let is_asked = pages
+            .iter()
+            .any(|(owner, _)| self.is_self(placement, *owner));
         let pages = pages.into_iter().map(|(_, page)| page).collect();
         let Compared { members, through } = compare(pages, wanted.backwards);
         let mut page = Page {
@@ -324,14 +394,14 @@ impl Coordinator {
         Ok(crowd)
     }
 
-    /// Asks one owner for a page of members. Also returns whether that owner is this node.
+    /// Asks one owner for a page of members.
     async fn members_of(
         &self,
         placement: &Placement,
         owner: NodeIndex,
         read: &Read,
         (wanted, states): (&Wanted, bool),
-    ) -> Result<(bool, MembersPage), OwnerFailure> {
+    ) -> Result<OwnerPage, OwnerFailure> {
         let (address, deadline) = (&read.address, read.deadline);
         let question = MembersWanted {
             kind: wanted.kind,
@@ -344,14 +414,14 @@ impl Coordinator {
         if self.is_self(placement, owner) {
             let page = in_time(deadline, self.0.replica.members(address, question)).await?;
             let page = self.still_own(placement, address.partition(), page)?;
-            return Ok((true, page));
+            return Ok((owner, page));
         }
-        let (owner, epoch) = (placement.node(owner), placement.epoch());
+        let (peer, epoch) = (placement.node(owner), placement.epoch());
         let question = (address, &question);
-        let page = self.0.peers.members(owner.id, epoch, question, deadline);
+        let page = self.0.peers.members(peer.id, epoch, question, deadline);
         let page = page.await;
-        let page = page.map_err(|failure| OwnerFailure::of_peer(failure, owner))?;
-        Ok((false, page))
+        let page = page.map_err(|failure| OwnerFailure::of_peer(failure, peer))?;
+        Ok((owner, page))
     }
 
     async fn crowd_of(

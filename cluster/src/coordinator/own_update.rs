@@ -471,18 +471,23 @@ pub(super) fn as_read(address: &KeyAddress, placed: &Placed) -> Read {
 /// Returns how many members of a key an update must know of: all if it compares any, and otherwise one more than it
 /// can remove.
 fn members_needed(steps: &[PlacedStep]) -> usize {
-    let needed = steps.iter().map(|step| match step.change {
-        Change::Look {
-            members: Some(_), ..
-        } => ALL_MEMBERS,
-        _ => step.change.members(),
-    });
+    if steps.iter().any(compares_members) {
+        return ALL_MEMBERS;
+    }
+    let needed = steps.iter().map(|step| step.change.members());
     needed.fold(1, usize::saturating_add)
+}
+
+/// Returns whether a step is refused if any member of its key has changed.
+fn compares_members(step: &PlacedStep) -> bool {
+    matches!(&step.change, Change::Look { members, .. } if members.is_some())
 }
 
 /// Returns the records and the ends of lists that the steps are certain to ask for. Reading them first saves one try.
 fn surely_unsure(steps: &[PlacedStep]) -> (Vec<Named<'_>>, Vec<Unsure>) {
     let (mut records, mut ends, mut popped) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let compared = steps.iter().filter(|step| compares_members(step));
+    let compared: BTreeSet<_> = compared.map(|step| step.address.stored_bytes()).collect();
     for (at, step) in steps.iter().enumerate() {
         let PlacedStep {
             address,
@@ -501,6 +506,8 @@ fn surely_unsure(steps: &[PlacedStep]) -> (Vec<Named<'_>>, Vec<Unsure>) {
                 }
                 records.extend(asks.map(|(_, member)| (at, member)));
             }
+            // Its client may have read the first element, so it must get that, even if another pop was given it.
+            Change::Pop { .. } if compared.contains(address.stored_bytes()) => {}
             Change::Pop { end, most } => {
                 // Each step removes the elements behind those that earlier steps remove.
                 let of_end = (address.stored_bytes(), *end == End::Right);

@@ -106,9 +106,14 @@ impl Replica {
         let committers = u16::try_from(self.shared.committers()).unwrap_or(u16::MAX);
         for number in 0..committers {
             let partition = PartitionId(number); // the first that this committer writes
-            let settle = |reply| Operation::Settle { reply };
-            self.in_turn_patiently(partition, settle).await?;
+            self.settled_in(partition).await?;
         }
         Ok(())
+    }
+
+    /// Waits like [`Self::settled`], but only for the committer of one partition.
+    pub async fn settled_in(&self, partition: PartitionId) -> Result<(), ReplicaError> {
+        let settle = |reply| Operation::Settle { reply };
+        self.in_turn_patiently(partition, settle).await
     }
 }

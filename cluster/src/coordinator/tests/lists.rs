@@ -5,8 +5,8 @@ use std::time::Duration;
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::types::{
-    Change, Content, End, Expiry, Kind, Member, MemberChange, Only, ReadValue, Refusal, Scalar,
-    Step, Update, Updated,
+    Change, Content, End, Expiry, Kind, Member, MemberChange, Only, Precision, ReadValue, Refusal,
+    Scalar, Step, Update, Updated,
 };
 use bytes::Bytes;
 use futures::future::{join, join_all};
@@ -14,7 +14,7 @@ use futures::future::{join, join_all};
 use super::adds::change_key;
 use super::cluster::{Ask, Cluster, Fault, TestNode};
 use super::half_updates::update;
-use super::slow_logs::before_the_logs;
+use super::slow_logs::{before_the_logs, count};
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -159,6 +159,49 @@ async fn a_pop_during_an_insertion_does_not_hide_it_from_the_next_pop() {
     assert!(matches!(inserted, Ok(Updated::Done(_))), "{inserted:?}");
     assert_eq!(popped, ["0"]);
     assert_eq!(pop(node, End::Left, 1).await, ["new"]);
+}
+
+#[tokio::test]
+async fn a_pop_that_meets_a_part_of_a_push_takes_its_first_element() {
+    let cluster = Cluster::start(3).await;
+    let ((node, others), end) = (ten_elements(&cluster).await, End::Right);
+    update(
+        node,
+        Consistency::All,
+        [("l", Change::Pop { end, most: 10 })],
+    )
+    .await
+    .unwrap();
+    node.engine.hold();
+    for other in &others {
+        cluster.fail(*other, Fault::HoldsAfterOneMerge);
+    }
+    let during = async {
+        cluster.until_stuck(4).await;
+        for other in &others {
+            cluster.nodes[*other].replica.settled().await.unwrap();
+        }
+        before_the_logs(&cluster, pop(node, end, 1)).await
+    };
+    let ((), popped) = join(push(node, End::Left, [1, 2, 3]), during).await;
+    assert_eq!(popped, ["1"]);
+}
+
+#[tokio::test]
+async fn an_update_that_finds_a_list_unchanged_pops_its_first_element() {
+    let cluster = Cluster::start(3).await;
+    let ((node, _), end) = (ten_elements(&cluster).await, End::Left);
+    let counted = count(node, "l", Precision::Exact).await.unwrap();
+    let pop_if = async |only| {
+        let members = Some(counted.members_version);
+        let steps = [
+            ("l", Change::Look { only, members }),
+            ("l", Change::Pop { end, most: 1 }),
+        ];
+        update(node, Consistency::All, steps).await.unwrap()
+    };
+    join(pop_if(Only::Absent), pop_if(Only::Present)).await;
+    assert_eq!(pop(node, end, 1).await, ["1"]);
 }
 
 #[tokio::test]

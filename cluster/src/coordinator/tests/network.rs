@@ -34,6 +34,8 @@ pub enum Fault {
     Holds,
     /// It answers reads, and merges wait as with [`Self::Holds`].
     HoldsMerges,
+    /// One more merge reaches it. Then it is like [`Self::HoldsMerges`].
+    HoldsAfterOneMerge,
     /// Each request takes [`SLOW`] longer.
     Slow,
     /// It answers reads, and merges never reach it.
@@ -97,6 +99,11 @@ impl Network {
             }
             Some(fault @ (Fault::Holds | Fault::HoldsMerges)) => {
                 self.hold(to, fault, deadline).await?
+            }
+            Some(Fault::HoldsAfterOneMerge) => {
+                if matches!(call.body, request::Body::Merge(_)) {
+                    self.faults.lock().insert(to, Fault::HoldsMerges);
+                }
             }
             Some(Fault::Slow) => sleep(SLOW).await,
             Some(Fault::LosesReplies | Fault::RefusesMerges) | None => {}

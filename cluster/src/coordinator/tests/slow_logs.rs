@@ -39,8 +39,8 @@ async fn change(node: &TestNode, write: Consistency, change: Change) {
     update(node, write, [("k", change)]).await.unwrap();
 }
 
-async fn count(node: &TestNode, precision: Precision) -> Option<Counted> {
-    let ask = Ask::key("k").typed();
+pub(super) async fn count(node: &TestNode, key: &str, precision: Precision) -> Option<Counted> {
+    let ask = Ask::key(key).typed();
     let counted = node.coordinator.count(CountMembers {
         keyspace: ask.keyspace,
         key: ask.key,
@@ -53,7 +53,7 @@ async fn count(node: &TestNode, precision: Precision) -> Option<Counted> {
 
 /// Returns the version of the map, and then reads its field, as a transaction does.
 async fn watch_and_read(node: &TestNode) -> (u64, Scalar) {
-    let version = count(node, Precision::Exact)
+    let version = count(node, "k", Precision::Exact)
         .await
         .unwrap()
         .members_version
@@ -100,7 +100,7 @@ async fn who_is_told_that_a_key_is_taken_finds_it() {
         reader.disks.assume_slow(false, [first.id]); // so it reads from the other two
         let client = async || {
             change(first, Consistency::Quorum, take.clone()).await;
-            count(reader, Precision::Presence).await.is_some()
+            count(reader, "k", Precision::Presence).await.is_some()
         };
         let found = before_the_logs(&cluster, join(client(), client())).await;
         assert_eq!(found, (true, true), "{take:?}");

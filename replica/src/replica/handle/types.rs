@@ -195,8 +195,7 @@ impl Replica {
             };
             if let Some(crowd) = crowd {
                 if readable && is_ahead {
-                    let settle = |reply| Operation::Settle { reply };
-                    self.in_turn(address.partition(), settle).await?;
+                    self.settled_in(address.partition()).await?;
                 }
                 vnode.still_readable(since)?;
                 return Ok(crowd);
