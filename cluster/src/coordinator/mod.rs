@@ -81,7 +81,7 @@ pub mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use annulus_proto::model::{Consistency, ErrorCode, Outcome, RequestError};
+use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
@@ -246,20 +246,6 @@ enum RoundError {
     Stale(RingEpoch),
     /// The request failed, and is not to start over.
     Failed(RequestError),
-}
-
-impl RoundError {
-    /// Converts the error of a merge that a request needed. Even if that may have happened, the client's own change
-    /// was not made.
-    fn rejected(self) -> Self {
-        match self {
-            Self::Failed(error) => Self::Failed(RequestError {
-                outcome: Outcome::Rejected,
-                ..error
-            }),
-            stale @ Self::Stale(_) => stale,
-        }
-    }
 }
 
 impl From<OwnerFailure> for RoundError {

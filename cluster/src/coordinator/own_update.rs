@@ -113,8 +113,8 @@ impl Coordinator {
                     why,
                     relied_on,
                 } => {
-                    let replicated = self.replicate_unchanged(placement, placed, relied_on);
-                    replicated.await.map_err(RoundError::rejected)?;
+                    // The refusal stands if this fails: after an error, an owner without the record might make the update.
+                    let _ = self.replicate_unchanged(placement, placed, relied_on).await;
                     return Ok(Updated::Refused { step, why });
                 }
                 Applied::Done {

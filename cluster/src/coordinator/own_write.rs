@@ -164,7 +164,14 @@ impl Coordinator {
         let merged = self.0.replica.merge(merge).await;
         merged
             .map(|_| ())
-            .map_err(|error| RoundError::from(OwnerFailure::of_own(error, placement)).rejected())
+            .map_err(|error| match OwnerFailure::of_own(error, placement) {
+                // Even if the merge may have happened, the client's own write was not made.
+                OwnerFailure::Failed(error) => RoundError::Failed(RequestError {
+                    outcome: Outcome::Rejected,
+                    ..error
+                }),
+                stale @ OwnerFailure::Stale(_) => stale.into(),
+            })
     }
 
     /// Refuses a write that can't reach its quorum, while that still means that nothing was written. If the quorum

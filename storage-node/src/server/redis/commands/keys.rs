@@ -181,6 +181,10 @@ async fn read(
     } else {
         if holds {
             conditions.extend(store.unchanged(key).await?);
+            // The condition does not cover an expiry that was read before it.
+            if let Some(found) = store.head(key).await? {
+                expires_at_ms = found.expires_at_ms;
+            }
         }
         conditions.extend(store.only_if(to, only).filter(|_| only == Only::Absent));
         let members = store.all(key, kind).await?;

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::held::as_counted;
 use super::key_draft::{KeyDraft, Known};
 use super::{
-    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Precision,
-    Scalar, Start, Step, Store, Updated, at_once, refused, watched_and_read,
+    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, MemberWrite, Only,
+    Precision, Scalar, Start, Step, Store, Updated, at_once, refused, watched_and_read,
 };
 use crate::server::redis::failure::Failure;
 
@@ -334,7 +334,13 @@ impl Draft {
         let is_one_read = match &steps[..] {
             [] => true,
             [step] if watched.is_empty() => {
-                matches!(step.change, Change::Look { members: None, .. })
+                matches!(
+                    step.change,
+                    Change::Look {
+                        only: Only::Unchanged(_),
+                        members: None
+                    }
+                )
             }
             _ => false,
         };
