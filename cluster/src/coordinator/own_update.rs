@@ -486,8 +486,8 @@ fn compares_members(step: &PlacedStep) -> bool {
 /// Returns the records and the ends of lists that the steps are certain to ask for. Reading them first saves one try.
 fn surely_unsure(steps: &[PlacedStep]) -> (Vec<Named<'_>>, Vec<Unsure>) {
     let (mut records, mut ends, mut popped) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let compared = steps.iter().filter(|step| compares_members(step));
-    let compared: BTreeSet<_> = compared.map(|step| step.address.stored_bytes()).collect();
+    let looks = |step: &PlacedStep| matches!(step.change, Change::Look { .. });
+    let has_conditions = steps.iter().any(looks);
     for (at, step) in steps.iter().enumerate() {
         let PlacedStep {
             address,
@@ -506,8 +506,9 @@ fn surely_unsure(steps: &[PlacedStep]) -> (Vec<Named<'_>>, Vec<Unsure>) {
                 }
                 records.extend(asks.map(|(_, member)| (at, member)));
             }
-            // Its client may have read the first element, so it must get that, even if another pop was given it.
-            Change::Pop { .. } if compared.contains(address.stored_bytes()) => {}
+            // Its client may have read the first element, so it must get that, even if another pop was given it. And
+            // other pops must not pass an element for an update that is then refused.
+            Change::Pop { .. } if has_conditions => {}
             Change::Pop { end, most } => {
                 // Each step removes the elements behind those that earlier steps remove.
                 let of_end = (address.stored_bytes(), *end == End::Right);

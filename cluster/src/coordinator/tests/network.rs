@@ -98,7 +98,7 @@ impl Network {
                 }
             }
             Some(fault @ (Fault::Holds | Fault::HoldsMerges)) => {
-                self.hold(to, fault, deadline).await?
+                self.hold(to, fault, deadline).await?;
             }
             Some(Fault::HoldsAfterOneMerge) => {
                 if matches!(call.body, request::Body::Merge(_)) {

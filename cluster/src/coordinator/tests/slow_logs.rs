@@ -102,8 +102,8 @@ async fn who_is_told_that_a_key_is_taken_finds_it() {
             change(first, Consistency::Quorum, take.clone()).await;
             count(reader, "k", Precision::Presence).await.is_some()
         };
-        let found = before_the_logs(&cluster, join(client(), client())).await;
-        assert_eq!(found, (true, true), "{take:?}");
+        let found = before_the_logs(&cluster, join_all([client(), client()])).await;
+        assert_eq!(found, [true, true], "{take:?}");
     }
 }
 

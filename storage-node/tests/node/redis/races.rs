@@ -113,6 +113,11 @@ async fn commands_on_lists_and_sorted_sets_notice_the_changes_of_another_client(
         tokio::join!(one.ask("rpushx l n"), other.ask("del l"));
         assert_eq!(one.ask("lrange l 0 -1").await, "[]");
 
+        one.ask("rpush l p q").await;
+        let (set, _) = tokio::join!(one.ask("lset l 0 x"), other.ask("lpop l"));
+        assert_eq!(set, "OK");
+        one.ask("del l").await;
+
         one.ask("zadd z 1 m").await;
         let (removed, _) =
             tokio::join!(one.ask("zremrangebyscore z 0 10"), other.ask("zadd z 2 m"));

@@ -206,21 +206,24 @@ pub(crate) async fn lset(call: &Call) -> Answered {
         call.words.integer(2)?,
         call.words.bytes(3),
     );
-    let found = elements(&call.store, &key, at, at).await?;
-    let Some(found) = found.into_iter().next() else {
-        let is_there = call.store.head(&key).await?.is_some();
-        return Err(Failure::known(if is_there {
-            "ERR index out of range"
-        } else {
-            "ERR no such key"
-        }));
-    };
-    let change = MemberChange::put(found.id, value, Only::Present);
-    let answers = call.store.change_members(&key, Kind::List, vec![change]);
-    if answers.await?.iter().all(|answer| answer.done) {
-        return Ok(Reply::OK);
+    let until = call.store.patience();
+    loop {
+        let found = elements(&call.store, &key, at, at).await?;
+        let Some(found) = found.into_iter().next() else {
+            let is_there = call.store.head(&key).await?.is_some();
+            return Err(Failure::known(if is_there {
+                "ERR index out of range"
+            } else {
+                "ERR no such key"
+            }));
+        };
+        let change = MemberChange::put(found.id, value.clone(), Only::Present);
+        let answers = call.store.change_members(&key, Kind::List, vec![change]);
+        if answers.await?.iter().all(|answer| answer.done) {
+            return Ok(Reply::OK);
+        }
+        call.store.begin_again(until)?; // another client has taken the element
     }
-    Err(Failure::known("TRYAGAIN the element was taken meanwhile"))
 }
 
 /// Removes elements that were read, unless others have changed or removed them. Returns the number removed.
