@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::members::Wanted;
-use super::own_update::{as_read, once_each};
 use super::update::Placed;
+use super::update_reads::{as_read, once_each};
 use super::{Coordinator, RoundError};
 
 /// Number of ends that are remembered at most.

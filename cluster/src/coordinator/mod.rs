@@ -8,7 +8,7 @@
 //! | [`key_copies`] | shows which state each owner holds of a key |
 //! | [`write`](mod@write), [`forwarding`] | writes and deletes; finding an owner that does them |
 //! | [`listing`] | the driver of listings, and its decisions |
-//! | [`update`], [`own_update`] | updates of typed values: finding an owner; the update at that owner |
+//! | [`update`], [`own_update`], [`update_reads`] | updates of typed values: finding an owner; the update at that owner; what it reads first |
 //! | [`ends`] | elements at the ends of lists, which are given to one pop each |
 //! | [`values`], [`members`] | reads of typed values, and of their members page by page |
 //! | [`own_write`], [`replicate`] | a write at the owner that mints its dot; its replication to the other owners |
@@ -71,6 +71,7 @@ mod strong;
 mod together;
 mod unchanged;
 mod update;
+mod update_reads;
 mod values;
 mod waiting_values;
 mod write;

@@ -17,8 +17,8 @@ use annulus_replica::replica::KeyAddress;
 use annulus_ring::Placement;
 use futures::stream::{self, StreamExt as _};
 
-use super::own_update::AT_ONCE;
 use super::update::Placed;
+use super::update_reads::AT_ONCE;
 use super::{Coordinator, RoundError};
 use crate::peer::Quorum;
 
