@@ -183,13 +183,10 @@ impl Ends {
     /// this node's own log may get them later still.
     pub(super) fn note_added(&self, steps: &[PlacedStep]) {
         for step in steps {
-            let ends: &[End] = match &step.change {
-                Change::Push { end, .. } | Change::PushPopped { end } => std::slice::from_ref(end),
-                Change::Insert { .. } => &[End::Left, End::Right],
-                _ => &[],
-            };
-            for end in ends {
-                let key = (step.address.stored_bytes().clone(), *end == End::Right);
+            let inserts = matches!(step.change, Change::Insert { .. });
+            let is_changed = |end: &End| inserts || step.change.pushed_end() == Some(*end);
+            for end in [End::Left, End::Right].into_iter().filter(is_changed) {
+                let key = (step.address.stored_bytes().clone(), end == End::Right);
                 if let Some(list_end) = self.0.lock().get(&key) {
                     list_end.additions.fetch_add(1, Ordering::Relaxed);
                 }
@@ -204,17 +201,12 @@ pub(super) fn may_leave_given(placed: &Placed, answers: &[Answer]) -> bool {
     let mut pushed = BTreeSet::new();
     for (step, answer) in placed.steps.iter().zip(answers) {
         let at = |end| (step.address.stored_bytes(), end == End::Right);
-        match step.change {
-            Change::Push { end, .. } | Change::PushPopped { end } => {
-                pushed.insert(at(end));
+        pushed.extend(step.change.pushed_end().map(at));
+        if let Change::Pop { end, .. } = step.change {
+            let is_short = placed.short_pops && answer.bytes() >= Answer::SHORT_POP_BYTES;
+            if is_short || pushed.contains(&at(end)) {
+                return true;
             }
-            Change::Pop { end, .. } => {
-                let is_short = placed.short_pops && answer.bytes() >= Answer::SHORT_POP_BYTES;
-                if is_short || pushed.contains(&at(end)) {
-                    return true;
-                }
-            }
-            _ => {}
         }
     }
     false

@@ -191,6 +191,9 @@ fn place_step(
             let changes = changes.iter();
             changes.map(|change| named(*kind, &change.name)).collect()
         }
+        Change::PutRemoved { kind, names } if *kind != Kind::List => {
+            names.iter().map(|name| named(*kind, name)).collect()
+        }
         Change::Insert { beside, .. } => vec![named(Kind::List, beside)],
         _ => Vec::new(),
     };

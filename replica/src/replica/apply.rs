@@ -94,7 +94,7 @@ pub(super) fn apply(
     };
     let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
     for (at, step) in steps.iter().enumerate() {
-        let answer = turn.step(step).and_then(|answer| {
+        let answer = turn.step(step, answers.last()).and_then(|answer| {
             bytes += answer.bytes();
             let fits = (bytes <= Answer::MAX_BYTES).then_some(answer);
             fits.ok_or(Stop::Refused(Refusal::TooLarge))
@@ -179,7 +179,7 @@ struct Writing<'a> {
 }
 
 impl Turn<'_> {
-    fn step(&mut self, step: &PlacedStep) -> Result<Answer, Stop> {
+    fn step(&mut self, step: &PlacedStep, previous: Option<&Answer>) -> Result<Answer, Stop> {
         match &step.change {
             Change::Set { value, only } => self.set(step, value, *only),
             Change::Add(by) => self.add(step, *by),
@@ -191,6 +191,7 @@ impl Turn<'_> {
             Change::Insert { values, .. } => self.insert(step, values),
             Change::Look { only, members } => self.look_on(step, *only, *members),
             Change::PushPopped { end } => self.push_popped(step, *end),
+            Change::PutRemoved { kind, names } => self.put_removed(step, *kind, names, previous),
         }
     }
 

@@ -41,9 +41,7 @@ impl Apply {
 
     /// Returns the lists to which it adds elements.
     pub(super) fn lists(&self) -> impl Iterator<Item = &KeyAddress> {
-        let pushes = |step: &&PlacedStep| {
-            matches!(step.change, Change::Push { .. } | Change::PushPopped { .. })
-        };
+        let pushes = |step: &&PlacedStep| step.change.pushed_end().is_some();
         let steps = self.steps.iter().filter(pushes);
         steps.map(|step| &step.address)
     }
@@ -89,6 +87,7 @@ impl PlacedStep {
             Change::Members { .. }
                 | Change::Push { .. }
                 | Change::PushPopped { .. }
+                | Change::PutRemoved { .. }
                 | Change::Insert { .. }
         );
         has_members && self.change.grows()

@@ -2,6 +2,7 @@
 
 use annulus_proto::model::FieldRefused;
 use annulus_ring::{has_slots, slot_of};
+use bytes::Bytes;
 
 use super::naming::member_at;
 use super::update::{Change, MemberChange, MemberWrite, Step, Update};
@@ -57,6 +58,13 @@ fn check_keys(update: &Update) -> Result<(), FieldRefused> {
             let reason = "must come right behind a step that takes one element off a list";
             return Err(FieldRefused::invalid("push_popped", reason));
         }
+        if let Change::PutRemoved { kind, names } = &step.change
+            && !before.is_some_and(|before| removes(&before.change, *kind, names))
+        {
+            let reason =
+                "must come right behind a step that removes these members, and does nothing else";
+            return Err(FieldRefused::invalid("put_removed", reason));
+        }
     }
     let has_slots = has_slots(update.keyspace.as_str());
     let slot = slot_of(first.key.as_bytes());
@@ -67,6 +75,14 @@ fn check_keys(update: &Update) -> Result<(), FieldRefused> {
     }
     let reason = "changes of one request must be of keys in one slot: give them the same {tag}";
     Err(FieldRefused::invalid("key", reason))
+}
+
+/// Returns whether a change removes exactly these members of a collection of this kind.
+fn removes(change: &Change, of: Kind, names: &[Bytes]) -> bool {
+    let Change::Members { kind, changes } = change else {
+        return false;
+    };
+    *kind == of && !change.grows() && changes.iter().map(|it| &it.name).eq(names)
 }
 
 /// Returns an error if no key can take the change. `most`: the size of the largest value or member, in bytes.
@@ -105,6 +121,7 @@ pub fn check_change(change: &Change, most: usize) -> Result<(), FieldRefused> {
         Change::Add(_)
         | Change::Pop { .. }
         | Change::PushPopped { .. }
+        | Change::PutRemoved { .. }
         | Change::Expire
         | Change::Delete
         | Change::Look { .. } => Ok(()),
@@ -144,7 +161,6 @@ mod tests {
     use annulus_proto::model::{Key, KeyspaceName};
     use std::iter;
 
-    use bytes::Bytes;
     use tokio::time::Instant;
 
     use super::*;
@@ -238,6 +254,19 @@ mod tests {
         assert_eq!(refused([pop(1), push.clone()]), None);
         assert_eq!(refused([pop(2), push.clone()]), Some("push_popped"));
         assert_eq!(refused([push]), Some("push_popped"));
+        let (kind, changes) = (
+            Kind::Map,
+            vec![MemberChange::remove("f".into(), Only::Always)],
+        );
+        let remove = ("{l}a", Change::Members { kind, changes });
+        let put = |kind, name: &'static str| {
+            let names = vec![name.into()];
+            ("{l}b", Change::PutRemoved { kind, names })
+        };
+        assert_eq!(refused([remove.clone(), put(kind, "f")]), None);
+        for wrong in [put(kind, "g"), put(Kind::Set, "f")] {
+            assert_eq!(refused([remove.clone(), wrong]), Some("put_removed"));
+        }
     }
 
     #[test]

@@ -98,6 +98,14 @@ pub enum Change {
         /// The end of the list.
         end: End,
     },
+    /// Adds the members that the previous step removed, with the values that they had; elements go to the right end. If
+    /// it found none, the whole update is refused.
+    PutRemoved {
+        /// Kind of both keys.
+        kind: Kind,
+        /// The names in the previous step, in their order.
+        names: Vec<Bytes>,
+    },
 }
 
 /// An end of a list.
@@ -261,9 +269,9 @@ impl Change {
         match self {
             Self::Set { value, .. } => value.len(),
             Self::Members { changes, .. } => changes.iter().map(MemberChange::bytes).sum(),
-            Self::Push { values, .. } | Self::Insert { values, .. } => {
-                values.iter().map(Bytes::len).sum()
-            }
+            Self::Push { values, .. }
+            | Self::Insert { values, .. }
+            | Self::PutRemoved { names: values, .. } => values.iter().map(Bytes::len).sum(),
             Self::Add(_)
             | Self::Pop { .. }
             | Self::Expire
@@ -278,10 +286,21 @@ impl Change {
     pub fn members(&self) -> usize {
         match self {
             Self::Members { changes, .. } => changes.len(),
-            Self::Push { values, .. } | Self::Insert { values, .. } => values.len(),
+            Self::Push { values, .. }
+            | Self::Insert { values, .. }
+            | Self::PutRemoved { names: values, .. } => values.len(),
             Self::Pop { most, .. } => *most,
             Self::PushPopped { .. } => 1,
             Self::Set { .. } | Self::Add(_) | Self::Expire | Self::Delete | Self::Look { .. } => 0,
+        }
+    }
+
+    /// Returns the end of a list to which the change adds elements, if it does.
+    pub fn pushed_end(&self) -> Option<End> {
+        match self {
+            Self::Push { end, .. } | Self::PushPopped { end } => Some(*end),
+            Self::PutRemoved { kind, .. } if *kind == Kind::List => Some(End::Right),
+            _ => None,
         }
     }
 
@@ -296,6 +315,7 @@ impl Change {
             | Self::Add(_)
             | Self::Push { .. }
             | Self::PushPopped { .. }
+            | Self::PutRemoved { .. }
             | Self::Insert { .. } => true,
             Self::Pop { .. } | Self::Expire | Self::Delete | Self::Look { .. } => false,
         }
@@ -355,6 +375,7 @@ impl Update {
             | Change::Push { .. }
             | Change::Pop { .. }
             | Change::PushPopped { .. }
+            | Change::PutRemoved { .. }
             | Change::Insert { .. } => false,
         })
     }

@@ -90,6 +90,10 @@ fn read_step(step: pb::Step) -> Result<Step, FieldRefused> {
                 stamp: look.members_stamp.map(HlcStamp),
             }),
         },
+        step::Change::PutRemoved(put) => Change::PutRemoved {
+            kind: read_kind(put.collection)?,
+            names: put.names,
+        },
         step::Change::PushPopped(push) => Change::PushPopped {
             end: read_end(push.left),
         },
@@ -154,6 +158,10 @@ fn write_step(step: &Step) -> pb::Step {
                 members_stamp: members.and_then(|members| Some(members.stamp?.0)),
             })
         }
+        Change::PutRemoved { kind, names } => step::Change::PutRemoved(pb::PutRemoved {
+            collection: write_kind(*kind),
+            names: names.clone(),
+        }),
         Change::PushPopped { end } => step::Change::PushPopped(pb::PushPopped {
             left: *end == End::Left,
         }),
@@ -355,6 +363,10 @@ mod tests {
                 }),
             },
             Change::PushPopped { end: End::Left },
+            Change::PutRemoved {
+                kind: Kind::Set,
+                names: vec!["a".into()],
+            },
         ];
         let expiries = [
             Expiry::Keep,

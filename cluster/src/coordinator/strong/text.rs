@@ -85,7 +85,8 @@ pub(super) fn is_possible(change: &Change) -> bool {
         | Change::Push { .. }
         | Change::Pop { .. }
         | Change::Insert { .. }
-        | Change::PushPopped { .. } => false,
+        | Change::PushPopped { .. }
+        | Change::PutRemoved { .. } => false,
     }
 }
 

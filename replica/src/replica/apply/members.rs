@@ -1,12 +1,14 @@
 //! Changes of members that a step names.
 
 use annulus_causality::{Content, Cut, Sight};
+use bytes::Bytes;
 
 use super::{Stop, Turn};
 use crate::replica::KeyAddress;
 use crate::replica::update::PlacedStep;
 use crate::types::{
-    Answer, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Refusal, Scalar, kind_of,
+    Answer, End, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal, Scalar,
+    kind_of,
 };
 
 impl Turn<'_> {
@@ -49,6 +51,40 @@ impl Turn<'_> {
             existed,
             value: None,
             members: answers,
+        })
+    }
+
+    /// Adds the members that the previous step has removed.
+    pub(super) fn put_removed(
+        &mut self,
+        step: &PlacedStep,
+        kind: Kind,
+        names: &[Bytes],
+        previous: Option<&Answer>,
+    ) -> Result<Answer, Stop> {
+        // A step that is unsure leaves no answer.
+        let previous = previous.filter(|_| self.unsure.is_empty());
+        let answers = previous.ok_or(Stop::Unsure)?.members.iter();
+        let values = answers.map(|it| it.value.as_ref().filter(|_| it.done));
+        if values.clone().all(|value| value.is_none()) {
+            return Err(Stop::Refused(Refusal::NotMet));
+        }
+        if kind == Kind::List {
+            let values: Vec<_> = values.flatten().map(Scalar::to_bytes).collect();
+            return self.push(step, End::Right, &values);
+        }
+        let collection = self.collection(step, kind)?;
+        for ((name, member), value) in names.iter().zip(&step.members).zip(values) {
+            if let Some(value) = value {
+                let put = MemberChange::put(name.clone(), value.to_bytes(), Only::Always);
+                self.member(&put, member, &collection.cut)?;
+            }
+        }
+        let existed = collection.found.existed;
+        self.keep(step, collection, true)?;
+        Ok(Answer {
+            existed,
+            ..Answer::default()
         })
     }
 

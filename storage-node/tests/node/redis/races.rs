@@ -1,5 +1,7 @@
 //! Commands that read before they write, while a second client changes the same keys through another node.
 
+use std::cell::Cell;
+
 use annulus_node::config::EngineKind;
 
 use super::client;
@@ -47,6 +49,42 @@ async fn a_free_name_goes_to_one_collection_and_a_collection_to_one_name() {
             tokio::join!(one.ask("rename {n}c {n}d"), other.ask("rename {n}c {n}e"));
         assert_ne!(first, second);
         assert_eq!(one.ask("exists {n}c {n}d {n}e").await, "1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_added_all_the_time_is_renamed_away_once() {
+    const ADDITIONS: u32 = 300;
+    let (ring, mut one, mut other) = two_clients().await;
+    let mut adder = client(&ring, 2).await;
+    for (add, read) in [("hincrby {b} f 1", "hget TO f"), ("rpush {b} x", "llen TO")] {
+        let is_over = Cell::new(false);
+        let adding = async {
+            adder
+                .write(format!("{add}\r\n").repeat(ADDITIONS as usize))
+                .await;
+            for _ in 0..ADDITIONS {
+                assert!(!adder.read().await.starts_with('!'));
+            }
+            is_over.set(true);
+        };
+        let drain = async |redis: &mut Redis, to: &str| {
+            let mut sum = 0;
+            loop {
+                let was_over = is_over.get();
+                if redis.ask(&format!("rename {{b}} {to}")).await == "OK" {
+                    sum += redis
+                        .ask(&read.replace("TO", to))
+                        .await
+                        .parse::<u32>()
+                        .unwrap();
+                } else if was_over {
+                    return sum;
+                }
+            }
+        };
+        let sums = tokio::join!(drain(&mut one, "{b}1"), drain(&mut other, "{b}2"), adding);
+        assert_eq!(sums.0 + sums.1, ADDITIONS, "{add}");
     }
 }
 

@@ -141,6 +141,8 @@ const PART_BYTES: usize = 8 << 20;
 struct Value {
     /// Steps that refuse the first part if other clients have changed what it rests on.
     conditions: Vec<Step>,
+    /// Whether these include that its members are still as they were read.
+    is_held: bool,
     parts: Vec<Part>,
     expires_at_ms: Option<u64>,
 }
@@ -150,6 +152,23 @@ struct Part {
     made: Change,
     /// Changes that remove what was read, but nothing that others have written since.
     removed: Vec<Change>,
+}
+
+impl Part {
+    /// Returns the changes that move those of its members that are still there, with the values that they have by then.
+    /// `None` for a string.
+    fn move_in_one_step(&self) -> Option<(Change, Change)> {
+        let &[Change::Members { kind, ref changes }] = &self.removed[..] else {
+            return None;
+        };
+        let names: Vec<_> = changes.iter().map(|change| change.name.clone()).collect();
+        let remove = |name| MemberChange::remove(name, Only::Always);
+        let changes = names.iter().cloned().map(remove).collect();
+        Some((
+            Change::Members { kind, changes },
+            Change::PutRemoved { kind, names },
+        ))
+    }
 }
 
 /// Reads the whole value of a key. `only` is the condition for writing it to the key `to`. `holds`: a collection is to be
@@ -196,6 +215,7 @@ async fn read(
     };
     Ok(Some(Value {
         conditions,
+        is_held: holds,
         parts,
         expires_at_ms,
     }))
@@ -265,6 +285,17 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
             steps.push(step(to, Change::Delete, Expiry::Keep));
         }
         let expiry = value.expires_at_ms.map_or(Expiry::Never, Expiry::At);
+        let is_held = value.is_held && at == 0 || store.is_in_transaction();
+        if let Some(from) = from.filter(|from| !is_held && store.are_together([to, from]))
+            && let Some((removed, put)) = part.move_in_one_step()
+        {
+            steps.extend([step(from, removed, Expiry::Keep), step(to, put, expiry)]);
+            // Others may have taken all of a later part.
+            if store.update(steps).await?.is_none() && at == 0 {
+                return Ok(false);
+            }
+            continue;
+        }
         steps.push(step(to, part.made, expiry));
         let mut removed = Vec::new();
         if let Some(from) = from {

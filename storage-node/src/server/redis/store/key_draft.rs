@@ -295,8 +295,8 @@ impl KeyDraft {
                 self.delete();
                 Vec::new()
             }
-            // Whoever inserts has just read where, so this comes from a caller that does not know of scripts.
-            Change::Insert { .. } => return Err(Refusal::NotMet),
+            // Only commands that know that they run on no draft make these.
+            Change::Insert { .. } | Change::PutRemoved { .. } => return Err(Refusal::NotMet),
             Change::Expire => Vec::new(),
         };
         self.expire(step.expiry, now_ms);
