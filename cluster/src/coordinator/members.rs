@@ -94,7 +94,8 @@ impl Coordinator {
 
     /// Returns a page of a list that has all elements of each push by this node, or none.
     ///
-    /// Other owners get them one by one, and may be faster than this node's log, which gets them in one write.
+    /// Other owners get them one by one, and may be faster than this node's log, which gets them in one write. This does
+    /// not hold if this node's disk is so slow that it is not among the owners that answer.
     pub(super) async fn page_of_whole_pushes(
         &self,
         placement: &Arc<Placement>,

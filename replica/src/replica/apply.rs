@@ -94,11 +94,13 @@ pub(super) fn apply(
     };
     let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
     for (at, step) in steps.iter().enumerate() {
-        let answer = turn.step(step, answers.last()).and_then(|answer| {
-            bytes += answer.bytes();
-            let fits = (bytes <= Answer::MAX_BYTES).then_some(answer);
-            fits.ok_or(Stop::Refused(Refusal::TooLarge))
-        });
+        let answer = turn
+            .step(step, steps[..at].last().zip(answers.last()))
+            .and_then(|answer| {
+                bytes += answer.bytes();
+                let fits = (bytes <= Answer::MAX_BYTES).then_some(answer);
+                fits.ok_or(Stop::Refused(Refusal::TooLarge))
+            });
         match answer {
             Ok(answer) => answers.push(answer),
             Err(Stop::Unsure) => {} // the next ones may be, too
@@ -179,7 +181,11 @@ struct Writing<'a> {
 }
 
 impl Turn<'_> {
-    fn step(&mut self, step: &PlacedStep, previous: Option<&Answer>) -> Result<Answer, Stop> {
+    fn step(
+        &mut self,
+        step: &PlacedStep,
+        previous: Option<(&PlacedStep, &Answer)>,
+    ) -> Result<Answer, Stop> {
         match &step.change {
             Change::Set { value, only } => self.set(step, value, *only),
             Change::Add(by) => self.add(step, *by),

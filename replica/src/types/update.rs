@@ -99,7 +99,7 @@ pub enum Change {
         end: End,
     },
     /// Adds the members that the previous step removed, with the values that they had; elements go to the right end. If
-    /// it found none, the whole update is refused.
+    /// it found none, the whole update is refused. With [`Expiry::Keep`], a new key ends when that of the previous step does.
     PutRemoved {
         /// Kind of both keys.
         kind: Kind,

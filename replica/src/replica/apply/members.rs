@@ -7,8 +7,8 @@ use super::{Stop, Turn};
 use crate::replica::KeyAddress;
 use crate::replica::update::PlacedStep;
 use crate::types::{
-    Answer, End, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal, Scalar,
-    kind_of,
+    Answer, End, Expiry, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only, Refusal,
+    Scalar, kind_of,
 };
 
 impl Turn<'_> {
@@ -60,27 +60,40 @@ impl Turn<'_> {
         step: &PlacedStep,
         kind: Kind,
         names: &[Bytes],
-        previous: Option<&Answer>,
+        previous: Option<(&PlacedStep, &Answer)>,
     ) -> Result<Answer, Stop> {
         // A step that is unsure leaves no answer.
         let previous = previous.filter(|_| self.unsure.is_empty());
-        let answers = previous.ok_or(Stop::Unsure)?.members.iter();
+        let (source, removed) = previous.ok_or(Stop::Unsure)?;
+        let answers = removed.members.iter();
         let values = answers.map(|it| it.value.as_ref().filter(|_| it.done));
         if values.clone().all(|value| value.is_none()) {
             return Err(Stop::Refused(Refusal::NotMet));
         }
+        let collection = self.collection(step, kind)?;
+        let (existed, mut expiry) = (collection.found.existed, step.expiry);
+        if expiry == Expiry::Keep && !existed {
+            let ends_at_ms = self.look(&source.address, true).ends_at_ms;
+            expiry = ends_at_ms.map_or(Expiry::Never, Expiry::At);
+        }
+        let step = &PlacedStep {
+            expiry,
+            ..step.clone()
+        };
         if kind == Kind::List {
             let values: Vec<_> = values.flatten().map(Scalar::to_bytes).collect();
             return self.push(step, End::Right, &values);
         }
-        let collection = self.collection(step, kind)?;
         for ((name, member), value) in names.iter().zip(&step.members).zip(values) {
             if let Some(value) = value {
-                let put = MemberChange::put(name.clone(), value.to_bytes(), Only::Always);
+                let put = MemberChange {
+                    name: name.clone(),
+                    to: MemberWrite::Put(value.clone()),
+                    only: Only::Always,
+                };
                 self.member(&put, member, &collection.cut)?;
             }
         }
-        let existed = collection.found.existed;
         self.keep(step, collection, true)?;
         Ok(Answer {
             existed,

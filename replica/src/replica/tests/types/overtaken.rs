@@ -47,3 +47,26 @@ async fn a_delete_removes_what_came_since_its_count() {
     let left = overtaken(vec![add("b")], vec![Change::Delete]).await;
     assert_eq!(left, (true, 0));
 }
+
+#[tokio::test]
+async fn members_move_with_the_values_and_the_expiry_that_they_have_in_the_turn() {
+    let owner = Fixture::new().await;
+    let (kind, from, to) = (Kind::Map, &key(&owner, "{k}a"), &key(&owner, "{k}b"));
+    let mut first = step(from, members(kind, [change("f", MemberWrite::Add(7))]));
+    first.expiry = Expiry::At(NOW_MS + 100_000);
+    try_update(&owner, vec![first]).await.unwrap();
+    let removal = members(kind, [remove("gone"), remove("f")]);
+    let names = vec!["gone".into(), "f".into()];
+    let put = PlacedStep {
+        change: Change::PutRemoved { kind, names },
+        ..step(to, removal.clone())
+    };
+    let steps = vec![step(from, removal.clone()), put];
+    try_update(&owner, steps.clone()).await.unwrap();
+    assert_eq!(try_update(&owner, steps).await, Err(Refusal::NotMet));
+    let record = owner.replica.read(to).await.unwrap().unwrap();
+    assert_eq!(Whole::ends_at_ms(&record, NOW_MS), Some(NOW_MS + 100_000));
+    let moved = update(&owner, to, removal).await.members;
+    let values: Vec<_> = moved.into_iter().map(|it| it.value).collect();
+    assert_eq!(values, [None, Some(Scalar::Number(7))]);
+}

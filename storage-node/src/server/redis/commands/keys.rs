@@ -278,22 +278,29 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
     for part in &value.parts {
         store.check_ahead(&part.made)?;
     }
-    let mut conditions = value.conditions;
+    // These go with the first part that is written.
+    let mut opening = value.conditions;
+    if has_members {
+        opening.push(step(to, Change::Delete, Expiry::Keep));
+    }
+    let mut has_begun = false;
     for (at, part) in value.parts.into_iter().enumerate() {
-        let mut steps = std::mem::take(&mut conditions);
-        if at == 0 && has_members {
-            steps.push(step(to, Change::Delete, Expiry::Keep));
-        }
+        let mut steps = if has_begun {
+            Vec::new()
+        } else {
+            opening.clone()
+        };
         let expiry = value.expires_at_ms.map_or(Expiry::Never, Expiry::At);
         let is_held = value.is_held && at == 0 || store.is_in_transaction();
         if let Some(from) = from.filter(|from| !is_held && store.are_together([to, from]))
             && let Some((removed, put)) = part.move_in_one_step()
         {
-            steps.extend([step(from, removed, Expiry::Keep), step(to, put, expiry)]);
-            // Others may have taken all of a later part.
-            if store.update(steps).await?.is_none() && at == 0 {
-                return Ok(false);
-            }
+            steps.extend([
+                step(from, removed, Expiry::Keep),
+                step(to, put, Expiry::Keep),
+            ]);
+            // Others may have taken all of a part.
+            has_begun |= store.update(steps).await?.is_some();
             continue;
         }
         steps.push(step(to, part.made, expiry));
@@ -310,12 +317,13 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
         if !is_written || (!removed.is_empty() && store.update(removed).await?.is_none()) {
             return Ok(false);
         }
+        has_begun = true;
     }
-    if let Some(from) = from.filter(|_| has_members) {
+    if let Some(from) = from.filter(|_| has_members && has_begun) {
         // Listings would still return it. The command itself has succeeded, so errors are ignored.
         let _ = store.update(Step::delete_emptied(from)).await;
     }
-    Ok(true)
+    Ok(has_begun)
 }
 
 fn step(key: &Key, change: Change, expiry: Expiry) -> Step {
@@ -352,7 +360,7 @@ async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
             return Ok(true);
         }
         match call.store.begin_again(until) {
-            // Reading a large collection may use up the time before the try that needs no luck.
+            // Reading a large collection may use up the time before the try that other changes do not spoil.
             Err(_) if holds && !call.store.is_in_transaction() => tries = RENAME_TRIES,
             patience => patience?,
         }
