@@ -87,6 +87,7 @@ pub(super) fn apply(
         spans: known.spans,
         counted: known.counted,
         popped: Vec::new(),
+        popped_from: Bytes::new(),
         passed: BTreeMap::new(),
         brought: BTreeMap::new(),
         latest: known.latest,
@@ -151,6 +152,8 @@ struct Turn<'a> {
     counted: BTreeMap<Bytes, Crowd>,
     /// The elements that the previous step removed from a list.
     popped: Vec<Bytes>,
+    /// Stored key of that list.
+    popped_from: Bytes,
     /// How many elements the steps have looked at, counted from one end of a list: the right end if `true`.
     passed: BTreeMap<(Bytes, bool), usize>,
     /// Elements that steps have added to lists and no step has removed, by the stored keys of list and element.

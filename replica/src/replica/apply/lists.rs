@@ -86,6 +86,7 @@ impl Turn<'_> {
 
     pub(super) fn pop(&mut self, step: &PlacedStep, end: End, most: usize) -> Result<Answer, Stop> {
         self.popped.clear();
+        self.popped_from = step.address.stored_bytes().clone();
         let address = &step.address;
         let is_list = |found: &Found| found.whole == Some(Whole::Members(Kind::List));
         let mut found = self.look(address, true);

@@ -148,7 +148,8 @@ impl Turn<'_> {
         }
         if self.has_removed_member(address, &found) {
             // It may have been the last one. An element that only moves within its list is none.
-            return Ok(!matches!(step.change, Change::PushPopped { .. }));
+            let moves = matches!(step.change, Change::PushPopped { .. });
+            return Ok(!moves || self.popped_from != address.stored_bytes());
         }
         // A step that has written the key has found or made it.
         Ok(!self.has_written(address) && !self.had_any_member(address)?)

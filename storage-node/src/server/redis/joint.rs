@@ -369,6 +369,7 @@ impl<'a> Attempt<'a> {
     /// that result.
     async fn finish(mut self, call: &Call, watched: &[Step]) -> Result<Tried, Failure> {
         let until = call.store.patience();
+        let mut last_refused = 0;
         for _ in 0..=self.places.len() {
             let mut steps =
                 watched_and_read(watched, self.joint.known.lock().read.values().cloned());
@@ -394,6 +395,10 @@ impl<'a> Attempt<'a> {
                     let Some((at, true)) = own.copied() else {
                         return Ok(Tried::Again);
                     };
+                    if at < last_refused {
+                        return Ok(Tried::Again); // the refusal of the later command rested on this one's change
+                    }
+                    last_refused = at;
                     // Each refusal takes another attempt at the update.
                     if call.store.check_patience(until).is_err() {
                         return Err(NEEDS_ORDER);

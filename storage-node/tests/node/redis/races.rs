@@ -6,6 +6,7 @@ use annulus_node::config::EngineKind;
 
 use super::client;
 use super::client::{Redis, command, sorted};
+use super::transactions::transact;
 use crate::cluster::{Cluster, until};
 
 /// Number of times that each race is run. Each of them once lost data in most of its runs.
@@ -156,6 +157,10 @@ async fn commands_on_lists_and_sorted_sets_notice_the_changes_of_another_client(
         assert_eq!(set, "OK");
         one.ask("del l").await;
 
+        one.ask("rpush l p").await;
+        tokio::join!(one.ask("lset l 0 x"), other.ask("ltrim l 1 -1"));
+        assert_eq!(one.ask("exists l").await, "0");
+
         one.ask("zadd z 1 m").await;
         let (removed, _) =
             tokio::join!(one.ask("zremrangebyscore z 0 10"), other.ask("zadd z 2 m"));
@@ -205,5 +210,20 @@ async fn one_of_two_scripts_finds_that_a_hash_is_absent() {
             .await;
         assert_ne!(one.read().await, other.read().await);
         one.talk(&[("hlen lock", "1"), ("del lock", "1")]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_fails_for_a_type_that_its_key_does_not_have() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    for _ in 0..ROUNDS {
+        one.ask("del {w}a").await;
+        let both = transact(&mut one, &["set {w}a 2 nx", "hset {w}a f 3"]);
+        let (both, _) = tokio::join!(both, other.ask("hset {w}a g 1"));
+        assert!(both == "[nil 1]" || both.starts_with("[OK "), "{both}");
+
+        one.talk(&[("del {w}a", "1"), ("sadd {w}a x", "1")]).await;
+        let (renamed, _) = tokio::join!(one.ask("rename {w}a {w}b"), other.ask("set {w}a 1"));
+        assert_eq!(renamed, "OK");
     }
 }

@@ -7,7 +7,7 @@ use super::{client, ring};
 use crate::cluster::Cluster;
 
 /// Sends all lines at once, between `MULTI` and `EXEC`, as most clients do. Returns the answer to `EXEC`.
-async fn transact(redis: &mut Redis, lines: &[&str]) -> String {
+pub(super) async fn transact(redis: &mut Redis, lines: &[&str]) -> String {
     let all = [&["multi"][..], lines, &["exec"][..]].concat();
     let sent = all.iter().map(|line| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -250,4 +250,18 @@ async fn a_watcher_does_not_take_what_came_and_was_taken_meanwhile() {
         assert_ne!(transact(&mut watcher, &[take]).await, "nil", "{key}");
     }
     assert_eq!(taken, ["nil"; 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_that_is_emptied_and_filled_from_another_one_does_not_expire() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    transact(
+        &mut redis,
+        &["rpush {t}a x", "expire {t}a 600", "rpush {t}b y"],
+    )
+    .await;
+    let moved = transact(&mut redis, &["lpop {t}a", "rpoplpush {t}b {t}a"]).await;
+    assert_eq!(moved, "[x y]");
+    assert_eq!(redis.ask("ttl {t}a").await, "-1");
 }

@@ -348,8 +348,15 @@ async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
     loop {
         tries += 1;
         let holds = are_together && tries <= RENAME_TRIES;
-        let value = read(&call.store, &from, (&to, only), holds).await?;
-        let value = value.ok_or(Failure::known("ERR no such key"))?;
+        let value = read(&call.store, &from, (&to, only), holds).await;
+        if value
+            .as_ref()
+            .is_err_and(|failure| *failure == Failure::WRONG_TYPE)
+        {
+            call.store.begin_again(until)?; // it has got another type while it was read
+            continue;
+        }
+        let value = value?.ok_or(Failure::known("ERR no such key"))?;
         if from == to {
             return Ok(may_replace);
         }

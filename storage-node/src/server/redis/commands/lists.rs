@@ -272,7 +272,12 @@ pub(crate) async fn ltrim(call: &Call) -> Answered {
     let (key, store) = (call.words.key(1)?, &call.store);
     let kept = (call.words.integer(2)?, call.words.integer(3)?);
     let outside = outside(store, &key, kept).await?;
-    remove(store, &key, outside).await?;
+    let removals = outside
+        .into_iter()
+        .map(|it| MemberChange::remove(it.id, Only::Present));
+    store
+        .change_members(&key, Kind::List, removals.collect())
+        .await?;
     Ok(Reply::OK)
 }
 
