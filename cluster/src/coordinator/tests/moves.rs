@@ -214,6 +214,7 @@ async fn what_a_read_shows_during_a_move_is_with_a_quorum_of_the_new_owners() {
     operator.cluster.fail(also_stays, Fault::Refuses);
     let error = operator.node(leaver).put(&ask, "one").await.unwrap_err();
     assert_eq!(error.outcome, Outcome::Unknown, "{error}");
+    operator.node(leaver).replica.settled().await.unwrap(); // the error does not wait for a log
     let error = operator.node(leaver).get(&ask).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::QuorumUnavailable, "{error}");
 

@@ -45,6 +45,12 @@ async fn other_nodes_stand_in_only_where_request_and_keyspace_say_so() {
     let written = node.put(&ask.clone().sloppy(), "sloppy").await.unwrap();
     assert!(written.sloppy, "the answer says so");
     assert!(sloppy_kept(&cluster, &others) >= 1);
+    // Any two of the three were enough for the answer.
+    node.replica.settled().await.unwrap();
+    until("both stand in", async || {
+        sloppy_kept(&cluster, &others) == 2
+    })
+    .await;
 
     cluster.heal();
     for other in &others {

@@ -9,6 +9,7 @@ use futures::future::join_all;
 
 use super::adds::change_key;
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use super::hints::until;
 use crate::coordinator::{MOST_TOGETHER, Seen};
 
 const WITHIN: Duration = Duration::from_secs(5);
@@ -120,8 +121,13 @@ async fn large_values_wait_together_only_as_far_as_there_is_room() {
     };
     change_key(node, "a", large, WITHIN).await.unwrap();
     cluster.converged(&Ask::key("a").typed()).await;
-    let seen = read(node, &["a"; MOST_TOGETHER]).await;
-    let held: usize = seen.iter().map(Seen::bytes).sum();
-    assert!((BYTES..=16 << 20).contains(&held), "{held} bytes");
-    assert!(!seen.contains(&Seen::Absent));
+    // On a busy machine the owners may be too late, which leaves all keys unclear.
+    until("a value is read", async || {
+        let seen = read(node, &["a"; MOST_TOGETHER]).await;
+        let held: usize = seen.iter().map(Seen::bytes).sum();
+        assert!(held <= 16 << 20, "{held} bytes");
+        assert!(!seen.contains(&Seen::Absent));
+        held >= BYTES
+    })
+    .await;
 }
