@@ -474,6 +474,7 @@ impl Store {
     /// [`Self::check_patience`] does.
     pub(super) fn begin_again(&self, until: Instant) -> Result<(), Failure> {
         self.drop_rooms();
+        self.absent.lock().clear();
         self.check_patience(until)
     }
 
