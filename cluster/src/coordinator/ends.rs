@@ -143,7 +143,7 @@ impl Known {
 /// One end of a list.
 #[derive(Debug, Default)]
 struct ListEnd {
-    /// Whoever needs elements holds the lock, also while they are read.
+    /// Elements that were read ahead. A pop holds the lock while it takes some, or reads more.
     known: tokio::sync::Mutex<Known>,
     /// Number of this node's finished updates that may have added an element among the next ones.
     additions: AtomicU64,

@@ -248,7 +248,7 @@ impl Coordinator {
 pub(super) struct Shown {
     /// Size of its values.
     bytes: usize,
-    /// `None`: there is no record.
+    /// Digest of its state; `None`: there is no record.
     digest: Option<u64>,
 }
 
@@ -276,16 +276,11 @@ pub(super) fn as_read(address: &KeyAddress, placed: &Placed) -> Read {
 /// Returns how many members of a key an update must know of: all if it compares any, and otherwise one more than it
 /// can remove.
 fn members_needed(steps: &[PlacedStep]) -> usize {
-    if steps.iter().any(compares_members) {
+    if steps.iter().any(|step| step.change.compares_members()) {
         return ALL_MEMBERS;
     }
     let needed = steps.iter().map(|step| step.change.members());
     needed.fold(1, usize::saturating_add)
-}
-
-/// Returns whether a step is refused if any member of its key has changed.
-fn compares_members(step: &PlacedStep) -> bool {
-    matches!(&step.change, Change::Look { members, .. } if members.is_some())
 }
 
 /// Returns the records and the ends of lists that the steps are certain to ask for. Reading them first saves one try.

@@ -252,7 +252,7 @@ pub enum Applied {
         written: Vec<(KeyAddress, Minted)>,
         /// The unchanged records that the result relies on: those of the keys of which members were changed, those
         /// in which a step found its work done, and those that others have changed since they were read.
-        /// It is not certain that other owners have them.
+        /// Other owners may lack these records.
         relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// The update was refused, and nothing changed.
@@ -261,7 +261,7 @@ pub enum Applied {
         step: usize,
         /// The reason.
         why: Refusal,
-        /// The records that have changed since they were read. It is not certain that other owners have them.
+        /// The records that have changed since they were read. Other owners may lack these records.
         relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
     },
     /// Nothing changed: these must be read from other owners first.

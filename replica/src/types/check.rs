@@ -45,8 +45,7 @@ fn check_keys(update: &Update) -> Result<(), FieldRefused> {
         let reason = format!("there are more than {MOST_AT_ONCE}; split them");
         return Err(FieldRefused::invalid("steps", reason));
     }
-    let compares =
-        |step: &&Step| matches!(&step.change, Change::Look { members, .. } if members.is_some());
+    let compares = |step: &&Step| step.change.compares_members();
     if update.steps.iter().filter(compares).count() > MOST_COMPARED {
         let reason = format!("go by the members of more than {MOST_COMPARED} keys; split them");
         return Err(FieldRefused::invalid("steps", reason));

@@ -295,6 +295,11 @@ impl Change {
         }
     }
 
+    /// Returns whether the change is refused if any member of its key has changed.
+    pub fn compares_members(&self) -> bool {
+        matches!(self, Self::Look { members, .. } if members.is_some())
+    }
+
     /// Returns the end of a list to which the change adds elements, if it does.
     pub fn pushed_end(&self) -> Option<End> {
         match self {

@@ -32,7 +32,7 @@ pub enum Fault {
     Hangs,
     /// Requests wait on the way until it is given another fault, or none. Then they go on.
     Holds,
-    /// It answers reads, and merges wait as with [`Self::Holds`].
+    /// The node answers reads, and merges wait as with [`Self::Holds`].
     HoldsMerges,
     /// One more merge reaches it. Then it is like [`Self::HoldsMerges`].
     HoldsAfterOneMerge,

@@ -44,7 +44,7 @@ pub(super) struct Garbage {
     blobs_collected: AtomicU64,
 }
 
-/// What is known about the count that outlasts a restart.
+/// Tracks the count of deleted bytes that a restart would find.
 #[derive(Debug, Default)]
 struct Lasting {
     /// The count as it is on disk, in bytes.

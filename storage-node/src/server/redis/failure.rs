@@ -21,6 +21,7 @@ pub(super) struct Failure(Cow<'static, str>);
 impl Failure {
     pub(super) const WRONG_TYPE: Self =
         Self::known("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub(super) const NO_SUCH_KEY: Self = Self::known("ERR no such key");
     pub(super) const SYNTAX: Self = Self::known("ERR syntax error");
     pub(super) const NOT_AN_INTEGER: Self =
         Self::known("ERR value is not an integer or out of range");

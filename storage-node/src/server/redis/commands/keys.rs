@@ -131,9 +131,6 @@ pub(crate) async fn memory(call: &Call) -> Answered {
 /// that were read are moved, and newer ones stay: a queue that is filled all the time can be renamed, too.
 const RENAME_TRIES: usize = 3;
 
-/// Error for renaming a key that is absent.
-const NO_SUCH_KEY: Failure = Failure::known("ERR no such key");
-
 /// Most bytes of members that move in one step: the answer carries them all, and the string that they replace.
 const WHOLE_BYTES: usize = Answer::MAX_BYTES - (1 << 20);
 
@@ -356,11 +353,11 @@ async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
             Ok(Some(value)) => value,
             Err(failure) if failure != Failure::WRONG_TYPE => return Err(failure),
             // A transaction begins again as a whole.
-            value if call.store.is_in_transaction() => value?.ok_or(NO_SUCH_KEY)?,
+            value if call.store.is_in_transaction() => value?.ok_or(Failure::NO_SUCH_KEY)?,
             // Another client may have replaced it while it was read.
             _ => {
                 let patience = call.store.begin_again(until);
-                call.store.head(&from).await?.ok_or(NO_SUCH_KEY)?;
+                call.store.head(&from).await?.ok_or(Failure::NO_SUCH_KEY)?;
                 patience?;
                 continue;
             }

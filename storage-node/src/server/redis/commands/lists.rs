@@ -211,11 +211,11 @@ pub(crate) async fn lset(call: &Call) -> Answered {
         let found = elements(&call.store, &key, at, at).await?;
         let Some(found) = found.into_iter().next() else {
             let is_there = call.store.head(&key).await?.is_some();
-            return Err(Failure::known(if is_there {
-                "ERR index out of range"
+            return Err(if is_there {
+                Failure::known("ERR index out of range")
             } else {
-                "ERR no such key"
-            }));
+                Failure::NO_SUCH_KEY
+            });
         };
         let change = MemberChange::put(found.id, value.clone(), Only::Present);
         let answers = call.store.change_members(&key, Kind::List, vec![change]);
