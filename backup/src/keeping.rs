@@ -68,6 +68,13 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
     for id in &catalogue.unfinished {
         let lists = store.files(&folder_of_lists(id)).await?;
         if lists.iter().any(|list| list.age < SETTLED) && !Mistake::PurgedBesideBackup.is_made() {
+            // If each night's first attempt fails, this happens every time, so people have to learn of it.
+            if catalogue.backups.iter().any(|later| later.id > *id) {
+                bail!(
+                    "no objects are removed, for the earlier backup {id} may still be under way; if it has failed, delete its \
+                     folder, or wait a day"
+                );
+            }
             return Ok(()); // it may be under way: the next backup removes what is left
         }
         remove_lists(store, id).await?;
@@ -195,6 +202,16 @@ mod tests {
         assert!(is_there(&shared).await && is_there(&new).await);
         let left = Catalogue::read(&store).await.unwrap();
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn a_failed_attempt_that_keeps_all_objects_is_named() {
+        let store = Store::at(&Memory::default());
+        let of_attempt = PartitionList::path("t1", 0);
+        store.put(&of_attempt, Bytes::new()).await.unwrap();
+        put_backup(&store, "t2", &[]).await;
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        assert!(removed.problem.unwrap().to_string().contains("backup t1"));
     }
 
     #[tokio::test]

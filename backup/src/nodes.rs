@@ -200,13 +200,23 @@ impl<'a> Nodes<'a> {
         &self,
         work: impl AsyncFn(&Held) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        self.insist_while_advancing(|| 0, work).await
+    }
+
+    /// Does long work like [`Self::insist`]. The minute begins anew whenever an attempt has raised `done`.
+    pub(crate) async fn insist_while_advancing<T>(
+        &self,
+        done: impl Fn() -> usize,
+        work: impl AsyncFn(&Held) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         let mut first = None;
         loop {
-            let held = self.held().await;
+            let (held, before) = (self.held().await, done());
             let error = match work(held.as_ref()).await {
                 Err(error) if may_pass(&error) => error,
-                done => return done,
+                ended => return ended,
             };
+            first = first.filter(|_| done() == before);
             // The time counts from the first failure: a node that hung has already cost a minute, and others may
             // replace it.
             let since = *first.get_or_insert(clock::now());

@@ -59,12 +59,15 @@ impl Copying<'_> {
         partition: PartitionId,
     ) -> anyhow::Result<(ObjectName, PartitionList)> {
         let earlier = self.earlier_pages(partition).await?;
-        let copied = self
-            .nodes
-            .insist(async |held: &Held| self.pages(held, partition, &earlier).await);
-        let pages = copied
+        let pages = Mutex::new(Vec::new());
+        let copied = self.nodes.insist_while_advancing(
+            || pages.lock().len(),
+            async |held: &Held| self.add_pages(held, partition, &earlier, &pages).await,
+        );
+        copied
             .await
             .with_context(|| format!("partition {partition}"))?;
+        let pages = pages.into_inner();
         let list = PartitionList {
             format: FORMAT,
             cluster: self.cluster,
@@ -101,12 +104,14 @@ impl Copying<'_> {
         Ok(Vec::new())
     }
 
-    async fn pages(
+    /// Copies the slices after those of `pages`, which earlier attempts have left.
+    async fn add_pages(
         &self,
         held: &Held,
         partition: PartitionId,
         earlier: &[Page],
-    ) -> anyhow::Result<Vec<Page>> {
+        pages: &Mutex<Vec<Page>>,
+    ) -> anyhow::Result<()> {
         let mut owners = held.placement.owners(partition);
         if Mistake::CopyNotCompared.is_made() {
             owners = &owners[..1];
@@ -138,19 +143,20 @@ impl Copying<'_> {
             let there = self.found.objects.lock();
             let is_whole = |object: &Object| there.get(&object.name) == Some(&object.bytes);
             let is_there = |page: &Page| page.objects.iter().all(is_whole);
-            slices.plan(earlier.to_vec(), is_there, held.keys_of_an_object())
+            let first = pages.lock().last().map_or(0, |page| page.slices.end);
+            slices.plan(first, earlier.to_vec(), is_there, held.keys_of_an_object())
         };
-        let mut pages = Vec::with_capacity(parts.len());
         for part in parts {
-            pages.push(match part {
+            let page = match part {
                 Part::Kept(page) => page,
                 Part::Read(range) => {
                     let agreed = slices.agreed(&range);
                     self.page(held, &copies, (partition, range), agreed).await?
                 }
-            });
+            };
+            pages.lock().push(page);
         }
-        Ok(pages)
+        Ok(())
     }
 
     /// Reads slices: from one of these copies if all of them told the same checksum (`agreed`), else from all.

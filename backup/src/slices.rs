@@ -77,15 +77,16 @@ impl Slices {
         are_agreed.then(|| sums.fold(Sum::default(), Sum::plus))
     }
 
-    /// Plans the parts of the new backup. Pages of an earlier backup are reused if they exist and match all copies; the
-    /// rest is read in pages of about the given number of keys.
+    /// Plans the parts of the new backup from the slice `first` on. Pages of an earlier backup are reused if they exist
+    /// and match all copies; the rest is read in pages of about the given number of keys.
     pub(crate) fn plan(
         &self,
+        first: u32,
         earlier: Vec<Page>,
         is_there: impl Fn(&Page) -> bool,
         page_keys: u64,
     ) -> Vec<Part> {
-        let (mut parts, mut planned) = (Vec::new(), 0);
+        let (mut parts, mut planned) = (Vec::new(), first);
         for page in earlier {
             let is_next = planned <= page.slices.start && page.slices.end <= SLICES;
             if is_next && !page.slices.is_empty() && self.has(&page) && is_there(&page) {
@@ -165,10 +166,10 @@ mod tests {
         let copy = told(&[(1, 0b01, 10), (2, 0b10, 10), (3000, 7, 5)]);
         let slices = Slices::told_by(&[copy.clone(), copy]);
         let earlier = vec![page(0..2000, 0b11, 20), page(2000..4096, 6, 5)];
-        let parts = slices.plan(earlier.clone(), |_| true, 100);
+        let parts = slices.plan(0, earlier.clone(), |_| true, 100);
         let expected = [Part::Kept(earlier[0].clone()), Part::Read(2000..4096)];
         assert_eq!(parts, expected);
-        let parts = slices.plan(earlier, |_| false, 100);
+        let parts = slices.plan(0, earlier, |_| false, 100);
         assert_eq!(parts, [Part::Read(0..4096)], "their objects are gone");
     }
 
@@ -181,14 +182,14 @@ mod tests {
         assert_eq!(slices.agreed(&(0..9)), Some(sum));
         assert_eq!(slices.agreed(&(0..10)), None);
         let earlier = vec![page(0..9, 1, 1), page(9..4096, 9, 1)];
-        let parts = slices.plan(earlier.clone(), |_| true, 100);
+        let parts = slices.plan(0, earlier.clone(), |_| true, 100);
         assert_eq!(parts, [Part::Kept(earlier[0].clone()), Part::Read(9..4096)]);
     }
 
     #[test]
     fn what_is_read_is_cut_into_pages() {
         let copy = told(&[(0, 1, 60), (5, 1, 60), (6, 1, 300), (7, 1, 1)]);
-        let parts = Slices::told_by(&[copy]).plan(Vec::new(), |_| true, 100);
+        let parts = Slices::told_by(&[copy]).plan(0, Vec::new(), |_| true, 100);
         let expected = [0..5, 5..6, 6..7, 7..4096].map(Part::Read);
         assert_eq!(parts, expected);
     }
@@ -211,7 +212,7 @@ mod tests {
             };
             let earlier = earlier.into_iter().map(page_of).collect();
             let mut next = 0;
-            for part in slices.plan(earlier, |_| true, page_keys) {
+            for part in slices.plan(0, earlier, |_| true, page_keys) {
                 let slices = match part {
                     Part::Kept(page) => page.slices,
                     Part::Read(slices) => slices,

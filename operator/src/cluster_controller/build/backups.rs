@@ -21,7 +21,7 @@ const MOUNT: &str = "/backups";
 /// Returns the CronJob for backups; `image` is the image of the nodes.
 pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> CronJob {
     let job = JobSpec {
-        // A retry is cheap: what was copied is not copied again.
+        // A retry keeps what was copied, as far as it has not changed since.
         backoff_limit: Some(3),
         template: PodTemplateSpec {
             metadata: Some(pod_metadata(cluster)),

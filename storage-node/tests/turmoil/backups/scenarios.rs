@@ -194,3 +194,27 @@ fn a_restored_cluster_mints_no_dot_that_the_old_one_has() {
     let mistakes = [OfNodes::RestoredUnderOldIds];
     group::check(&mistakes, |made| Run::of(scenario, alone, (None, made)));
 }
+
+#[test]
+fn a_partition_that_takes_minutes_outlasts_several_restarts() {
+    let scenario = |run: &mut Run| {
+        run.write(0, &keys(0..200), "x")?;
+        let tool = run.tool.clone().with_many_pages();
+        let running = run.group.spawn(tool.back_up(run.group.world.now(), SLOWLY));
+        for _ in 0..3 {
+            run.group.wait(Duration::from_secs(15))?;
+            run.group.world.kill(0);
+            run.group.wait(Duration::from_secs(20))?;
+            run.group.world.start(0);
+        }
+        run.group.join(running)?.unwrap();
+        assert_eq!(run.check()?.len(), 200);
+        Ok(())
+    };
+    let alone = Shape {
+        nodes: 1,
+        replicas: 1,
+        ..THREE
+    };
+    group::check(&[], |made| Run::of(scenario, alone, (made, None)));
+}

@@ -33,11 +33,15 @@ const KEY: &str = "c2ltdWxhdGlvbnMgaGF2ZSBubyBzZWNyZXRzLCBubyE=";
 pub(super) type Content = BTreeMap<Bytes, KeyState>;
 
 /// A cluster of the group, whose placement stays.
-struct Simulated(Arc<Placement>);
+struct Simulated {
+    placement: Arc<Placement>,
+    /// Bytes that each node is said to hold beyond its own.
+    more_bytes: u64,
+}
 
 impl Cluster for Simulated {
     fn placement(&self) -> LocalBoxFuture<'_, Result<Arc<Placement>>> {
-        Box::pin(async { Ok(self.0.clone()) })
+        Box::pin(async { Ok(self.placement.clone()) })
     }
 
     fn keyspaces(&self) -> LocalBoxFuture<'_, Result<Vec<Kept>>> {
@@ -56,7 +60,9 @@ impl Cluster for Simulated {
             let mut admin = AdminClient::new(connect_lazily(&node.addresses.admin));
             let status = timeout(STATUS_TIMEOUT, admin.get_status(GetStatusRequest {})).await;
             let status = status.map_err(|_| "no answer")?;
-            Ok(status.map_err(|error| error.to_string())?.into_inner())
+            let mut status = status.map_err(|error| error.to_string())?.into_inner();
+            status.data_bytes += self.more_bytes;
+            Ok(status)
         })
     }
 
@@ -81,7 +87,12 @@ impl Tool {
         let place = Arc::new(Place::new(seed));
         let keys = (seed % 2 == 1).then(|| Keys::parse(KEY).expect("a key"));
         let keys = keys.unwrap_or_default();
-        let cluster = |site: usize| Arc::new(Simulated(group.sites[site].placement.clone().into()));
+        let cluster = |site: usize| {
+            Arc::new(Simulated {
+                placement: group.sites[site].placement.clone().into(),
+                more_bytes: 0,
+            })
+        };
         Self {
             store: Store::new(place.clone(), keys.clone()),
             sure: Store::new(Arc::new(place.memory.clone()), keys),
@@ -89,6 +100,15 @@ impl Tool {
             from: cluster(0),
             into: cluster(group.sites.len() - 1),
         }
+    }
+
+    /// Returns a tool that takes the keys for so large that each fills a page.
+    pub(super) fn with_many_pages(self) -> Self {
+        let from = Arc::new(Simulated {
+            placement: self.from.placement.clone(),
+            more_bytes: 1 << 40,
+        });
+        Self { from, ..self }
     }
 
     /// Makes a backup that begins at this time of the simulation.
@@ -106,7 +126,7 @@ impl Tool {
 
     /// Removes all backups but the newest `keep`.
     pub(super) async fn keep(self, keep: usize) {
-        annulus_backup::remove_older(&self.store, self.from.0.cluster_id(), keep).await;
+        annulus_backup::remove_older(&self.store, self.from.placement.cluster_id(), keep).await;
     }
 
     /// Returns the backups that are complete, the newest first.
