@@ -18,14 +18,18 @@ pub(crate) fn repairs_needed(node: NodeId, world: &ObservedCluster) -> u64 {
     needed.map(|needed| u64::from(*needed)).sum()
 }
 
-/// Returns how many comparisons a node's repair still needs; 0 once it has served for so long that it is relied on in
-/// any case. A node that is away counts: when it comes back, the budget has already taken it into account.
+/// Returns how many comparisons a node's repair still needs; 0 once it has served in that need for so long that it is
+/// relied on in any case. A node that is away counts: when it comes back, the budget has already taken it into account.
 pub(crate) fn repairs_awaited(
     node: NodeId,
     view: Option<&NodeView>,
     world: &ObservedCluster,
 ) -> u64 {
-    let since = view.and_then(NodeView::serves_since);
+    // A node can miss writes without ever being unready: behind a cut, or with a slow disk.
+    let since = view.and_then(|view| {
+        let status = view.node.as_deref()?.status.as_ref()?;
+        Some(view.serves_since()?.max(status.repairs_since.as_ref()?.0))
+    });
     if since.is_some_and(|since| world.seen.duration_since(since) >= MENDED_WITHIN) {
         return 0;
     }

@@ -143,6 +143,7 @@ async fn update_nodes<N>(
     let (cluster, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let now = Time((context.now)());
     let earliest = context.watching.set_forward().unwrap_or(Timestamp::MIN);
+    let is_any_unheard = world.nodes.values().any(|view| view.report.is_none());
     let mut news = Vec::new();
     for (name, view) in &world.nodes {
         let Some(node) = view.node.as_deref() else {
@@ -167,6 +168,10 @@ async fn update_nodes<N>(
         new.served_revision = view.served_revision().map(str::to_owned);
         let repairs = view.id().map(|id| repairs_needed(id, world));
         new.repairs_needed = signed(repairs.unwrap_or_default());
+        // The node that knows of the need may be restarting.
+        let needs_repairs =
+            new.repairs_needed > 0 || (old.repairs_since.is_some() && is_any_unheard);
+        new.repairs_since = lasts(needs_repairs, old.repairs_since.as_ref());
         let can_wait =
             !figures_are_due && without_figures(&new, world) == without_figures(&old, world);
         if node.status.as_ref() != Some(&new) && !can_wait {
@@ -271,6 +276,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         silent_since: None,
         problem: None,
         repairs_needed: 0,
+        repairs_since: None,
         certificates: None,
         certificates_used: None,
     }

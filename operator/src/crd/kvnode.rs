@@ -134,6 +134,9 @@ pub struct KVNodeStatus {
     /// Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
     #[serde(default)]
     pub repairs_needed: i64,
+    /// Since when it has needed such comparisons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repairs_since: Option<Time>,
     /// What is wrong with it, in words. Absent where nothing is known to be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

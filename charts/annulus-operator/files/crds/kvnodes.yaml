@@ -167,6 +167,11 @@ spec:
                 description: Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
                 format: int64
                 type: integer
+              repairsSince:
+                description: Since when it has needed such comparisons.
+                format: date-time
+                nullable: true
+                type: string
               ringEpoch:
                 default: 0
                 description: Epoch of the placement that the node holds; 0 for none.
