@@ -42,6 +42,11 @@ impl Shares {
         self.0[class as usize]
     }
 
+    /// Returns whether a kind of work has more than the smallest share.
+    pub(super) fn can_give_way(&self, class: BackgroundClass) -> bool {
+        self.of(class) > LEAST
+    }
+
     /// Adjusts the shares after a window. `ratio`: how many times slower than usual requests were.
     pub(super) fn follow(&mut self, ratio: f64) {
         for class in BackgroundClass::ALL {

@@ -140,7 +140,7 @@ impl Overload {
     pub fn share(&self, class: BackgroundClass) -> f64 {
         let now = self.0.clock.now();
         let mut state = self.0.state.lock();
-        state.beside_background = true;
+        state.note_background(class);
         if state.turn(now) {
             self.0.metrics.set(&state);
         }
@@ -168,6 +168,12 @@ impl State {
             limit: ConcurrencyLimit::new(bounds, now),
             shares: Shares::new(),
         }
+    }
+
+    /// Notes that background work runs in this window. Work that has given way entirely is not what slows requests:
+    /// if it counted, a scan of days would keep the best latency of the night as the usual one, and never speed up.
+    fn note_background(&mut self, class: BackgroundClass) {
+        self.beside_background |= self.shares.can_give_way(class);
     }
 
     /// Ends the window if it is old enough, and evaluates it. Returns whether it ended.
@@ -223,6 +229,36 @@ mod tests {
         assert!(state.shares.of(BackgroundClass::Hints) < 0.1);
         seconds(&mut state, &mut now, 10, Duration::from_millis(5));
         assert!(state.shares.of(BackgroundClass::Hints) >= 1.0);
+    }
+
+    /// Returns the mean share of a scan that never ends, over ten minutes. `p99_ms` gives the latency for a share.
+    fn share_of_a_scan(state: &mut State, now: &mut Instant, p99_ms: fn(f64) -> f64) -> f64 {
+        let shares = (0..600).map(|_| {
+            state.note_background(BackgroundClass::Scrub);
+            let share = state.shares.of(BackgroundClass::Scrub);
+            seconds(state, now, 1, Duration::from_secs_f64(p99_ms(share) / 1e3));
+            share
+        });
+        shares.sum::<f64>() / 600.0
+    }
+
+    #[test]
+    fn work_that_never_ends_gives_way_for_long_only_if_that_helps() {
+        let share_after_a_while = |p99_ms| {
+            let mut now = Instant::now();
+            let mut state = State::new(BOUNDS, now);
+            seconds(&mut state, &mut now, 10, Duration::from_millis(3));
+            share_of_a_scan(&mut state, &mut now, p99_ms);
+            share_of_a_scan(&mut state, &mut now, p99_ms)
+        };
+        assert!(
+            share_after_a_while(|_| 5.0) > 0.9,
+            "the clients have changed"
+        );
+        assert!(
+            share_after_a_while(|share| 3.0 + 6.0 * share) < 0.2,
+            "the scan slows them"
+        );
     }
 
     #[test]

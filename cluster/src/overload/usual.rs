@@ -1,8 +1,8 @@
 //! The latency that is usual for requests on this node: pure.
 //!
 //! The measure is relative, because no fixed value is right for all disks, networks and values. It adapts quickly when
-//! requests become faster, and over minutes when they become slower. It does not rise while background work is running,
-//! or the slowdown from that would become usual.
+//! requests become faster, and over minutes when they become slower. It does not rise beside background work that can
+//! still give way, or the slowdown from that would become usual.
 
 use std::time::Duration;
 
