@@ -144,7 +144,8 @@ impl Components {
             coordinator.clone(),
             settings.reaping,
             metrics.reaping,
-        );
+        )
+        .beginning_anywhere();
         let reaping = reaper.status();
         let mut jobs = BTreeMap::from([
             (Job::HintDelivery, replayer(parts).run().boxed()),

@@ -12,7 +12,7 @@ use annulus_proto::peer::v1::{
     ConfirmTombstones, CountHints, ForgetCaches, KnownSites, RemoveTombstones, Tombstone,
     TombstoneFound as FoundCode, TombstonesReply, reply, request,
 };
-use annulus_replica::replica::{Finding, TombstoneFound, TombstonesFound};
+use annulus_replica::replica::{TombstoneFound, TombstonesFound};
 use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::{NodeId, PartitionId, RingEpoch};
 use bytes::Bytes;
@@ -37,16 +37,6 @@ pub struct NamedTombstone {
     /// Number of records that it names.
     pub records: usize,
     pub digest: u128,
-}
-
-impl NamedTombstone {
-    /// Returns whether this names the given record.
-    pub fn covers(&self, finding: &Finding) -> bool {
-        let last = self.through.as_ref().or(self.member.as_ref());
-        let (first, it) = (self.member.as_ref(), finding.member.as_ref());
-        let is_same_key = self.key == finding.key && self.keyspace == finding.keyspace;
-        is_same_key && first <= it && it <= last
-    }
 }
 
 impl Peers {

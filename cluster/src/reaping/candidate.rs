@@ -112,12 +112,12 @@ impl Candidate {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use annulus_causality::KeyState;
 
     use super::*;
 
-    fn finding(key: &'static str, member: Option<u8>) -> Finding {
+    pub fn finding(key: &'static str, member: Option<u8>) -> Finding {
         Finding {
             keyspace: KeyspaceName::types(),
             key: Key::new(key).unwrap(),
@@ -139,10 +139,6 @@ mod tests {
         let last = u8::try_from(MOST_TOGETHER - 1).unwrap();
         assert_eq!(named.through, finding("k", Some(last)).member);
         assert_eq!((named.records, together.cost()), (MOST_TOGETHER, 4));
-        let is_named = |finding: &Finding| named.covers(finding);
-        assert!(is_named(&finding("k", Some(1))) && is_named(&finding("k", Some(last))));
-        assert!(!is_named(&finding("k", Some(last + 1))) && !is_named(&finding("k", None)));
-        assert!(!is_named(&finding("other", Some(1))));
     }
 
     #[test]

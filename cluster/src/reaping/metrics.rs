@@ -26,6 +26,8 @@ metrics! {
         blocked: Family<ReasonLabels, Gauge> as "tombstones_blocked",
         /// Bytes of the deleted keys that can't go, by what holds them up.
         blocked_bytes: Family<ReasonLabels, Gauge> as "tombstones_blocked" in Bytes,
+        /// Estimated memory of the tombstones that wait between the two phases of their removal.
+        pub(super) waiting: Gauge as "tombstones_waiting" in Bytes,
         /// Scans of all partitions for what can be reclaimed.
         passes: Counter as "reaping_passes",
         /// Deleted keys that this node has had forgotten by all owners.

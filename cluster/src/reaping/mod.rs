@@ -6,6 +6,7 @@
 //! | [`turn`] | which owner handles a tombstone (pure) |
 //! | [`candidate`] | groups tombstones that are handled together (pure) |
 //! | [`phases`] | what the owners' answers permit, and when (pure) |
+//! | [`waiting`] | the rounds between their two phases (pure) |
 //! | [`unfinished`] | continues partitions with much to do, without keeping the others waiting (pure) |
 //! | [`tally`] | counts what could be removed, and what prevents it |
 //! | [`reaper`] | the driver: scans this node's vnodes, and carries out the two phases |
@@ -20,7 +21,7 @@
 //!   request that was running then has ended; in a shared keyspace, these are the owners and requests of all sites;
 //! - reaping itself creates no versions: keys without members are deleted by the coordinator, as for a client; the dot
 //!   of an expired value stays until its key is removed;
-//! - reaping is limited in bytes and keys per second, and in the number of rounds that wait.
+//! - reaping is limited in bytes and keys per second, and in the memory of rounds that wait.
 //!
 //! Leaves to others: the steps on the local replica (`replica`), the messages (`peer`), which nodes are alive
 //! (`membership`), and whether a key really has no members (`coordinator`).
@@ -36,6 +37,7 @@ mod site_phases;
 mod tally;
 pub mod turn;
 mod unfinished;
+mod waiting;
 mod with_sites;
 
 #[cfg(test)]

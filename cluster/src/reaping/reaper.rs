@@ -2,19 +2,19 @@
 //! expired values from its own replicas, and takes tombstones through the two phases when it is this node's turn. Then
 //! it also deletes keys whose members are all removed.
 
-mod expired;
+mod own_copy;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{Key, KeyspaceName};
-use annulus_replica::keyspace::{ConflictPolicy, Durability, Keyspace};
+use annulus_replica::keyspace::Keyspace;
+use annulus_replica::metrics::gauged;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{
-    Amount, Finding, KeyAddress, Reclaim, ReclaimStep, ScanPage, TombstoneFound,
+    Amount, Finding, KeyAddress, ReclaimStep, ScanPage, TombstoneFound,
 };
 use annulus_replica::storage::ScanLimit;
 use annulus_replica::storage::key_encoding::Member;
@@ -29,6 +29,7 @@ use super::phases::{Next, ReapRound, confirm};
 use super::tally::{Blocked, PartitionTally, ReapingStatus, Reason};
 use super::turn;
 use super::unfinished::{Progress, Unfinished};
+use super::waiting::Waiting;
 use crate::coordinator::Coordinator;
 use crate::overload::{BackgroundClass, RateLimiter};
 use crate::parts::NodeParts;
@@ -41,8 +42,12 @@ const PAGE: ScanLimit = ScanLimit {
     bytes: 1 << 20,
 };
 
-/// Most rounds that wait for their second phase. The scan pauses when there are more.
-const MAX_ROUNDS: usize = 64;
+/// How many times faster than its rate the scan passes records that it frees, whatever clients do. It has to keep up
+/// with those that write them.
+const FASTER_OVER_GARBAGE: u64 = 8;
+
+/// Smallest share of [`Pace::keys_per_second`] while clients wait, for the same reason.
+const LEAST_SHARE_OF_CHANGES: f64 = 0.5;
 
 /// Number of passes for which each owner leaves a tombstone to the owners before it in the preference list.
 const PASSES_OF_PATIENCE: u32 = 2;
@@ -78,7 +83,9 @@ pub struct Reaper {
     status: ReapingStatus,
     metrics: ReapingMetrics,
     pub(super) sites: OtherSites,
-    rounds: VecDeque<ReapRound>,
+    rounds: Waiting,
+    /// Number of vnodes that each pass leaves to its end, modulo their count.
+    rotation: usize,
     unfinished: Unfinished,
     scanning: RateLimiter,
     changing: RateLimiter,
@@ -86,9 +93,7 @@ pub struct Reaper {
 
 impl fmt::Debug for Reaper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reaper")
-            .field("rounds", &self.rounds.len())
-            .finish_non_exhaustive()
+        f.debug_struct("Reaper").finish_non_exhaustive()
     }
 }
 
@@ -105,6 +110,10 @@ struct Scan {
     cursor: Option<Bytes>,
     tally: PartitionTally,
     candidates: Vec<Candidate>,
+    /// Steps on this node's own copy that the present page has asked for, each with the bytes of its record.
+    own_steps: Vec<(KeyAddress, ReclaimStep, usize)>,
+    /// Bytes of the present page's records that are freed, or about to be.
+    garbage: usize,
     /// Whether the last finding was added to the candidates.
     gathers: bool,
     /// The last expired collection that the owners were asked about, and whether it has expired for them all.
@@ -121,7 +130,8 @@ impl Reaper {
         let now = parts.clock.now();
         Self {
             sites: OtherSites::default(),
-            rounds: VecDeque::new(),
+            rounds: Waiting::default(),
+            rotation: 0,
             unfinished: Unfinished::default(),
             scanning: RateLimiter::new(pace.scan_bytes_per_second, SAVES, now),
             changing: RateLimiter::new(pace.keys_per_second, SAVES, now),
@@ -142,6 +152,13 @@ impl Reaper {
     #[must_use]
     pub fn beside(self, sites: OtherSites) -> Self {
         Self { sites, ..self }
+    }
+
+    /// Makes passes begin at a random vnode. If a node restarts more often than a pass ends, each still gets its turn.
+    #[must_use]
+    pub fn beginning_anywhere(self) -> Self {
+        let rotation = (self.parts.randomness.u64() % (1 << 30)) as usize;
+        Self { rotation, ..self }
     }
 
     /// Works until it is dropped. Anything unfinished is found again after the next start.
@@ -184,7 +201,8 @@ impl Reaper {
     async fn pass(&mut self) {
         let vnodes = self.parts.replica.vnodes();
         let partitions: Vec<_> = vnodes.iter().map(|vnode| vnode.partition).collect();
-        for partition in &partitions {
+        let (last, first) = partitions.split_at(self.rotation % partitions.len().max(1));
+        for partition in first.iter().chain(last) {
             self.visit(*partition).await;
         }
         self.status.passed(&partitions);
@@ -212,6 +230,8 @@ impl Reaper {
             cursor,
             tally,
             candidates: Vec::new(),
+            own_steps: Vec::new(),
+            garbage: 0,
             gathers: false,
             expired: None,
         };
@@ -254,6 +274,7 @@ impl Reaper {
             for finding in findings {
                 self.look_at(scan, finding).await;
             }
+            self.change_own_copy(scan).await;
             // While an owner is away or the partition moves, the new tombstones would have to stay, too.
             if scan.place == 0 && scan.blocked.is_none() {
                 self.delete_emptied(&emptied).await;
@@ -261,7 +282,10 @@ impl Reaper {
             let share = self.parts.overload.share(BackgroundClass::Scrub);
             let now = self.parts.clock.now();
             changing += now.saturating_duration_since(begun);
-            self.scanning.spend(bytes as u64, share, now);
+            let garbage = std::mem::take(&mut scan.garbage);
+            self.scanning.spend((bytes - garbage) as u64, share, now);
+            self.scanning
+                .spend(garbage as u64 / FASTER_OVER_GARBAGE, 1.0, now);
             sleep(self.scanning.owed(now)).await;
             self.finish_rounds().await;
             scan.cursor = next;
@@ -275,7 +299,7 @@ impl Reaper {
     async fn look_at(&mut self, scan: &mut Scan, finding: Finding) {
         let follows = std::mem::take(&mut scan.gathers) && finding.follows;
         if self.parts.keyspaces.is_deleted(&finding.keyspace) {
-            return self.forget(scan, &finding).await;
+            return scan.forget(&finding);
         }
         let now_ms = self.parts.clock.wall_ms();
         let rule = self.parts.replica.tombstone_rule();
@@ -309,10 +333,11 @@ impl Reaper {
         let patience = a_pass * PASSES_OF_PATIENCE;
         // Sites take turns as owners do, since each removes a tombstone from all of them.
         let place = scan.place + if is_shared { self.sites.place() } else { 0 };
-        if !turn::is_on(place, overdue, patience) || self.is_under_way(scan.partition, &finding) {
+        if !turn::is_on(place, overdue, patience) || self.rounds.covers(&finding) {
             return;
         }
         scan.gathers = true;
+        scan.garbage += finding.bytes;
         let last = scan.candidates.last_mut().filter(|_| follows);
         if last.is_some_and(|last| last.join(&finding)) {
             return;
@@ -321,37 +346,6 @@ impl Reaper {
             self.begin_round(scan).await;
         }
         scan.candidates.push(Candidate::of(finding));
-    }
-
-    fn is_under_way(&self, partition: PartitionId, finding: &Finding) -> bool {
-        let rounds = self.rounds.iter();
-        let of_partition = rounds.filter(|round| round.partition == partition);
-        of_partition
-            .flat_map(|round| &round.tombstones)
-            .any(|named| named.covers(finding))
-    }
-
-    /// Removes a key of a deleted keyspace from this node's own replica. Each owner does this for itself.
-    async fn forget(&mut self, scan: &Scan, finding: &Finding) {
-        self.pay_for_changes(1).await;
-        let keyspace = Keyspace {
-            durability: Durability::Async, // what is lost in a crash is found again
-            ..Keyspace::new(finding.keyspace.clone(), ConflictPolicy::Siblings)
-        };
-        let address = KeyAddress::of(&scan.placement, Arc::new(keyspace), finding.key.clone());
-        let reclaim = Reclaim {
-            address: address.with_member(finding.member.clone()),
-            through: None,
-            step: ReclaimStep::Forget,
-            deadline: self.deadline(),
-            fence: scan.placement.epoch(),
-        };
-        match self.parts.replica.reclaim(reclaim).await {
-            Ok(_) => {
-                self.metrics.forgotten.inc();
-            }
-            Err(error) => tracing::debug!(%error, "a deleted keyspace's key stays for now"),
-        }
     }
 
     /// Makes the deliberate mistake [`Mistake::ReapByAgeAlone`].
@@ -364,21 +358,11 @@ impl Reaper {
             return;
         };
         let digest = finding.state.record_digest();
-        if let Some(reclaim) = self.step(scan, finding, ReclaimStep::Remove { digest, vnode }) {
-            let _ = self.parts.replica.reclaim(reclaim).await; // a mistake need not succeed
-        }
-    }
-
-    fn step(&self, scan: &Scan, finding: &Finding, step: ReclaimStep) -> Option<Reclaim> {
         let record = (&finding.key, finding.member.as_ref());
-        let address = self.address(&scan.placement, &finding.keyspace, record)?;
-        Some(Reclaim {
-            address,
-            through: None,
-            step,
-            deadline: self.deadline(),
-            fence: scan.placement.epoch(),
-        })
+        if let Some(address) = self.address(&scan.placement, &finding.keyspace, record) {
+            self.step(scan, address, ReclaimStep::Remove { digest, vnode })
+                .await;
+        }
     }
 
     pub(super) fn address(
@@ -395,7 +379,9 @@ impl Reaper {
     /// Waits until the rate limit permits changing this many keys.
     pub(super) async fn pay_for_changes(&mut self, keys: usize) {
         let now = self.parts.clock.now();
-        self.changing.spend(keys as u64, 1.0, now);
+        let share = self.parts.overload.share(BackgroundClass::Scrub);
+        self.changing
+            .spend(keys as u64, share.max(LEAST_SHARE_OF_CHANGES), now);
         sleep(self.changing.owed(now)).await;
     }
 
@@ -407,7 +393,7 @@ impl Reaper {
         }
         self.pay_for_changes(gathered.iter().map(Candidate::cost).sum())
             .await;
-        while self.rounds.len() >= MAX_ROUNDS {
+        while self.rounds.is_full() {
             let due = self.rounds.front().map(|round| round.not_before);
             sleep_until(due.unwrap_or_else(|| self.parts.clock.now())).await;
             self.finish_rounds().await;
@@ -462,9 +448,9 @@ impl Reaper {
                 }
             }
         }
-        let rounds = [own, with_sites].into_iter();
-        self.rounds
-            .extend(rounds.filter(|round| !round.tombstones.is_empty()));
+        self.rounds.push(own);
+        self.rounds.push(with_sites);
+        self.metrics.waiting.set(gauged(self.rounds.bytes() as u64));
         Ok(())
     }
 
@@ -506,14 +492,15 @@ impl Reaper {
             match round.next(unchanged, self.parts.clock.now()) {
                 Next::Wait(_) => return,
                 Next::Void => {
-                    self.rounds.pop_front();
+                    self.rounds.pop();
                 }
                 Next::Remove => {
-                    if let Some(round) = self.rounds.pop_front() {
+                    if let Some(round) = self.rounds.pop() {
                         self.remove(&placement, round).await;
                     }
                 }
             }
+            self.metrics.waiting.set(gauged(self.rounds.bytes() as u64));
         }
     }
 

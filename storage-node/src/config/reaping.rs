@@ -36,7 +36,7 @@ pub struct Reaping {
     pub interval: Duration,
     /// Bytes per second that the scan reads. Default 8 MiB.
     pub scan_bytes_per_second: u64,
-    /// Keys per second that are removed or changed. Default 1,000.
+    /// Keys per second that are removed or changed; half as many while clients wait. Default 10,000.
     pub keys_per_second: u64,
 }
 
@@ -48,7 +48,7 @@ impl Default for Reaping {
             max_clock_skew: rule.max_clock_skew,
             interval: Duration::from_secs(3600),
             scan_bytes_per_second: 8 << 20,
-            keys_per_second: 1000,
+            keys_per_second: 10_000,
         }
     }
 }

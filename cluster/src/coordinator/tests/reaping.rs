@@ -2,13 +2,26 @@
 
 use std::time::Duration;
 
+use annulus_proto::model::TimeToLive;
 use annulus_ring::PartitionId;
 
+use super::ask::put_of;
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
 use crate::components::Job;
 use crate::placement::examples::placement_of;
 use crate::reaping::Pace;
+
+/// The pace of a reaper that waits for nothing.
+const AT_ONCE: Pace = Pace {
+    interval: Duration::from_millis(50),
+    settle: Duration::ZERO,
+    settle_sites: Duration::ZERO,
+    request_timeout: Duration::from_secs(5),
+    scan_bytes_per_second: 1 << 30,
+    keys_per_second: 1 << 20,
+    slice: Duration::ZERO,
+};
 
 /// A key that was deleted on all nodes.
 async fn deleted(cluster: &Cluster, ask: &Ask) -> annulus_causality::VersionVector {
@@ -125,15 +138,20 @@ async fn a_context_that_some_owner_may_have_reached_is_waited_for() {
     assert!(error.message.contains("context not reached"), "{error}");
 }
 
-/// Deletes this many keys of a partition on all nodes.
-async fn deleted_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
+/// Returns this many keys of a partition.
+fn keys_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
     let placement = cluster.placement(1);
     let is_there = |ask: &Ask| {
         let (found, _) = placement.locate(ask.keyspace.as_str(), ask.key.as_bytes());
         found == partition
     };
     let asks = (0_u32..).map(|number| Ask::key(&number.to_string()));
-    let asks: Vec<_> = asks.filter(is_there).take(keys).collect();
+    asks.filter(is_there).take(keys).collect()
+}
+
+/// Deletes this many keys of a partition on all nodes.
+async fn deleted_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
+    let asks = keys_in(cluster, partition, keys);
     for ask in &asks {
         deleted(cluster, ask).await;
     }
@@ -157,13 +175,8 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     let many = deleted_in(&cluster, PartitionId(0), 900).await;
     let one = deleted_in(&cluster, PartitionId(6), 1).await;
     let pace = Pace {
-        interval: Duration::from_millis(50),
-        settle: Duration::ZERO,
-        settle_sites: Duration::ZERO,
-        request_timeout: Duration::from_secs(5),
-        scan_bytes_per_second: 1 << 30,
         keys_per_second: 400,
-        slice: Duration::ZERO,
+        ..AT_ONCE
     };
     let reaper = cluster.reaper(0, pace);
     tokio::spawn(reaper.run());
@@ -173,6 +186,32 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     .await;
     assert!(keeps_any(&cluster, &many).await, "it had to wait");
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
+}
+
+#[tokio::test]
+async fn expired_values_are_dropped_without_waiting_for_each_other_s_fsync() {
+    const KEYS: usize = 32;
+    let cluster = Cluster::start_forgetful(3).await;
+    let node = &cluster.nodes[0];
+    for ask in keys_in(&cluster, PartitionId(0), KEYS) {
+        let mut put = put_of(&ask.w("all"), "value");
+        put.ttl = TimeToLive::from_seconds(1).ok();
+        node.coordinator.write(put).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_millis(1100)).await; // paced: all of them expire
+    node.engine.hold();
+    let (reaper, reads) = (cluster.reaper(0, AT_ONCE), node.engine.reads());
+    let status = reaper.status();
+    tokio::spawn(reaper.run());
+    until("all are begun", async || {
+        node.engine.reads() >= reads + KEYS
+    })
+    .await;
+    node.engine.release();
+    until("all are dropped", async || {
+        status.report().values_dropped == KEYS as u64
+    })
+    .await;
 }
 
 /// Makes the first node's disk an older one, which reads each other node while the third is away. One stays away.
