@@ -21,7 +21,7 @@ use annulus_ring::{NodeIndex, Placement};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use self::compared::{Compared, compare};
 use super::get::Read;
@@ -264,15 +264,25 @@ impl Coordinator {
         let numbers = counts.crowds.iter().map(|crowd| crowd.count(kind));
         let most = numbers.max();
         let owners = self.up(placement, self.minting_order(placement, &read.address));
+        // After a crash, that owner may take minutes to count.
         let known = match owners.first() {
-            Some(owner) => self
-                .crowd_of(placement, *owner, read, (cut, false))
-                .await
-                .ok(),
+            Some(owner) => {
+                let asked = self.crowd_of(placement, *owner, read, (cut, false));
+                timeout_at(self.after_a_quarter(read), asked)
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
+            }
             None => None,
         };
         let known = known.map(|crowd| crowd.count(kind));
         Ok(known.or(most).unwrap_or(0))
+    }
+
+    /// Returns when a quarter of the time that is left for a read has passed.
+    fn after_a_quarter(&self, read: &Read) -> Instant {
+        let now = self.0.clock.now();
+        now + read.deadline.saturating_duration_since(now) / 4
     }
 
     /// Asks all owners, and returns a count that a read quorum of them agrees on: the one that differs may have been away.
@@ -290,8 +300,7 @@ impl Coordinator {
         let ask = |owner| self.crowd_of(placement, owner, read, (cut, false));
         let mut answers: FuturesUnordered<_> =
             self.up(placement, owners).into_iter().map(ask).collect();
-        let now = self.0.clock.now();
-        let until = now + read.deadline.saturating_duration_since(now) / 4;
+        let until = self.after_a_quarter(read);
         let mut crowds = Vec::new();
         loop {
             match timeout_at(until, answers.next()).await.ok()?? {

@@ -2,8 +2,8 @@
 //!
 //! A count begins with a scan of the members, page by page on the partition's committer. Members that are written
 //! meanwhile are counted if the scan has already passed them. After the scan, the count changes with each write. It
-//! is dropped when a deletion covers only some of the members, when the key is deleted and had none since the scan
-//! began, and when too many keys are counted.
+//! is dropped when a deletion covers only some of the members, when the key is deleted and has no records of
+//! members, and when too many keys are counted.
 //!
 //! A count changes when a write is applied. Reads show that write only later, once it is in the log.
 
@@ -17,9 +17,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::address::KeyAddress;
 use super::gaps::Gaps;
 use super::lists::Lists;
+use super::memo::{self, CountFact, Fact, Memo};
 use super::recent::Recent;
 use crate::storage::key_encoding::{self, Member};
 use crate::types::{Field, Kind, MembersVersion, kind_of};
+
+/// Least number of records for which a count outlasts a restart. Fewer are counted again in a moment.
+const WORTH_A_MEMO: u64 = 1024;
 
 /// The members of a key, counted and summarized.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -116,6 +120,8 @@ struct Count {
     /// The last stored key that is counted; `None`: the scan has not begun.
     through: Option<Bytes>,
     is_whole: bool,
+    /// Number of the records of members, tombstones included.
+    records: u64,
     /// Each counted change that is not in the log yet has a clone.
     unwritten: Arc<()>,
 }
@@ -130,6 +136,8 @@ pub(super) struct Unwritten {
 
 impl Count {
     fn change(&mut self, member: &Member, before: Option<&KeyState>, after: Option<&KeyState>) {
+        self.records =
+            (self.records + u64::from(after.is_some())).saturating_sub(before.is_some().into());
         let before = before.and_then(|before| mark(member, before, &self.cut));
         self.crowd.change(member, before, None);
         if let Some(after) = after {
@@ -137,9 +145,9 @@ impl Count {
         }
     }
 
-    /// Returns whether the key has had no members since the scan began, not even deleted ones.
+    /// Returns whether the key has no members, not even deleted ones.
     fn has_met_none(&self) -> bool {
-        self.is_whole && self.through.is_none() && self.crowd == Crowd::default()
+        self.is_whole && self.records == 0 && self.crowd == Crowd::default()
     }
 
     /// Applies a new cut of the key. Returns whether the count is still right.
@@ -207,6 +215,45 @@ impl Crowds {
         self.latest = HlcStamp::default();
     }
 
+    /// Returns what is worth keeping over a restart.
+    pub(super) fn memos(&self) -> impl Iterator<Item = Memo> {
+        let counts = self.counts.iter();
+        let counts = counts.filter(|(_, it)| it.is_whole && it.records >= WORTH_A_MEMO);
+        let counts = counts.map(|(key, count)| {
+            let fact = CountFact {
+                members: count.crowd.members.into(),
+                digest: count.crowd.digest,
+                cut: memo::flat(&count.crowd.cut),
+            };
+            Memo::new(key, &count.cut, count.records, Fact::Count(fact))
+        });
+        counts.chain(self.lists.memos()).chain(self.gaps.memos())
+    }
+
+    /// Takes one of [`Self::memos`] back; no member may have changed since. `None`: it is not understood, and ignored.
+    pub(super) fn recall(&mut self, memo: Memo) -> Option<()> {
+        let (key, cut) = (memo.key, memo::cut_of(&memo.cut)?);
+        match memo.fact? {
+            Fact::Count(fact) => {
+                let crowd = Crowd {
+                    members: fact.members.try_into().ok()?,
+                    digest: fact.digest,
+                    cut: memo::cut_of(&fact.cut)?,
+                };
+                self.counts.touch(&key, || Count {
+                    cut,
+                    crowd,
+                    is_whole: true,
+                    records: memo.cost,
+                    ..Count::default()
+                });
+            }
+            Fact::Ends(ends) => self.lists.recall(&key, ends, cut, memo.cost),
+            Fact::GapUntil(end) => self.gaps.recall(key..end, &cut, memo.cost.try_into().ok()?),
+        }
+        Some(())
+    }
+
     /// Returns the members of a key with this cut. `None`: they are not completely counted yet; continue the scan.
     pub(super) fn ask(&mut self, address: &KeyAddress, cut: &Cut) -> Option<Crowd> {
         let new = || Count {
@@ -258,6 +305,7 @@ impl Crowds {
         for (_, member, state) in members {
             count.crowd.meet(member, state, &count.cut);
         }
+        count.records += members.len() as u64;
         match members.last() {
             Some((last, ..)) => count.through = Some(last.clone()),
             None => count.is_whole = true,

@@ -7,11 +7,13 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Range;
 use std::sync::Arc;
 
 use annulus_causality::Cut;
 use bytes::Bytes;
 
+use super::memo::{Fact, Memo};
 use super::recent::Recent;
 use crate::storage::{Direction, Entry, KeyRange};
 
@@ -161,6 +163,23 @@ impl Gaps {
             Direction::Backward => gaps.next_back(),
         };
         first.map(|(gap, _)| gap.clone())
+    }
+
+    /// Returns all gaps, for the next start.
+    pub(super) fn memos(&self) -> impl Iterator<Item = Memo> {
+        self.known.iter().map(|(start, (gap, cut))| {
+            Memo::new(
+                start,
+                cut,
+                gap.weight as u64,
+                Fact::GapUntil(gap.end.clone()),
+            )
+        })
+    }
+
+    /// Takes one of [`Self::memos`] back.
+    pub(super) fn recall(&mut self, Range { start, end }: Range<Bytes>, cut: &Cut, weight: usize) {
+        self.insert(Gap { start, end, weight }, cut);
     }
 
     fn overlapping(

@@ -224,6 +224,7 @@ impl Replica {
             is_older: false,
         };
         let vnodes = Vnodes::load(engine.as_ref(), recovered.clean, database)?;
+        super::stored_memos::load(engine.as_ref(), &vnodes, recovered);
         // For an empty database this notes that it has trees. Data without trees gets them once the placement is
         // known.
         stored_tree::are_kept(engine.as_ref())?;

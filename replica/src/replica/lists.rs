@@ -6,6 +6,7 @@
 use annulus_causality::Cut;
 use bytes::Bytes;
 
+use super::memo::{EndsFact, Fact, Memo};
 use super::recent::Recent;
 use crate::storage::key_encoding::Member;
 use crate::types::{Span, id_of};
@@ -35,6 +36,8 @@ pub(super) struct List {
     edges: [Edge; 2],
     /// The cut under which the ends were found.
     cut: Cut,
+    /// Number of writes of elements since the list is known. It shows how many tombstones there may be.
+    writes: u64,
 }
 
 /// The remembered lists of one vnode, by their stored keys.
@@ -72,8 +75,36 @@ impl Lists {
 
     /// Notes that the record of an element is being written.
     pub(super) fn writes(&mut self, list: &Bytes, element: &Member) {
-        if let Some(span) = self.known.get_mut(list).and_then(|list| list.span.as_mut()) {
-            *span = span.and(&id_of(element));
+        if let Some(list) = self.known.get_mut(list) {
+            list.span = list.span.map(|span| span.and(&id_of(element)));
+            list.writes += 1;
+        }
+    }
+
+    /// Returns the ends of all lists, for the next start.
+    pub(super) fn memos(&self) -> impl Iterator<Item = Memo> {
+        self.known.iter().map(|(key, list)| {
+            let first = |edge: &Edge| {
+                edge.first
+                    .as_ref()
+                    .map_or_else(Bytes::new, Member::to_bytes)
+            };
+            let [left, right] = list.edges.each_ref().map(first);
+            Memo::new(
+                key,
+                &list.cut,
+                list.writes,
+                Fact::Ends(EndsFact { left, right }),
+            )
+        })
+    }
+
+    /// Takes one of [`Self::memos`] back.
+    pub(super) fn recall(&mut self, list: &Bytes, ends: EndsFact, cut: Cut, writes: u64) {
+        let list = self.of(list);
+        (list.cut, list.writes) = (cut, writes);
+        for (edge, first) in list.edges.iter_mut().zip([ends.left, ends.right]) {
+            edge.first = Member::new(first).ok();
         }
     }
 

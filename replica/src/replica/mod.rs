@@ -14,6 +14,7 @@
 //! | [`update`], [`apply`] | updates of typed values, and the records that result (pure) |
 //! | [`updating`], [`crowds`], [`lists`] | the same in the committer thread; member counts; the ends of lists |
 //! | [`recent`] | the table in which counts and ends are remembered |
+//! | [`memo`], [`stored_memos`] | counts, ends and gaps in their stored form (pure); how they outlast a restart |
 //! | [`ancestries`] | what the last writes began with, in memory |
 //! | [`changed_leaves`] | where records were written since a reader last looked |
 //! | [`caches`] | eviction of keys from caches that are full |
@@ -63,6 +64,7 @@ mod fatal;
 mod gaps;
 mod handle;
 mod lists;
+mod memo;
 mod metrics;
 mod minting;
 mod mistaken;
@@ -73,6 +75,7 @@ mod reclaiming;
 mod record;
 mod released;
 mod stage;
+mod stored_memos;
 mod stored_tree;
 mod together;
 pub mod tombstones;

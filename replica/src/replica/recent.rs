@@ -37,6 +37,11 @@ impl<V> Recent<V> {
         self.entries.get_mut(key).map(|(_, value)| value)
     }
 
+    /// Returns all keys with their values. This does not count as a use.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
+        self.entries.iter().map(|(key, (_, value))| (key, value))
+    }
+
     /// Returns the values of a range of keys, in the order of the keys. This does not count as a use.
     pub(super) fn range(
         &self,

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{Replica, Shared};
-use crate::replica::ReplicaError;
+use crate::replica::{ReplicaError, stored_memos};
 use crate::storage::recovery;
 
 impl Replica {
@@ -58,6 +58,7 @@ impl Shared {
         let mut shutdown_batch = self.vnodes.shutdown_batch();
         self.caches.shutdown_batch(&mut shutdown_batch);
         let generation = self.generation.load(Ordering::Acquire);
+        stored_memos::put(&mut shutdown_batch, &self.vnodes, generation);
         recovery::end(self.engine.as_ref(), generation, shutdown_batch)?;
         self.engine.end_compactions();
         Ok(())

@@ -76,3 +76,72 @@ async fn that_a_set_has_members_is_known_until_it_is_deleted() {
     update(&owner, &set, Change::Delete).await;
     assert_eq!(seen.has_any_member(&set, own().await.as_ref()), None);
 }
+
+/// Stops an owner cleanly, and starts it again.
+async fn restarted(owner: Fixture) -> Fixture {
+    owner.replica.stop().await.unwrap();
+    owner.restart().await
+}
+
+/// Makes a set from which 2,000 members were removed, and reads it.
+async fn churned_set(owner: &Fixture) -> KeyAddress {
+    let set = key(owner, "set");
+    for change in [put, remove] {
+        let changes: Vec<_> = (0..2000).map(|at| change(&at.to_string())).collect();
+        update(owner, &set, members(Kind::Set, changes)).await;
+    }
+    update(owner, &set, members(Kind::Set, [put("stays")])).await;
+    assert_eq!(names(owner, &set, false).await.len(), 1);
+    assert_eq!(crowd(owner, &set).await.count(Kind::Set), 1);
+    set
+}
+
+#[tokio::test]
+async fn removed_members_are_not_read_again_after_clean_restarts() {
+    let mut owner = Fixture::new().await;
+    let (set, queue) = (churned_set(&owner).await, key(&owner, "queue"));
+    let (end, values) = (End::Right, vec![Bytes::from("job"); 2001]);
+    update(&owner, &queue, Change::Push { end, values }).await;
+    for _ in 0..100 {
+        update(
+            &owner,
+            &queue,
+            Change::Pop {
+                end: End::Left,
+                most: 20,
+            },
+        )
+        .await;
+    }
+    let look = async |owner: &Fixture| {
+        let first = format!("{:?}", elements(owner, &queue, End::Left, 1).await);
+        let counts = [crowd(owner, &set).await, crowd(owner, &queue).await];
+        (first, counts, names(owner, &set, false).await)
+    };
+    let expected = look(&owner).await;
+    for _ in 0..2 {
+        owner = restarted(owner).await;
+        let before = owner.engine.scanned();
+        assert_eq!(look(&owner).await, expected);
+        let read = owner.engine.scanned() - before;
+        assert!(read < 100, "{read} records were read");
+    }
+}
+
+#[tokio::test]
+async fn what_an_earlier_run_knew_is_not_believed_after_a_crash_or_an_earlier_program() {
+    use crate::storage::{Batch, recovery};
+    for ends_cleanly in [false, true] {
+        let owner = Fixture::new().await;
+        let set = churned_set(&owner).await;
+        let owner = restarted(owner).await;
+        update(&owner, &set, members(Kind::Set, [put("7")])).await;
+        if ends_cleanly {
+            // An earlier program leaves the memos as they are.
+            recovery::end(&*owner.engine, owner.replica.generation(), Batch::new()).unwrap();
+        }
+        let owner = owner.restart().await;
+        assert_eq!(crowd(&owner, &set).await.count(Kind::Set), 2);
+        assert_eq!(names(&owner, &set, false).await.len(), 2);
+    }
+}
