@@ -1,8 +1,8 @@
 //! The options of RocksDB, with reasons. `docs/protocol/durability.md` decides everything about the log.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ChecksumType, DBCompactionStyle, DBCompressionType, DBRecoveryMode,
-    FifoCompactOptions, LogLevel, MergeOperands, Options,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DBCompactionStyle,
+    DBCompressionType, DBRecoveryMode, FifoCompactOptions, LogLevel, MergeOperands, Options,
 };
 
 use super::engine::Space;
@@ -273,6 +273,11 @@ fn block_options(cache: &Cache, space: Space) -> BlockBasedOptions {
     // Indexes and filters count as part of the block cache, so that one limit covers all of this memory.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
+    if space == Space::Data {
+        // They outgrow the cache at some hundred million keys. In parts, a miss costs 4 KiB of each instead of all of a table's.
+        blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        blocks.set_partition_filters(true);
+    }
     // All files of caches are on level 0, so pinning would keep all their indexes in memory.
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(!is_cache);
     blocks

@@ -489,3 +489,36 @@ fn size_of_files(directory: &Path, extensions: &[&str]) -> u64 {
     });
     chosen.map(|file| file.metadata().unwrap().len()).sum()
 }
+
+#[test]
+fn a_lookup_reads_little_of_filters_and_indexes_that_exceed_the_cache() {
+    const KEYS: u32 = 200_000;
+    let engine = Temporary::open(&RocksOptions {
+        block_cache_bytes: 64 << 10,
+        record_cache_bytes: 0,
+        ..RocksOptions::default()
+    });
+    let mut batch = Batch::new();
+    for number in 0..KEYS {
+        batch.put(Space::Data, number.to_be_bytes().to_vec(), &b"value"[..]);
+    }
+    engine.write(&batch, Persistence::Buffered).unwrap();
+    let (db, data) = (&engine.engine.db, engine.engine.family(Space::Data));
+    db.compact_range_cf(data, None::<&[u8]>, None::<&[u8]>);
+    // A table that was only moved down keeps what was pinned for it on level 0.
+    engine.write(&batch, Persistence::Buffered).unwrap();
+    db.compact_range_cf(data, None::<&[u8]>, None::<&[u8]>);
+    rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
+    let mut counters = rocksdb::PerfContext::default();
+    counters.reset();
+    for number in (0..KEYS).step_by(KEYS as usize / 100) {
+        assert!(
+            engine
+                .get(Space::Data, &number.to_be_bytes())
+                .unwrap()
+                .is_some()
+        );
+    }
+    let bytes = counters.metric(rocksdb::PerfMetric::BlockReadByte) / 100;
+    assert!((1..24 << 10).contains(&bytes), "{bytes} for each lookup");
+}
