@@ -343,7 +343,6 @@ impl Rebuilder {
         replica.serve(copy.partition, copy.incarnation).await?;
         self.given_up.remove(&copy.partition);
         self.waits_since.remove(&copy.partition);
-        self.held_up.remove(&copy.partition);
         self.metrics.made_whole.inc();
         Ok(true)
     }

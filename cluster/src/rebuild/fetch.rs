@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_causality::KeyState;
+use annulus_proto::model::ErrorCode;
 use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::Keyspaces;
@@ -21,7 +22,7 @@ use crate::overload::Throttle;
 use crate::peer::{PeerFailure, Peers};
 
 /// Timeout for one page, and for merging its states.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of states that are merged concurrently. One group commit writes them together.
 const MERGES_AT_ONCE: usize = 64;
@@ -62,25 +63,29 @@ impl CopyFetcher<'_> {
         throttle: &impl Throttle,
     ) -> Result<Fetched, ReplicaError> {
         let older_owner = (rebuilding.origin == Origin::Older).then_some(self.own);
-        let page_after = |after: Bytes| {
-            let question = ScanStates {
-                after,
-                limit_bytes: self.page_bytes,
-                older_owner: older_owner.map(wire::node).unwrap_or_default(),
-                ..ScanStates::default()
-            };
-            self.ask(job, from, question)
+        let question = |after: Bytes| ScanStates {
+            after,
+            limit_bytes: self.page_bytes,
+            older_owner: older_owner.map(wire::node).unwrap_or_default(),
+            ..ScanStates::default()
         };
+        let page_after = |after| self.ask(job, from, question(after));
         let mut ahead = None;
         while !rebuilding.is_read(from) {
             if !self.replica.has_room_for_background() {
                 // It continues once there is free space again.
                 return Ok(Fetched::Part("this node's disk has no room for it".into()));
             }
-            let answer = match ahead.take() {
+            let after = rebuilding.position(from).unwrap_or_default();
+            let mut answer = match ahead.take() {
                 Some(answer) => answer,
-                None => page_after(rebuilding.position(from).unwrap_or_default()).await,
+                None => page_after(after.clone()).await,
             };
+            if matches!(&answer, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unavailable)
+                && let Some(page) = self.page_around_damage(job, from, question(after)).await
+            {
+                answer = Ok(page);
+            }
             let page = match answer {
                 Ok(page) => page,
                 Err(failure) => return Ok(Fetched::Part(failure.to_string())),
@@ -123,7 +128,7 @@ impl CopyFetcher<'_> {
         self.ask(job, from, ScanStates::default()).await
     }
 
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         job: &CopyId,
         from: NodeId,

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `driver` | rebuilds one vnode after the other, as long as any needs it |
 //! | `fetch` | copies another node's states page by page; also used by `moves` |
+//! | `around_damage` | skips what a source can't read, if this node has the same already |
 //! | `spared` | checks whether the other owners have everything that a damaged database holds |
 //!
 //! When a replica is complete is decided in `replica::rebuilding` (pure); the changes on disk are in `replica::stage`.
@@ -23,6 +24,7 @@
 //!
 //! Leaves to others: detecting damage (`replica`), lost databases (`storage::lost_database`).
 
+mod around_damage;
 mod driver;
 mod fetch;
 mod spared;

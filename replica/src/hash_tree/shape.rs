@@ -98,6 +98,16 @@ pub enum Child {
     Leaf(Leaf),
 }
 
+impl Child {
+    /// Returns the last leaf that it covers.
+    pub fn last_leaf(self) -> Leaf {
+        match self {
+            Self::Block(block) => Leaf(block.end() - 1),
+            Self::Leaf(leaf) => leaf,
+        }
+    }
+}
+
 impl Block {
     /// The root block, whose slots stand for the blocks of level 1.
     pub const ROOT: Self = Self {

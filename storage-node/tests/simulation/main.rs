@@ -36,6 +36,7 @@ mod cold_keys;
 mod contenders;
 mod convergence;
 mod copies;
+mod damaged_source;
 mod faults;
 mod gossip;
 mod hung_disk;

@@ -14,11 +14,11 @@ use crate::replaced::{AMPLE, KEYS, read_all, write_all};
 use crate::run::{arena, begin, in_simulation};
 
 /// Time in which all nodes hear of a new run of another.
-const HEARD: Duration = Duration::from_secs(20);
+pub(crate) const HEARD: Duration = Duration::from_secs(20);
 
 /// What happens to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Loss {
+pub(crate) enum Loss {
     Nothing,
     /// The node's disk is restored from a snapshot of its run before.
     Older,
@@ -28,7 +28,7 @@ enum Loss {
     Machine,
 }
 
-fn plan() -> Plan {
+pub(crate) fn plan() -> Plan {
     Plan {
         spares: 2,
         operators: 1,
@@ -39,7 +39,7 @@ fn plan() -> Plan {
     }
 }
 
-async fn start(node: &Arc<SimNode>) {
+pub(crate) async fn start(node: &Arc<SimNode>) {
     node.start().await.expect("its disk opens");
 }
 
@@ -58,7 +58,7 @@ async fn restore(node: &Arc<SimNode>, snapshot: Snapshot) {
     start(node).await;
 }
 
-async fn wipe(node: &Arc<SimNode>) {
+pub(crate) async fn wipe(node: &Arc<SimNode>) {
     node.crash();
     node.disk().wipe();
     start(node).await;

@@ -1,6 +1,6 @@
 //! Reads of the hash trees, for anti-entropy and for counting keys.
 //!
-//! Like other reads, they fail on a vnode that lacks its data, and note any damage that they find.
+//! Like other reads, most fail on a vnode that lacks its data, and note any damage that they find.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -103,6 +103,22 @@ impl Replica {
         let found = self.intact(&vnode, read.await?)?;
         vnode.still_readable(since)?;
         Ok(found)
+    }
+
+    /// Returns a block over what a vnode holds so far, even while it is filled. It shows what the vnode has, but not
+    /// what it lacks.
+    pub async fn tree_block_so_far(
+        &self,
+        partition: PartitionId,
+        block: Block,
+    ) -> Result<SumBlock, ReplicaError> {
+        let vnode = self.shared.vnode(partition)?;
+        if block == Block::ROOT {
+            return self.read_root(vnode).await;
+        }
+        let engine = self.shared.engine.clone();
+        let read = self.on_disk(move || stored_tree::block(engine.as_ref(), partition, block));
+        self.intact(&vnode, read.await?)
     }
 
     /// Returns the keys of leaves, in the requested order; for crowded leaves without the keys. After some MiB the

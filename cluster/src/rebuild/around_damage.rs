@@ -1,0 +1,93 @@
+//! Reads past the records that a source can't read, where its hash tree shows that this node has them already.
+//!
+//! Damage often shows only when a copy is read in full, because another one was lost. The tree is stored apart from the
+//! records. If a leaf has the same sum on both nodes, a third owner has given this node the very states that the source
+//! holds there. Any other leaf has to be read: the source may be the last owner of an acknowledged write.
+
+use annulus_proto::peer::v1::ScanStates;
+use annulus_replica::hash_tree::{Block, Child, Leaf};
+use annulus_replica::replica::StatesPage;
+use annulus_ring::NodeId;
+use bytes::Bytes;
+
+use super::fetch::PAGE_TIMEOUT;
+use super::{CopyFetcher, CopyId};
+
+/// Factor by which a page that reaches into damage is made smaller.
+const SMALLER_BY: u64 = 32;
+
+/// The rest of a source's data, compared with this node's.
+enum Rest {
+    Same,
+    /// The first leaf that differs begins at this place of the stored keys.
+    DiffersFrom(Bytes),
+}
+
+impl CopyFetcher<'_> {
+    /// Returns a page in place of one that the source has refused: without states, if there is something to skip; else
+    /// one that ends before the damage. `None`: there is no such page now, or damage was not the reason.
+    pub(super) async fn page_around_damage(
+        &self,
+        job: &CopyId,
+        from: NodeId,
+        mut refused: ScanStates,
+    ) -> Option<StatesPage> {
+        // Of the vnodes that say that they don't serve, only those that have met damage show their tree.
+        let source = self
+            .ask_about(job, from)
+            .await
+            .ok()
+            .filter(|it| !it.serving)?;
+        let last = match self.compare_rest(job, from, &refused.after).await? {
+            Rest::Same => None,
+            Rest::DiffersFrom(start) if start > refused.after => Some(start),
+            Rest::DiffersFrom(_) => {
+                while refused.limit_bytes > 1 {
+                    refused.limit_bytes = refused.limit_bytes.div_ceil(SMALLER_BY);
+                    if let Ok(page) = self.ask(job, from, refused.clone()).await {
+                        return Some(page);
+                    }
+                }
+                return None;
+            }
+        };
+        let is_same_vnode = self.ask_about(job, from).await.ok()?.vnode == source.vnode;
+        is_same_vnode.then_some(StatesPage {
+            serving: true,
+            last,
+            ..source
+        })
+    }
+
+    /// Compares the leaves that may hold keys after this one, in their order. `None`: a tree can't be read.
+    async fn compare_rest(&self, job: &CopyId, from: NodeId, after: &[u8]) -> Option<Rest> {
+        let (partition, epoch) = (job.partition, job.placement.epoch());
+        let range = |leaf: Leaf| leaf.range(job.placement.partitions(), partition);
+        let is_ahead = |child: &Child| {
+            range(child.last_leaf())
+                .end
+                .is_none_or(|end| after < &end[..])
+        };
+        let mut differing = vec![Child::Block(Block::ROOT)];
+        while let Some(child) = differing.pop() {
+            let block = match child {
+                Child::Leaf(leaf) => return Some(Rest::DiffersFrom(range(leaf).start.into())),
+                Child::Block(block) => block,
+            };
+            let (blocks, deadline) = ([block], self.clock.now() + PAGE_TIMEOUT);
+            let theirs = self
+                .peers
+                .tree_blocks(from, epoch, partition, &blocks, None, deadline);
+            let theirs = theirs.await.ok()?.answer?.pop()?;
+            let own = self
+                .replica
+                .tree_block_so_far(partition, block)
+                .await
+                .ok()?;
+            let children = own.differing(&theirs).map(|slot| block.child(slot));
+            let children: Vec<_> = children.filter(is_ahead).collect();
+            differing.extend(children.into_iter().rev());
+        }
+        Some(Rest::Same)
+    }
+}
