@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use annulus_replica::storage::{DataDir, atomic_file};
+use annulus_replica::storage::{DataDir, mirrored_file};
 use serde::{Deserialize, Serialize};
 
 use super::vote::Record;
@@ -95,7 +95,7 @@ impl VoteStorage {
 
 fn read(directory: &Path) -> Result<Record, VoteStorageError> {
     let path = directory.join(FILE);
-    let text = atomic_file::read(&path).map_err(io_error("read", &path))?;
+    let text = mirrored_file::read(&path).map_err(io_error("read", &path))?;
     let Some(text) = text else {
         return Ok(Record::default());
     };
@@ -106,6 +106,7 @@ fn read(directory: &Path) -> Result<Record, VoteStorageError> {
     let content: Content =
         serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
     if content.format_version == FORMAT_VERSION {
+        mirrored_file::mend(&path, &text);
         Ok(content.record)
     } else {
         let found = content.format_version;
@@ -122,12 +123,18 @@ fn write(directory: &Path, record: Record) -> Result<(), VoteStorageError> {
         record,
     };
     let text = serde_json::to_vec(&content).expect("names and plain fields become JSON");
-    atomic_file::replace(&path, &text).map_err(io_error("write", &path))
+    mirrored_file::replace(&path, &text).map_err(io_error("write", &path))
 }
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VoteStorageError {
     let path = path.to_owned();
-    move |error| VoteStorageError::Io { what, path, error }
+    move |error| match error.kind() {
+        io::ErrorKind::InvalidData => VoteStorageError::Damaged {
+            path,
+            reason: error.to_string(),
+        },
+        _ => VoteStorageError::Io { what, path, error },
+    }
 }
 
 #[cfg(test)]

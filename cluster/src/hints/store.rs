@@ -82,6 +82,8 @@ pub(super) struct Inner {
     tasks: TaskTracker,
     pub(super) metrics: HintMetrics,
     backlog: Mutex<Backlog>,
+    /// Whether the backlog has all hints; damage may have hidden some at the start.
+    is_all_counted: bool,
     /// Whether any target is missing writes, as [`Backlog::is_anyone_away`] says. Set under that lock.
     is_anyone_away: AtomicBool,
     pub(super) credit: Mutex<Credit>,
@@ -134,8 +136,20 @@ impl Hints {
             tasks,
             metrics,
         } = parts;
-        let backlog = load_backlog(&replica)?;
-        let marks = load_marks(&replica)?;
+        let (mut backlog, mut marks) = (Backlog::default(), Marks::default());
+        let is_all_counted = load_each(&replica, Space::Hints, KeyRange::default(), |entry| {
+            if let Some((target, decoded)) = record::split_key(&entry.key) {
+                let item = item_of(&entry.key, &entry.value);
+                backlog.put(target, decoded.partition, None, item);
+            }
+        })?;
+        backlog.loaded();
+        let of_marks = KeyRange::with_prefix(MARK_PREFIX);
+        load_each(&replica, Space::Meta, of_marks, |entry| {
+            if let Some(place) = read_mark(&entry.key) {
+                marks.set(place);
+            }
+        })?;
         let credit = Credit::new(limits.receive_bytes_per_second, clock.now());
         Ok(Self(Arc::new(Inner {
             max_bytes: disk_bytes.map_or(limits.max_bytes, |bytes| limits.max_bytes_on(bytes)),
@@ -148,6 +162,7 @@ impl Hints {
             metrics,
             is_anyone_away: AtomicBool::new(backlog.is_anyone_away()),
             backlog: Mutex::new(backlog),
+            is_all_counted,
             credit: Mutex::new(credit),
             marks: Mutex::new(marks),
             changes: watch::Sender::new(0),
@@ -405,9 +420,9 @@ impl Hints {
         self.0.clock.wall_ms().saturating_sub(written_ms)
     }
 
-    /// Returns the number of sloppy writes of the partition that wait here for their owners.
+    /// Returns the number of sloppy writes of the partition that wait here for their owners; not 0 if that is unknown.
     pub fn undelivered_sloppy(&self, partition: PartitionId) -> u64 {
-        self.0.backlog.lock().sloppy_of(partition)
+        self.0.backlog.lock().sloppy_of(partition) + u64::from(!self.0.is_all_counted)
     }
 
     /// Returns a counter that grows when a target gets its first hint.
@@ -511,37 +526,33 @@ fn item_of(key: &Bytes, record: &Bytes) -> Item {
     }
 }
 
-fn load_backlog(replica: &Replica) -> Result<Backlog, EngineError> {
-    let mut backlog = Backlog::default();
-    let mut range = KeyRange::default();
+/// Reads a range while the node starts. Returns whether all of it could be read. After damage it goes on with the next
+/// first byte of keys, which for hints is a later target.
+fn load_each(
+    replica: &Replica,
+    space: Space,
+    mut range: KeyRange,
+    mut take: impl FnMut(&Entry),
+) -> Result<bool, EngineError> {
+    let mut is_sound = true;
     loop {
-        let page = replica.scan_at_start(Space::Hints, &range, LOAD_PAGE)?;
-        let Some(last) = page.last() else {
-            break;
-        };
-        range = range.after(&last.key);
-        for entry in &page {
-            if let Some((target, decoded)) = record::split_key(&entry.key) {
-                let item = item_of(&entry.key, &entry.value);
-                backlog.put(target, decoded.partition, None, item);
+        let limit = if is_sound { LOAD_PAGE } else { ScanLimit::ONE };
+        match replica.scan_at_start(space, &range, limit) {
+            Ok(page) => {
+                let Some(last) = page.last() else {
+                    return Ok(is_sound);
+                };
+                range = range.after(&last.key);
+                page.iter().for_each(&mut take);
             }
-        }
-    }
-    backlog.loaded();
-    Ok(backlog)
-}
-
-fn load_marks(replica: &Replica) -> Result<Marks, EngineError> {
-    let mut marks = Marks::default();
-    let mut range = KeyRange::with_prefix(MARK_PREFIX);
-    loop {
-        let page = replica.scan_at_start(Space::Meta, &range, LOAD_PAGE)?;
-        let Some(last) = page.last() else {
-            return Ok(marks);
-        };
-        range = range.after(&last.key);
-        for place in page.iter().filter_map(|entry| read_mark(&entry.key)) {
-            marks.set(place);
+            Err(EngineError::Corruption { .. }) if is_sound => is_sound = false,
+            Err(EngineError::Corruption { .. }) => {
+                match range.start.first().unwrap_or(&0).checked_add(1) {
+                    Some(next) => range.start = vec![next],
+                    None => return Ok(false),
+                }
+            }
+            Err(error) => return Err(error),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use annulus_replica::storage::atomic_file;
+use annulus_replica::storage::mirrored_file;
 use annulus_ring::{FINGERPRINT_FORMAT, Placement, PlacementDocument, PlacementError};
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ struct Content {
 /// Reads the placement from a data directory; `None`: there is none yet. Blocks.
 pub fn read(directory: &Path) -> Result<Option<Placement>, PlacementFileError> {
     let path = directory.join(FILE);
-    let Some(bytes) = atomic_file::read(&path).map_err(io_error("read", &path))? else {
+    let Some(bytes) = mirrored_file::read(&path).map_err(io_error("read", &path))? else {
         return Ok(None);
     };
     let damaged = |error: serde_json::Error| PlacementFileError::Damaged {
@@ -113,10 +113,13 @@ pub fn read(directory: &Path) -> Result<Option<Placement>, PlacementFileError> {
         return Err(PlacementFileError::Newer { path, error });
     }
     let content: Content = serde_json::from_slice(&bytes).map_err(damaged)?;
-    let placement = Placement::try_from(content.placement);
-    placement
-        .map(Some)
-        .map_err(|error| PlacementFileError::Invalid { path, error })
+    match Placement::try_from(content.placement) {
+        Ok(placement) => {
+            mirrored_file::mend(&path, &bytes);
+            Ok(Some(placement))
+        }
+        Err(error) => Err(PlacementFileError::Invalid { path, error }),
+    }
 }
 
 /// Stores a placement in a data directory. It is durable when this returns. Blocks.
@@ -127,12 +130,18 @@ pub fn write(directory: &Path, placement: &Placement) -> Result<(), PlacementFil
         placement: placement.into(),
     };
     let bytes = serde_json::to_vec(&content).expect("plain fields become JSON");
-    atomic_file::replace(&path, &bytes).map_err(io_error("write", &path))
+    mirrored_file::replace(&path, &bytes).map_err(io_error("write", &path))
 }
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PlacementFileError {
     let path = path.to_owned();
-    move |error| PlacementFileError::Io { what, path, error }
+    move |error| match error.kind() {
+        io::ErrorKind::InvalidData => PlacementFileError::Damaged {
+            path,
+            reason: error.to_string(),
+        },
+        _ => PlacementFileError::Io { what, path, error },
+    }
 }
 
 #[cfg(test)]
@@ -165,7 +174,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &placement_of(3, 4)).unwrap();
         let path = directory.path().join(FILE);
-        let text = std::fs::read_to_string(&path).unwrap();
+        let text = String::from_utf8(mirrored_file::read(&path).unwrap().unwrap()).unwrap();
         let refusal = |text: &str| {
             std::fs::write(&path, text).unwrap();
             read(directory.path()).unwrap_err()

@@ -1,7 +1,7 @@
 //! Checks whether a node can do without its whole damaged database: only if the other owners serve all of its
 //! partitions.
 //!
-//! A process checks this when it is about to end because a compaction met damage. Its vnodes have stopped serving by
+//! A process checks this when it is about to end because of damage. Its vnodes have stopped serving by
 //! then. So if two nodes check at the same time, each sees that the other has stopped, and neither gives up what the
 //! other needs.
 
@@ -11,12 +11,15 @@ use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::replica::owners_needed;
 use annulus_ring::{NodeIndex, PartitionId, Placement};
 use futures::stream::{self, StreamExt as _};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::parts::NodeParts;
 
 /// Time after which a node that has not answered counts as not serving.
 const ASKED_FOR_AT_MOST: Duration = Duration::from_secs(5);
+
+/// Average pause between two checks whether a database with lasting damage can be spared.
+const LOOKED_AT_EVERY: Duration = Duration::from_secs(5);
 
 /// Number of partitions that are checked concurrently.
 const AT_ONCE: usize = 32;
@@ -26,11 +29,35 @@ const AT_ONCE: usize = 32;
 pub struct OtherCopies(pub NodeParts);
 
 impl OtherCopies {
+    /// Ends the node once its database has damage that no rebuild removes, and the others can do without it. Until
+    /// then the node serves and delivers all that it can read.
+    pub async fn end_when_spared(self) {
+        let NodeParts {
+            replica,
+            hints,
+            randomness,
+            ..
+        } = &self.0;
+        let keeps_for_others = || {
+            hints.backlog().iter().any(|(_, kept)| kept.sloppy > 0)
+                || !replica.released().is_empty()
+        };
+        while !replica.has_lasting_damage() || keeps_for_others() || !self.are_serving().await {
+            sleep(LOOKED_AT_EVERY.mul_f64(0.5 + randomness.fraction())).await;
+        }
+        replica.end_for_lasting_damage();
+    }
+
     /// Stops serving, and returns whether each partition that this node holds is served by N-W+1 other owners.
     pub async fn serve_all(&self) -> bool {
         for vnode in self.0.replica.vnodes() {
             self.0.replica.set_suspended(vnode.partition, true);
         }
+        self.are_serving().await
+    }
+
+    /// Returns the same as [`Self::serve_all`], while this node goes on serving.
+    pub async fn are_serving(&self) -> bool {
         let Some(placement) = self.0.placement.current() else {
             return false;
         };

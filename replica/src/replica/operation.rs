@@ -153,7 +153,7 @@ pub struct VnodeStatus {
     pub vnode_id: VnodeId,
     /// The lowest key epoch in which the vnode may still create events; it rises at every unclean start.
     pub min_valid_epoch: u32,
-    /// Number of unused key epochs; a new key takes two. When none are left, the vnode is rebuilt under a new id.
+    /// Number of unused key epochs; a new key takes two. When few are left, the vnode gets a new id.
     pub epochs_left: u32,
     /// Whether it answers reads and accepts new writes.
     pub is_serving: bool,

@@ -118,9 +118,7 @@ pub(super) fn found(
         if let Some(joined) = new_vnode.joined {
             if database.has_leftovers {
                 // The move's sources have all of the data, without keys that were deleted since.
-                let range = key_encoding::partition_range(partition);
-                delete_range(&mut batch, Space::Data, &range);
-                delete_range(&mut batch, Space::Tree, &tree_range(partition));
+                batch = emptying(batch, partition);
                 caches::forget(&mut batch, partition);
             }
             let (key, id) = (joined_key(partition), joined.to_string());
@@ -136,25 +134,15 @@ pub(super) fn found(
 /// Deletes a vnode with all its data. On disk when this returns, and files that contained nothing else are gone. No
 /// write for it may be in progress. After an error the node must stop, as after any failed log write.
 pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
-    let range = key_encoding::partition_range(partition);
-    let mut emptied = Batch::new();
-    delete_range(&mut emptied, Space::Data, &range);
-    delete_range(&mut emptied, Space::Tree, &tree_range(partition));
-    caches::forget(&mut emptied, partition);
-    let mut batch = emptied.clone();
+    let mut batch = emptying(Batch::new(), partition);
+    caches::forget(&mut batch, partition);
     batch.delete(Space::Meta, record_key(partition));
     batch.delete(Space::Meta, key_of(partition));
     batch.delete(Space::Meta, joined_key(partition));
     batch.delete(Space::Meta, began_empty_key(partition));
     batch.delete(Space::Meta, voting::key_of(partition));
     engine.write(&batch, Persistence::Synced)?;
-    for (space, range) in [(Space::Data, range), (Space::Tree, tree_range(partition))] {
-        let freed = engine.drop_files(space, &range);
-        if let Err(error) = freed {
-            tracing::warn!(%partition, %error, "files of a deleted vnode stay");
-        }
-    }
-    engine.write(&emptied, Persistence::Synced)
+    drop_files(engine, partition)
 }
 
 /// Makes a change; in the log and in effect when this returns. Only the partition's committer may call it. After an
@@ -216,16 +204,14 @@ fn give_up(
     } else {
         vnode_id
     };
-    let range = key_encoding::partition_range(partition);
-    let mut emptied = Batch::new();
-    delete_range(&mut emptied, Space::Data, &range);
-    delete_range(&mut emptied, Space::Tree, &tree_range(partition));
-    reset_for_rebuild(engine, vnode, emptied.clone(), (vnode_id, rebuilding))?;
+    reset_for_rebuild(
+        engine,
+        vnode,
+        emptying(Batch::new(), partition),
+        (vnode_id, rebuilding),
+    )?;
     // This also removes the damage itself, which a later compaction would find otherwise.
-    if let Err(error) = engine.drop_files(Space::Data, &range) {
-        tracing::warn!(%partition, %error, "files of a damaged vnode stay");
-    }
-    engine.write(&emptied, Persistence::Synced)?;
+    drop_files(engine, partition)?;
     tracing::warn!(%partition, %vnode_id, "vnode gave up its damaged data and is rebuilt");
     Ok(())
 }
@@ -276,9 +262,30 @@ fn new_clock(batch: &mut Batch, partition: PartitionId, vnode_id: VnodeId) -> Vn
     clock
 }
 
-fn delete_range(batch: &mut Batch, space: Space, range: &KeyRange) {
-    let end = range.end.clone().expect("no partition is the last prefix");
-    batch.delete_range(space, range.start.clone(), end);
+fn ranges_of(partition: PartitionId) -> [(Space, KeyRange); 2] {
+    [
+        (Space::Data, key_encoding::partition_range(partition)),
+        (Space::Tree, tree_range(partition)),
+    ]
+}
+
+/// Adds the deletion of a partition's records and hash tree to a batch.
+fn emptying(mut batch: Batch, partition: PartitionId) -> Batch {
+    for (space, range) in ranges_of(partition) {
+        let end = range.end.expect("no partition is the last prefix");
+        batch.delete_range(space, range.start, end);
+    }
+    batch
+}
+
+/// Deletes the files that hold only an emptied partition, and whatever older data comes to light beneath them.
+fn drop_files(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
+    for (space, range) in ranges_of(partition) {
+        if let Err(error) = engine.drop_files(space, &range) {
+            tracing::warn!(%partition, %error, "files of an emptied vnode stay");
+        }
+    }
+    engine.write(&emptying(Batch::new(), partition), Persistence::Synced)
 }
 
 /// Reads the moves that vnodes were created for.

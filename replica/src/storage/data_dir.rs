@@ -15,7 +15,7 @@ use annulus_ring::{NodeId, RingEpoch};
 use serde::{Deserialize, Serialize};
 use uuid::{Builder, Uuid};
 
-use super::atomic_file;
+use super::mirrored_file;
 use super::reserve::write_with_reserve;
 use crate::entropy::Randomness;
 use crate::versions;
@@ -259,7 +259,7 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
 
 fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
     let file = path.join(Identity::FILE);
-    let Some(text) = atomic_file::read(&file).map_err(io_error("read", &file))? else {
+    let Some(text) = mirrored_file::read(&file).map_err(io_error("read", &file))? else {
         return Ok(None);
     };
     let damaged = |error: serde_json::Error| DataDirError::Damaged {
@@ -275,7 +275,9 @@ fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
             by: header.program,
         });
     }
-    serde_json::from_slice(&text).map(Some).map_err(damaged)
+    let identity = serde_json::from_slice(&text).map_err(damaged)?;
+    mirrored_file::mend(&file, &text);
+    Ok(Some(identity))
 }
 
 fn create_identity(path: &Path, randomness: &dyn Randomness) -> Result<Identity, DataDirError> {
@@ -301,13 +303,19 @@ fn write_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> 
     let file = path.join(Identity::FILE);
     let text = serde_json::to_vec_pretty(identity).expect("plain fields become JSON");
     // This comes before anything else that could free space on a full disk.
-    write_with_reserve(path, || atomic_file::replace(&file, &text))
+    write_with_reserve(path, || mirrored_file::replace(&file, &text))
         .map_err(io_error("write", &file))
 }
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_owned();
-    move |error| DataDirError::Io { what, path, error }
+    move |error| match error.kind() {
+        io::ErrorKind::InvalidData => DataDirError::Damaged {
+            path,
+            reason: error.to_string(),
+        },
+        _ => DataDirError::Io { what, path, error },
+    }
 }
 
 #[cfg(test)]
@@ -401,7 +409,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         drop(open(directory.path()).unwrap());
         let file = directory.path().join(Identity::FILE);
-        let text = fs::read_to_string(&file).unwrap();
+        let text = String::from_utf8(mirrored_file::read(&file).unwrap().unwrap()).unwrap();
         let (own, newer) = (versions::own().data, versions::own().data + 1);
         let version = |version| format!("\"format_version\": {version}");
         fs::write(&file, text.replace(&version(own), &version(newer))).unwrap();

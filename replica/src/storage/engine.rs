@@ -277,7 +277,7 @@ pub struct EngineEstimates {
     pub compactions_running: u64,
     /// Whether writes are delayed until compaction catches up.
     pub write_stalled: bool,
-    /// Number of failed flushes and compactions since the start.
+    /// Number of failed flushes and compactions since the start; [`Engine::lasting_damage`] counts as one.
     pub background_errors: u64,
 }
 
@@ -374,6 +374,12 @@ pub trait Engine: Send + Sync + 'static {
     /// durably before, and must be deleted again afterwards, because older versions of its keys may reappear.
     fn drop_files(&self, _space: Space, _range: &KeyRange) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Returns damage that was found in this run, and that no rebuild of a vnode removes: in hints, in the node's own
+    /// records, or in a range that [`Self::drop_files`] has left unreadable. Only a new database is rid of it.
+    fn lasting_damage(&self) -> Option<EngineError> {
+        None
     }
 
     /// Frees the space of ranges that were deleted, unless they hold keys again. Blocks until done, sometimes for

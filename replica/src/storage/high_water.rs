@@ -87,9 +87,11 @@ impl HighWater {
             path: path.to_owned(),
             error,
         };
-        let marked = atomic_file::read(path)
-            .map_err(io)?
-            .and_then(|record| decode(&record));
+        let marked = match atomic_file::read(path) {
+            // A bad sector says as little as wrong bytes. If the whole disk fails, so does the write of the new mark.
+            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => None,
+            read => read.map_err(io)?.and_then(|record| decode(&record)),
+        };
         if marked == Some(LOG_DAMAGED) {
             return Err(HighWaterError::LogDamaged);
         }

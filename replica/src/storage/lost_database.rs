@@ -8,8 +8,8 @@
 //!
 //! Invariants: a database is replaced only if its directory belongs to a node of a cluster, and never because the
 //! disk is full or fails to answer, or because a newer program wrote the data. The old database is kept until all
-//! replicas of the node are complete again. The note is written before anything is moved, and deleted last, so that
-//! the next start finishes the work after a crash.
+//! replicas of the node are complete again, unless they need its space. The note is written before anything is moved,
+//! and deleted last, so that the next start finishes the work after a crash.
 //!
 //! Not here: whether other nodes hold replicas (the caller), and remembering that data was lost
 //! ([`super::recovery`]).
@@ -123,7 +123,7 @@ pub fn set_aside_before(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Deletes replaced databases, once all replicas of the node are complete: the last one if it is older than `keep`,
+/// Deletes replaced databases that nothing is needed from: the last one if it is older than `keep`,
 /// the others at once. Returns how many were deleted. Directories without a date in their name stay.
 pub fn remove_unneeded(directory: &Path, now_ms: u64, keep: Duration) -> io::Result<usize> {
     correct_dates(directory, now_ms)?;
@@ -134,7 +134,7 @@ pub fn remove_unneeded(directory: &Path, now_ms: u64, keep: Duration) -> io::Res
         .collect();
     dated.sort();
     let last = dated.pop();
-    let is_old = |at: SystemTime| now.duration_since(at).is_ok_and(|age| age >= keep);
+    let is_old = |at: SystemTime| now.duration_since(at).unwrap_or_default() >= keep;
     dated.extend(last.filter(|(at, _)| is_old(*at)));
     for (_, aside) in &dated {
         fs::remove_dir_all(aside)?;

@@ -13,6 +13,7 @@
 //! | [`sum_block`] | blocks of hash trees, and how an engine merges changes into them |
 //! | [`data_dir`] | the directory: its lock, its format version, the node's identity |
 //! | [`atomic_file`] | small files that are replaced atomically |
+//! | [`mirrored_file`] | such files with two checksummed copies of their content |
 //! | `cursor` | reads a long range in pages |
 //! | [`recovery`] | whether the last run ended cleanly; the restart count |
 //! | [`high_water`] | a mark of how much of the log was on disk, to detect a later loss |
@@ -41,6 +42,7 @@ pub mod io_pool;
 pub mod key_encoding;
 pub mod lost_database;
 pub mod memory;
+pub mod mirrored_file;
 #[cfg(feature = "simulation")]
 pub mod pace;
 mod record_cache;

@@ -7,6 +7,7 @@
 mod shrinking;
 
 use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -38,6 +39,9 @@ const COLLECTING_AT_MOST: Duration = Duration::from_secs(600);
 /// Caches are not among them: their files are never merged, and should be few.
 const SMALL_SPACES: [Space; 3] = [Space::Meta, Space::Tree, Space::Hints];
 
+/// Pause after an unreadable file has failed the opening. What fails again is given up, so a hiccup should be over.
+const BEFORE_OPENING_AGAIN: Duration = Duration::from_secs(2);
+
 /// A RocksDB database. It is closed when this is dropped.
 pub struct RocksEngine {
     db: DB,
@@ -51,6 +55,8 @@ pub struct RocksEngine {
     garbage: Garbage,
     /// Held while a compaction runs with options of its own.
     compacting: Mutex<()>,
+    /// See [`Engine::lasting_damage`].
+    lasting_damage: OnceLock<EngineError>,
 }
 
 impl RocksEngine {
@@ -72,10 +78,23 @@ impl RocksEngine {
         directory: &Path,
         options: &RocksOptions,
     ) -> Result<Self, EngineError> {
-        let spaces = options.spaces().into_iter();
-        let spaces =
-            spaces.map(|(space, options)| ColumnFamilyDescriptor::new(space.as_str(), options));
-        DB::open_cf_descriptors(database, directory, spaces)
+        let open = || {
+            let spaces = options.spaces().into_iter();
+            let spaces =
+                spaces.map(|(space, options)| ColumnFamilyDescriptor::new(space.as_str(), options));
+            DB::open_cf_descriptors(database, directory, spaces)
+        };
+        open()
+            .or_else(|error| {
+                again_if_unreadable(error, || {
+                    #[expect(
+                        clippy::disallowed_methods,
+                        reason = "opening blocks; simulations have no RocksDB"
+                    )]
+                    std::thread::sleep(BEFORE_OPENING_AGAIN);
+                    open()
+                })
+            })
             .map(|db| Self {
                 db,
                 records: RecordCache::new(options.record_cache_bytes),
@@ -84,6 +103,7 @@ impl RocksEngine {
                 untrimmed_bytes: AtomicUsize::new(0),
                 garbage: Garbage::default(),
                 compacting: Mutex::default(),
+                lasting_damage: OnceLock::new(),
             })
             .inspect(Self::load_garbage)
             .map_err(|error| failed("open the database", &error))
@@ -98,6 +118,28 @@ impl RocksEngine {
     /// Returns the size of all blob files, which hold large values, in bytes.
     fn blob_bytes(&self) -> u64 {
         self.figure(Space::Data, c"rocksdb.live-blob-file-size")
+    }
+
+    /// Converts the error of a read, and notes damage in a space that is not rebuilt with a vnode.
+    fn read_failed(
+        &self,
+        operation: &'static str,
+        space: Space,
+        error: &rocksdb::Error,
+    ) -> EngineError {
+        let error = failed(operation, error);
+        if matches!(space, Space::Meta | Space::Hints) {
+            self.note_if_damage(&error);
+        }
+        error
+    }
+
+    fn note_if_damage(&self, error: &EngineError) {
+        if matches!(error, EngineError::Corruption { .. })
+            && self.lasting_damage.set(error.clone()).is_ok()
+        {
+            tracing::error!(%error, "only a new database is rid of this damage");
+        }
     }
 
     /// Finds a key in the record cache, or else in RocksDB, which looks no further than `tier`.
@@ -158,8 +200,8 @@ impl RocksEngine {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
             });
-            if found.len() == limit.entries {
-                break; // the next entry may be a large value, or lie behind many deleted ones
+            if found.len() == limit.entries || bytes >= limit.bytes {
+                break; // the next entry may be large or damaged, or lie behind many deleted ones
             }
             if is_back {
                 cursor.prev();
@@ -207,7 +249,7 @@ impl RocksEngine {
 impl Engine for RocksEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.lookup(space, key, ReadTier::All)
-            .map_err(|error| failed("read a key", &error))
+            .map_err(|error| self.read_failed("read a key", space, &error))
     }
 
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
@@ -252,7 +294,7 @@ impl Engine for RocksEngine {
         let scan = || self.scan_once(space, range, Direction::Forward, limit, false);
         scan()
             .or_else(|error| again_if_unreadable(error, scan))
-            .map_err(|error| failed("scan keys", &error))
+            .map_err(|error| self.read_failed("scan keys", space, &error))
     }
 
     fn scan_cached(
@@ -285,13 +327,21 @@ impl Engine for RocksEngine {
         let Some(end) = &range.end else {
             return Ok(()); // no partition is the last one: nobody asks for this
         };
-        if space == Space::Data && self.blob_bytes() > 0 {
-            // RocksDB would not learn that their values in blob files are garbage, and would keep those for ever.
-            return Ok(());
+        // RocksDB would not learn that their values in blob files are garbage, and would keep those for ever.
+        if space != Space::Data || self.blob_bytes() == 0 {
+            let (family, start) = (self.family(space), &range.start);
+            let dropped = self.db.delete_file_in_range_cf(family, start, end);
+            dropped.map_err(|error| failed("drop files", &error))?;
         }
-        let (family, start) = (self.family(space), &range.start);
-        let dropped = self.db.delete_file_in_range_cf(family, start, end);
-        dropped.map_err(|error| failed("drop files", &error))
+        // To skip a deleted range, RocksDB reads the block at its end in each table that is left.
+        if let Err(error) = self.scan(space, range, ScanLimit::ONE) {
+            self.note_if_damage(&error);
+        }
+        Ok(())
+    }
+
+    fn lasting_damage(&self) -> Option<EngineError> {
+        self.lasting_damage.get().cloned()
     }
 
     fn compact(&self, space: Space, ranges: &[KeyRange]) -> Result<(), EngineError> {
@@ -368,7 +418,8 @@ impl Engine for RocksEngine {
             compaction_pending_bytes: all(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
             compactions_running: data(properties::NUM_RUNNING_COMPACTIONS),
             write_stalled: data(properties::IS_WRITE_STOPPED) != 0,
-            background_errors: data(properties::BACKGROUND_ERRORS),
+            background_errors: u64::from(self.lasting_damage.get().is_some())
+                + data(properties::BACKGROUND_ERRORS),
         }
     }
 }

@@ -8,11 +8,13 @@ use rocksdb::ErrorKind;
 
 use super::engine::EngineError;
 
-/// Returns whether part of a table or blob file is unreadable, because of a bad sector. Such files never change, so
-/// this means damage to the file, although RocksDB reports a failing disk.
+/// Returns whether a file is unreadable because of a bad sector: part of a table or blob file, or a log or manifest
+/// while the database is opened. Nobody writes these, so this means damage, although RocksDB reports a failing disk.
 fn is_unreadable(detail: &str) -> bool {
     let is_data = [".sst", ".blob"].iter().any(|kind| detail.contains(kind));
-    is_data && detail.contains("While pread") && detail.contains("Input/output error")
+    let is_read = (is_data && detail.contains("While pread"))
+        || detail.contains("While reading file sequentially");
+    is_read && detail.contains("Input/output error")
 }
 
 /// RocksDB's descriptions of opening a file to read it, before the file's path.

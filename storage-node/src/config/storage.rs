@@ -51,7 +51,8 @@ pub struct Rebuild {
     pub retry: Duration,
     /// Most damaged vnodes at a time that are rebuilt one by one; with more, the whole disk counts as lost. Default 3.
     pub most_damaged: usize,
-    /// How long a damaged database that was set aside is kept; longer while any copy is incomplete. Default 7d.
+    /// How long a damaged database that was set aside is kept; longer while any copy is incomplete, unless that needs
+    /// its space. Default 7d.
     #[serde(deserialize_with = "fields::duration")]
     pub keep_damaged: Duration,
 }

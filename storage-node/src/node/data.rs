@@ -78,13 +78,19 @@ pub(super) async fn open(
         note_lost(&dir, &error.to_string());
     }
     let replica = replica.map_err(data_error)?;
-    if replica.log_was_cut() {
-        replica.doubt_disk().await.map_err(data_error)?;
-    }
-    let node_id = dir.node_id();
-    let storage = PlacementStorage::DataDir(dir.clone());
-    let placement = PlacementStore::open(node_id, storage, replica.clone()).await;
-    let placement = placement.map_err(data_error)?;
+    let (node_id, storage) = (dir.node_id(), PlacementStorage::DataDir(dir.clone()));
+    let owned = async {
+        if replica.log_was_cut() {
+            replica.doubt_disk().await.map_err(data_error)?;
+        }
+        let placement = PlacementStore::open(node_id, storage, replica.clone());
+        placement.await.map_err(data_error)
+    };
+    let placement = owned.await.inspect_err(|error| {
+        if replica.has_lasting_damage() || replica.database_is_damaged() {
+            note_lost(&dir, &error.to_string());
+        }
+    })?;
     let brought = dir.run_for(&config.cluster_name, placement.epoch());
     let brought = brought.map_err(data_error)?;
     if brought.0 > 0 && placement.epoch() <= brought {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::parts::NodeParts;
+use annulus_cluster::rebuild::OtherCopies;
 use annulus_replica::replica::Replica;
 use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{DataDir, lost_database};
@@ -13,7 +14,10 @@ use super::caches::Bounds;
 use crate::config::Config;
 
 /// Interval at which databases that were set aside as damaged are checked for removal.
-const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(3600);
+const DAMAGED_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
+
+/// Interval at which vnodes are checked for the key epochs that they have left.
+const EPOCHS_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
 
 /// Interval at which the node checks that its data directory still exists. What is written after the directory was
 /// removed is lost when the process ends.
@@ -31,6 +35,8 @@ pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts)
     let keep = config.storage.rebuild.keep_damaged;
     tasks.until_stopped(remove_damaged_databases(dir.clone(), parts.clone(), keep));
     tasks.until_stopped(end_without(dir.clone(), replica.clone()));
+    tasks.until_stopped(OtherCopies(parts.clone()).end_when_spared());
+    tasks.until_stopped(rename_spent_vnodes(replica.clone()));
     tasks.until_stopped(keep_log_short(replica.clone()));
     tasks.until_stopped(free_deleted_data(dir.clone(), replica.clone()));
     let bounds = Bounds {
@@ -73,11 +79,26 @@ async fn end_without(dir: Arc<DataDir>, replica: Replica) {
     ));
 }
 
-/// Removes databases that were set aside as damaged, once they are older than `keep` and all copies are complete, so
-/// that nothing in them can still be needed.
-async fn remove_damaged_databases(dir: Arc<DataDir>, parts: NodeParts, keep: Duration) {
+async fn rename_spent_vnodes(replica: Replica) {
     loop {
-        if !parts.replica.has_unsound() {
+        sleep(EPOCHS_LOOKED_AT_EVERY).await;
+        if let Err(error) = replica.rename_spent_vnodes().await {
+            tracing::debug!(%error, "a vnode gets its new id later");
+        }
+    }
+}
+
+/// Removes databases that were set aside as damaged, once they are older than `keep` and all copies are complete. They
+/// go earlier if the copies can't be filled beside them, by the rule under which a damaged vnode gives up its data.
+async fn remove_damaged_databases(dir: Arc<DataDir>, parts: NodeParts, keep: Duration) {
+    let (replica, others) = (&parts.replica, OtherCopies(parts.clone()));
+    // Only a start sets a database aside.
+    while !lost_database::set_aside_before(dir.path()).is_ok_and(|found| found.is_empty()) {
+        let is_in_the_way = replica.has_unsound()
+            && !replica.has_room_for_background()
+            && others.are_serving().await;
+        if is_in_the_way || !replica.has_unsound() {
+            let keep = if is_in_the_way { Duration::ZERO } else { keep };
             let (dir, now_ms) = (dir.clone(), parts.clock.wall_ms());
             #[expect(
                 clippy::disallowed_methods,
@@ -86,10 +107,18 @@ async fn remove_damaged_databases(dir: Arc<DataDir>, parts: NodeParts, keep: Dur
             let removing = tokio::task::spawn_blocking(move || {
                 lost_database::remove_unneeded(dir.path(), now_ms, keep)
             });
-            if let Ok(Err(error)) = removing.await {
-                tracing::warn!(%error, "a database that was set aside could not be removed");
+            match removing.await {
+                Ok(Ok(removed @ 1..)) => tracing::warn!(
+                    removed,
+                    is_in_the_way,
+                    "databases that were set aside are removed"
+                ),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "a database that was set aside could not be removed");
+                }
+                _ => {}
             }
         }
-        sleep(DAMAGED_LOOKED_AT_EVERY).await; // paced: files get old slowly
+        sleep(DAMAGED_LOOKED_AT_EVERY).await; // paced: between two looks
     }
 }

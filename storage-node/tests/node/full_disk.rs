@@ -9,13 +9,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use annulus_replica::entropy::SystemRandomness;
-use annulus_replica::storage::DataDir;
 use annulus_replica::storage::free_space::disk_space;
+use annulus_replica::storage::{DataDir, mirrored_file};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::cluster::{SOON, until, until_within};
+use crate::mending::{VICTIM, damage_database, set_aside};
 use crate::process::Process;
+use crate::trio::Trio;
 
 const DISK_BYTES: u64 = 96 << 20;
 
@@ -130,7 +133,8 @@ fn a_newer_program_opens_a_full_disk_with_the_help_of_the_reserve() {
     let open = || DataDir::open(&disk.file("data"), &SystemRandomness);
     drop(open().unwrap());
     let file = disk.file("data/identity.json");
-    let mut identity: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    let mut identity: Value =
+        serde_json::from_slice(&mirrored_file::read(&file).unwrap().unwrap()).unwrap();
     identity["program"] = json!("0.0.0");
     fs::write(&file, identity.to_string()).unwrap();
     fill(&disk.file("data/reserve"), 1 << 20);
@@ -204,4 +208,31 @@ async fn deletes_make_room_on_a_full_disk() {
     for number in kept {
         assert_eq!(client.get(number).await, Some((200, value(number).into())));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_database_makes_room_for_the_new_one() {
+    let bytes = 512 << 20;
+    let Some(disk) = SmallDisk::mount(bytes) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let mut trio = Trio::start().await;
+    trio.end(VICTIM, Signal::SIGTERM).await;
+    let (data, moved) = (trio.data_dir(VICTIM).to_owned(), disk.file("data"));
+    assert!(
+        Command::new("mv")
+            .args([&data, &moved])
+            .status()
+            .unwrap()
+            .success()
+    );
+    std::os::unix::fs::symlink(moved, &data).unwrap();
+    damage_database(&data);
+    let free_bytes = disk_space(&data).unwrap().free_bytes;
+    // Copies are filled only while 3 % are free.
+    fill(&data.join("rocksdb/ballast"), free_bytes - bytes / 40);
+    trio.look_after();
+    until_within(2 * SOON, async || trio.is_whole(VICTIM).await).await;
+    assert!(set_aside(&data).is_empty());
 }

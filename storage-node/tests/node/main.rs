@@ -13,6 +13,7 @@ mod console;
 mod copied_rings;
 mod copies;
 mod costs;
+mod damaged_files;
 mod drain;
 mod encrypted;
 mod full_disk;

@@ -25,10 +25,10 @@ const KEYS: u64 = 160;
 const AT_ONCE: usize = 16;
 
 /// The node whose files are damaged.
-const VICTIM: usize = 1;
+pub(crate) const VICTIM: usize = 1;
 
 /// Time that repairs may take on a busy machine.
-const MENDED_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const MENDED_WITHIN: Duration = Duration::from_secs(120);
 
 fn key(number: u64) -> String {
     format!("key-{number}")
@@ -47,7 +47,7 @@ fn value(number: u64, version: u64) -> String {
     text
 }
 
-fn files(data: &Path, extension: &str) -> Vec<PathBuf> {
+pub(crate) fn files(data: &Path, extension: &str) -> Vec<PathBuf> {
     let listed = fs::read_dir(data.join("rocksdb")).into_iter().flatten();
     let paths = listed.map(|entry| entry.unwrap().path());
     let mut found: Vec<_> = paths
@@ -70,7 +70,7 @@ fn flip(path: &Path, parts: u64) -> bool {
     length > 0
 }
 
-fn flip_at(file: &File, at: u64) {
+pub(crate) fn flip_at(file: &File, at: u64) {
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x40], at).unwrap();
@@ -88,12 +88,12 @@ fn damage_logs(data: &Path) {
 }
 
 /// Damages the database so that it does not open.
-fn damage_database(data: &Path) {
+pub(crate) fn damage_database(data: &Path) {
     fs::write(data.join("rocksdb/CURRENT"), "damaged").unwrap();
 }
 
 /// Returns the databases that a node has set aside.
-fn set_aside(data: &Path) -> Vec<PathBuf> {
+pub(crate) fn set_aside(data: &Path) -> Vec<PathBuf> {
     let listed = fs::read_dir(data).unwrap();
     let paths = listed.map(|entry| entry.unwrap().path());
     let is_aside = |path: &PathBuf| {
@@ -136,7 +136,7 @@ async fn read_everywhere(
 
 /// Reads all keys repeatedly and restarts processes that end, until the damaged node is repaired and every read
 /// succeeds.
-async fn until_mended(trio: &mut Trio, version: u64) {
+pub(crate) async fn until_mended(trio: &mut Trio, version: u64) {
     let mended = async {
         loop {
             trio.look_after();
@@ -155,7 +155,7 @@ async fn until_mended(trio: &mut Trio, version: u64) {
         .expect("the node mends itself");
 }
 
-async fn write_all(trio: &Trio, version: u64) {
+pub(crate) async fn write_all(trio: &Trio, version: u64) {
     for number in 0..KEYS {
         let (key, value) = (key(number), value(number, version));
         until(async || trio.put(0, &key, &value, "all").await).await;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use annulus_node::config::EngineKind;
+use annulus_replica::storage::mirrored_file;
 use annulus_replica::storage::{Batch, Engine as _, Persistence, RocksEngine, RocksOptions, Space};
 use serde_json::Value;
 
@@ -56,7 +57,7 @@ async fn a_directory_says_who_opened_it_and_a_newer_one_is_refused_unopened() {
     let mut ring = Cluster::start(1, EngineKind::Rocksdb).await;
     ring.stop(0).await;
     let identity = ring.data_dir(0).join("identity.json");
-    let text = std::fs::read_to_string(&identity).unwrap();
+    let text = String::from_utf8(mirrored_file::read(&identity).unwrap().unwrap()).unwrap();
     let mut newer: Value = serde_json::from_str(&text).unwrap();
     assert!(newer["rocksdb"].is_string(), "{text}");
     newer["format_version"] = 99.into();

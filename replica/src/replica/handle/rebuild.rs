@@ -265,6 +265,18 @@ impl Replica {
         self.shared.fatal.is_damage()
     }
 
+    /// Returns whether damage was found that only a new database is rid of.
+    pub fn has_lasting_damage(&self) -> bool {
+        self.shared.engine.lasting_damage().is_some()
+    }
+
+    /// Ends the node because of that damage, as if a compaction had met it.
+    pub fn end_for_lasting_damage(&self) {
+        if let Some(damage) = self.shared.engine.lasting_damage() {
+            self.shared.fatal.raise_for(&damage);
+        }
+    }
+
     fn stored_state(&self, vnode: &Vnode, entry: &Entry) -> Result<StoredState, ReplicaError> {
         let key = self.key_of(vnode, entry)?;
         let state = self.intact(vnode, record::intact_state(&entry.key, &entry.value))?;

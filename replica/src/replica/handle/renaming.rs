@@ -1,8 +1,10 @@
-//! Gives all vnodes new ids if other sites may have dots that this disk has forgotten (rule V1).
+//! Gives vnodes new ids: all, if other sites may have dots that this disk has forgotten (rule V1); and those that have
+//! nearly used up their key epochs.
 //!
 //! Invariant: before a run speaks to other nodes, its disk records that the ids are in question. So a run that ends
 //! before it has a witness or new ids leaves the renaming to the next one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use annulus_causality::VnodeId;
@@ -11,11 +13,15 @@ use super::Replica;
 use crate::mistake::{self, Mistake};
 use crate::replica::ReplicaError;
 use crate::replica::stage::StageChange;
+use crate::replica::vnode::Vnode;
 use crate::storage::{Batch, Engine, EngineError, Persistence, Space};
 
 /// Key of the record, which a disk has once it has been part of a site: [`Replica::renamed_at_ms`], little-endian, and
 /// a byte that is 1 while the ids are in question.
 const KEY: &[u8] = b"vnode-ids";
+
+/// Number of key epochs below which a vnode gets a new id. They last for minutes at any rate of writes.
+const FEW_EPOCHS: u32 = 1 << 27;
 
 /// Whether the vnodes may name events under their present ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,15 +94,33 @@ impl Replica {
     pub async fn rename_vnodes(&self) -> Result<(), ReplicaError> {
         let vnodes = self.shared.vnodes.all().into_iter();
         for vnode in vnodes.filter(|_| !mistake::is_made(Mistake::UnwitnessedKeepsIds)) {
-            let rename = StageChange::Rename(VnodeId(self.shared.randomness.u64()));
-            match self.change_patiently(&vnode, rename).await {
-                // The vnode has begun again meanwhile, under a new id.
-                Ok(()) | Err(ReplicaError::Rebuilding { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            self.rename(&vnode).await?;
         }
         let next = self.renamed_at_ms().saturating_add(1);
         self.settle_ids(self.shared.clock.wall_ms().max(next)).await
+    }
+
+    /// Gives new ids, and so new key epochs, to vnodes that have few left; call it every few seconds. One that runs out
+    /// is rebuilt instead.
+    pub async fn rename_spent_vnodes(&self) -> Result<(), ReplicaError> {
+        for spent in self
+            .vnodes()
+            .iter()
+            .filter(|it| it.epochs_left < FEW_EPOCHS)
+        {
+            self.rename(&self.shared.vnode(spent.partition)?).await?;
+            tracing::info!(partition = %spent.partition, "vnode had few key epochs left, and has a new id");
+        }
+        Ok(())
+    }
+
+    async fn rename(&self, vnode: &Arc<Vnode>) -> Result<(), ReplicaError> {
+        let rename = StageChange::Rename(VnodeId(self.shared.randomness.u64()));
+        match self.change_patiently(vnode, rename).await {
+            // The vnode has begun again meanwhile, under a new id.
+            Err(ReplicaError::Rebuilding { .. }) => Ok(()),
+            renamed => renamed,
+        }
     }
 
     /// Returns when [`Self::rename_vnodes`] last ended, in any run, in milliseconds since 1970; 0: never. The number

@@ -166,6 +166,35 @@ async fn a_vnode_that_has_used_up_its_key_epochs_is_to_be_rebuilt() {
 }
 
 #[tokio::test]
+async fn a_vnode_with_few_key_epochs_goes_on_under_a_new_id_with_its_data() {
+    let fixture = Fixture::new().await;
+    let key = fixture.kv("k");
+    let fixture = with_record(fixture, key.partition(), u32::MAX - 4).await;
+    let replica = &fixture.replica;
+    let minted = replica.mint(write(&key, "v")).await.unwrap();
+    let before = replica.vnodes();
+    replica.rename_spent_vnodes().await.unwrap();
+    for (before, after) in before.iter().zip(replica.vnodes()) {
+        assert_eq!(
+            before.vnode_id != after.vnode_id,
+            after.partition == key.partition()
+        );
+    }
+    let others = (0..).map(|number| fixture.kv(&format!("k{number}")));
+    for other in others
+        .filter(|it| it.partition() == key.partition())
+        .take(10)
+    {
+        replica.mint(write(&other, "v")).await.unwrap();
+    }
+    assert_eq!(
+        replica.read(&key).await.unwrap().as_ref(),
+        Some(&*minted.state)
+    );
+    assert!(replica.unsound().is_empty());
+}
+
+#[tokio::test]
 async fn a_vnode_whose_record_was_rolled_back_is_to_be_rebuilt() {
     let (fixture, key, state) = rolled_back().await;
     let refused = fixture
