@@ -46,7 +46,9 @@ impl Moves {
                 continue;
             }
             let pace = self.0.pace.towards(Direction::In);
-            if let Fetched::Part(why) = fetcher.fetch(&copy, *node, &mut rebuilding, &pace).await? {
+            if let Fetched::Part(why) | Fetched::Blocked(why) =
+                fetcher.fetch(&copy, *node, &mut rebuilding, &pace).await?
+            {
                 obstacle = Some(Obstacle::Source { node: *node, why });
             }
         }

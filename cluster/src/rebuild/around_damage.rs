@@ -6,15 +6,24 @@
 
 use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::hash_tree::{Block, Child, Leaf};
-use annulus_replica::replica::StatesPage;
+use annulus_replica::replica::{Rebuilding, ReplicaError, StatesPage};
 use annulus_ring::NodeId;
 use bytes::Bytes;
 
 use super::fetch::PAGE_TIMEOUT;
 use super::{CopyFetcher, CopyId};
+use crate::overload::Throttle;
 
 /// Factor by which a page that reaches into damage is made smaller.
 const SMALLER_BY: u64 = 32;
+
+/// What takes the place of a page that a source has refused because of damage.
+pub(super) enum Detour {
+    /// A page that ends before the damage; or one without states, which skips what is equal.
+    Page(StatesPage),
+    /// Nothing: the next record can't be read, and its leaf differs.
+    Blocked,
+}
 
 /// The rest of a source's data, compared with this node's.
 enum Rest {
@@ -24,14 +33,13 @@ enum Rest {
 }
 
 impl CopyFetcher<'_> {
-    /// Returns a page in place of one that the source has refused: without states, if there is something to skip; else
-    /// one that ends before the damage. `None`: there is no such page now, or damage was not the reason.
-    pub(super) async fn page_around_damage(
+    /// Looks for a way past a page that the source has refused. `None`: damage was not the reason, or a request failed.
+    pub(super) async fn detour(
         &self,
         job: &CopyId,
         from: NodeId,
         mut refused: ScanStates,
-    ) -> Option<StatesPage> {
+    ) -> Option<Detour> {
         // Of the vnodes that say that they don't serve, only those that have met damage show their tree.
         let source = self
             .ask_about(job, from)
@@ -45,18 +53,40 @@ impl CopyFetcher<'_> {
                 while refused.limit_bytes > 1 {
                     refused.limit_bytes = refused.limit_bytes.div_ceil(SMALLER_BY);
                     if let Ok(page) = self.ask(job, from, refused.clone()).await {
-                        return Some(page);
+                        return Some(Detour::Page(page));
                     }
                 }
-                return None;
+                return Some(Detour::Blocked);
             }
         };
         let is_same_vnode = self.ask_about(job, from).await.ok()?.vnode == source.vnode;
-        is_same_vnode.then_some(StatesPage {
+        is_same_vnode.then_some(Detour::Page(StatesPage {
             serving: true,
             last,
             ..source
-        })
+        }))
+    }
+
+    /// Reads the place where a source is blocked once more from those that were read to their end. Hints may have brought
+    /// them the missing states since.
+    pub(super) async fn read_others_again(
+        &self,
+        job: &CopyId,
+        rebuilding: &Rebuilding,
+        mut place: ScanStates,
+        throttle: &impl Throttle,
+    ) -> Result<(), ReplicaError> {
+        place.limit_bytes = place.limit_bytes.div_ceil(SMALLER_BY);
+        for other in rebuilding.sources.keys() {
+            if rebuilding.is_proven(*other)
+                && let Ok(page) = self.ask(job, *other, place.clone()).await
+                && page.serving
+            {
+                self.merge_page(job, &page).await?;
+                throttle.spend(page.bytes()).await;
+            }
+        }
+        Ok(())
     }
 
     /// Compares the leaves that may hold keys after this one, in their order. `None`: a tree can't be read.

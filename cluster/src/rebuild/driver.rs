@@ -320,14 +320,23 @@ impl Rebuilder {
 
     async fn fill(&mut self, job: &Job, mut rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
         let (fetcher, copy) = (self.fetcher(), &job.copy);
+        let (partition, mut blocked) = (copy.partition, None);
+        let has_read_any = job.others.iter().any(|it| rebuilding.is_read(*it));
         for other in &job.others {
             let fetched = fetcher.fetch(copy, *other, &mut rebuilding, &self.pace);
-            if let Fetched::Part(why) = fetched.await? {
-                tracing::debug!(partition = %copy.partition, %other, why, "not all was taken");
+            match fetched.await? {
+                Fetched::All => {}
+                Fetched::Part(why) => {
+                    tracing::debug!(%partition, %other, why, "not all was taken");
+                }
+                Fetched::Blocked(detail) => {
+                    blocked = Some(ReplicaError::NotTaken { partition, detail });
+                }
             }
         }
         if !rebuilding.is_complete(&job.others) {
-            return Ok(false);
+            // In the first attempt, the damaged source may just have come before the sound one.
+            return blocked.filter(|_| has_read_any).map_or(Ok(false), Err);
         }
         let is_older = rebuilding.origin == Origin::Older;
         if let Some(leaver) = job.leaver.filter(|_| is_older) {

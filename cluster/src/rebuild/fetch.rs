@@ -17,6 +17,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use prometheus_client::metrics::counter::Counter;
 
 use super::CopyId;
+use super::around_damage::Detour;
 use crate::membership::wire;
 use crate::overload::Throttle;
 use crate::peer::{PeerFailure, Peers};
@@ -50,6 +51,8 @@ pub enum Fetched {
     All,
     /// It was interrupted, for this reason.
     Part(String),
+    /// It has come to damage in the source, as this text says. That may need a person.
+    Blocked(String),
 }
 
 impl CopyFetcher<'_> {
@@ -82,9 +85,19 @@ impl CopyFetcher<'_> {
                 None => page_after(after.clone()).await,
             };
             if matches!(&answer, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unavailable)
-                && let Some(page) = self.page_around_damage(job, from, question(after)).await
             {
-                answer = Ok(page);
+                match self.detour(job, from, question(after.clone())).await {
+                    Some(Detour::Page(page)) => answer = Ok(page),
+                    Some(Detour::Blocked) => {
+                        self.read_others_again(job, rebuilding, question(after), throttle)
+                            .await?;
+                        let why = format!(
+                            "node {from} has damaged records, and no other owner has given the same ones"
+                        );
+                        return Ok(Fetched::Blocked(why));
+                    }
+                    None => {}
+                }
             }
             let page = match answer {
                 Ok(page) => page,
@@ -141,7 +154,11 @@ impl CopyFetcher<'_> {
     }
 
     /// Merges a page's states. When this succeeds, all of them are in the log.
-    async fn merge_page(&self, job: &CopyId, page: &StatesPage) -> Result<Page, ReplicaError> {
+    pub(super) async fn merge_page(
+        &self,
+        job: &CopyId,
+        page: &StatesPage,
+    ) -> Result<Page, ReplicaError> {
         let merges: Vec<_> = page
             .states
             .iter()

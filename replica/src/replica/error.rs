@@ -88,7 +88,7 @@ pub enum ReplicaError {
         /// The partition.
         partition: PartitionId,
     },
-    /// A state that another owner sent to fill the vnode is not valid here.
+    /// A state that another owner has to fill the vnode with is not valid here, or can't be read there.
     #[error("partition {partition}: a state from another owner can't be taken: {detail}")]
     NotTaken {
         /// The partition.

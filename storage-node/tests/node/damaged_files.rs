@@ -121,8 +121,12 @@ async fn a_bad_sector_in_a_file_that_is_read_at_the_start_is_mended() {
 async fn a_node_with_damaged_hints_serves_until_the_others_can_spare_its_database() {
     let mut trio = Trio::start().await;
     let (away, data) = (VICTIM + 1, trio.data_dir(VICTIM).to_owned());
+    until(async || trio.put(VICTIM, "key", "value", "all").await).await;
     trio.signal(away, Signal::SIGSTOP);
-    until(async || trio.put(VICTIM, "key", "value", "quorum").await).await;
+    // A write with siblings is made by the node that is asked, so that one keeps the hint.
+    let hinted = Some(r#"{"value": "dg=="}"#);
+    until(async || (200..300).contains(&status_of(&trio, VICTIM, "/kv/hinted", hinted).await))
+        .await;
     trio.end(VICTIM, Signal::SIGTERM).await;
     damage_at(&table_of(&data, "hints"), 0);
     trio.look_after();

@@ -1,7 +1,7 @@
 //! One copy is lost, and another has damage that nobody has met yet. The lost copy is made anew if the third one has
 //! what the damaged one can't read, and only then.
 
-use annulus_node::simulation::Chance;
+use annulus_node::simulation::{Chance, Way};
 use tokio::time::sleep;
 
 use crate::operator::Operators;
@@ -69,4 +69,34 @@ fn a_lost_copy_waits_if_only_the_damaged_one_had_a_write() {
         let is_mended = in_simulation(&plan, is_mended(&plan, loss, true));
         assert!(!is_mended, "{loss:?}");
     }
+}
+
+#[test]
+fn a_third_copy_that_catches_up_after_it_was_read_is_asked_again() {
+    let plan = plan();
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let [lost, damaged, third, ..] = arena.cluster.nodes() else {
+            panic!("the plan has five nodes");
+        };
+        third.crash();
+        write_all(lost).await;
+        start(third).await;
+        let network = arena.cluster.network();
+        network.set_way(lost.id(), damaged.id(), Way::Cut);
+        arena.invariants.restored(lost.id());
+        wipe(lost).await;
+        sleep(5 * AMPLE).await;
+        assert_eq!(read_all(third).await, [true; KEYS], "this repairs it");
+        sleep(HEARD).await;
+        assert!(damaged.disk().damage_a_record());
+        arena.invariants.restored(damaged.id());
+        network.open_all();
+        sleep(2 * AMPLE).await;
+        assert!(!damaged.disk().has_damage());
+        third.crash();
+        assert_eq!(read_all(lost).await, [true; KEYS]);
+    });
 }
