@@ -1,12 +1,12 @@
 //! One copy is lost, and another has damage that nobody has met yet. The lost copy is made anew if the third one has
 //! what the damaged one can't read, and only then.
 
-use annulus_node::simulation::{Chance, Way};
+use annulus_node::simulation::Way;
 use tokio::time::sleep;
 
 use crate::operator::Operators;
 use crate::plan::Plan;
-use crate::replaced::{AMPLE, KEYS, read_all, write_all};
+use crate::replaced::{AMPLE, KEYS, read_all, replace_destroyed, write_all};
 use crate::run::{arena, begin, in_simulation};
 use crate::two_losses::{HEARD, Loss, plan, start, wipe};
 
@@ -38,9 +38,7 @@ async fn is_mended(plan: &Plan, loss: Loss, is_behind: bool) -> bool {
         wipe(lost).await;
     } else {
         lost.crash();
-        arena.api.destroyed(lost.id());
-        let chance = Chance::new(plan.seed, "spare");
-        arena.wishes.lock().replace(lost.id(), &chance);
+        replace_destroyed(plan, &arena, lost);
     }
     sleep(3 * AMPLE).await;
     let found = read_all(third).await;

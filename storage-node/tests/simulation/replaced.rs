@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::operator::Operators;
 use crate::plan::{Plan, no_hints};
 use crate::run::{arena, begin, in_simulation};
+use crate::workload::Arena;
 
 /// Number of keys: enough for some in every partition.
 pub(crate) const KEYS: usize = 100;
@@ -50,6 +51,13 @@ pub(crate) async fn read_all(node: &SimNode) -> Vec<bool> {
     answers
 }
 
+/// Names a node's disk as destroyed, and asks for a spare node in its place.
+pub(crate) fn replace_destroyed(plan: &Plan, arena: &Arena, node: &SimNode) {
+    arena.api.destroyed(node.id());
+    let chance = Chance::new(plan.seed, "spare");
+    arena.wishes.lock().replace(node.id(), &chance);
+}
+
 /// Returns whether all acknowledged writes were found by the reads that were answered during the cut, and by all reads
 /// after it.
 async fn no_write_is_missed(plan: &Plan) -> bool {
@@ -64,9 +72,7 @@ async fn no_write_is_missed(plan: &Plan) -> bool {
     behind.start().await.expect("its disk is whole");
     lost.crash();
     arena.invariants.forgot(lost.id());
-    arena.api.destroyed(lost.id());
-    let chance = Chance::new(plan.seed, "spare");
-    arena.wishes.lock().replace(lost.id(), &chance);
+    replace_destroyed(plan, &arena, lost);
 
     let operators = Operators::start(plan, &arena, 0);
     let moves_begin = async {

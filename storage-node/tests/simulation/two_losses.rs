@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::operator::Operators;
 use crate::plan::{Plan, no_hints};
-use crate::replaced::{AMPLE, KEYS, read_all, write_all};
+use crate::replaced::{AMPLE, KEYS, read_all, replace_destroyed, write_all};
 use crate::run::{arena, begin, in_simulation};
 
 /// Time in which all nodes hear of a new run of another.
@@ -88,11 +88,7 @@ async fn serves_after(plan: &Plan, behind: usize, rounds: &[[Loss; 2]]) -> Vec<b
                 Loss::Nothing => {}
                 Loss::Older => restore(node, snapshot.take().expect("it is used once")).await,
                 Loss::Database => wipe(node).await,
-                Loss::Machine => {
-                    arena.api.destroyed(node.id());
-                    let chance = Chance::new(plan.seed, "spare");
-                    arena.wishes.lock().replace(node.id(), &chance);
-                }
+                Loss::Machine => replace_destroyed(plan, &arena, node),
             }
         }
         sleep(2 * AMPLE).await;
@@ -150,9 +146,7 @@ fn nodes_that_once_lost_their_databases_replace_two_destroyed_ones() {
         for node in [one, other] {
             node.crash();
             arena.invariants.restored(node.id());
-            arena.api.destroyed(node.id());
-            let chance = Chance::new(plan.seed, "spare");
-            arena.wishes.lock().replace(node.id(), &chance);
+            replace_destroyed(&plan, &arena, node);
         }
         operators.finish(&arena).await.expect("the moves end");
         sound.crash();
