@@ -46,7 +46,7 @@ const PAGE: ScanLimit = ScanLimit {
 /// with those that write them.
 const FASTER_OVER_GARBAGE: u64 = 8;
 
-/// Smallest share of [`Pace::keys_per_second`] while clients wait, for the same reason.
+/// Smallest share of [`Pace::keys_per_second`] while clients wait. The reaper has to keep up with their writes.
 const LEAST_SHARE_OF_CHANGES: f64 = 0.5;
 
 /// Number of passes for which each owner leaves a tombstone to the owners before it in the preference list.

@@ -51,7 +51,7 @@ pub enum Fetched {
     All,
     /// It was interrupted, for this reason.
     Part(String),
-    /// It has come to damage in the source, as this text says. That may need a person.
+    /// Damage in the source stops the copy, for this reason. A person may have to act.
     Blocked(String),
 }
 

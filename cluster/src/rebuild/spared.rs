@@ -3,7 +3,7 @@
 //!
 //! A process checks this when it is about to end because of damage. Its vnodes have stopped serving by
 //! then. So if two nodes check at the same time, each sees that the other has stopped, and neither gives up what the
-//! other needs.
+//! other needs. Checks that come before that end, or after the database was set aside, stop no vnode.
 
 use std::time::Duration;
 
