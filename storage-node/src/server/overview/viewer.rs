@@ -61,7 +61,11 @@ impl Viewer {
                     () = sleep(LOOK_EVERY) => {}
                 }
             }
-            let edition = self.overview.edition().await;
+            // A task of its own: the stream is not polled while its reader takes nothing, and would keep the lock.
+            let overview = self.overview.clone();
+            let edition = tokio::spawn(async move { overview.edition().await })
+                .await
+                .ok()?;
             let before = std::mem::replace(&mut self.seen, edition.number);
             if before == edition.number {
                 continue;

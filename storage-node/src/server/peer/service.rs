@@ -39,6 +39,10 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most reply frames that wait to be sent to one caller.
 const MAX_WAITING_FRAMES: usize = 8;
 
+/// Longest wait for room among those frames, after which the stream ends. Meanwhile the caller's running requests
+/// stand still, and keep the locks and turns that the requests of others need.
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Shortest interval, on each stream, between two replies that carry the newer placement to a caller with an old one.
 const TELL_PLACEMENT_EVERY: Duration = Duration::from_millis(100);
 
@@ -203,7 +207,8 @@ async fn serve_stream(
                     replies.push(next);
                 }
                 tell_placement(responder, &mut replies, &mut told_placement);
-                if frames.send(Ok(ReplyFrame { welcome: None, replies })).await.is_err() {
+                let frame = ReplyFrame { welcome: None, replies };
+                if frames.send_timeout(Ok(frame), SEND_TIMEOUT).await.is_err() {
                     return;
                 }
             }

@@ -1,6 +1,7 @@
 //! Nodes that talk over real connections on loopback.
 
 mod encrypted;
+mod stalled;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
