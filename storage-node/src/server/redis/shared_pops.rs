@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex as Lock;
 use tokio::sync::{Mutex, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use super::failure::Failure;
 use super::store::MOST_AT_ONCE;
@@ -51,22 +52,35 @@ struct Line {
 
 struct Waiting {
     most: usize,
+    is_left: Option<CancellationToken>,
     reply: oneshot::Sender<Given>,
+}
+
+impl Waiting {
+    fn has_left(&self) -> bool {
+        let is_left = self.is_left.as_ref();
+        self.reply.is_closed() || is_left.is_some_and(CancellationToken::is_cancelled)
+    }
 }
 
 impl SharedPops {
     /// Pops up to `most` members. `take` may be called for other clients, too. It sets `has_changed` once it has
-    /// removed any.
+    /// removed any. Pops nothing if `is_left` is cancelled before this client is served.
     pub(super) async fn pop(
         &self,
         place: Place,
         most: usize,
+        is_left: Option<CancellationToken>,
         take: Take<'_>,
         has_changed: &AtomicBool,
     ) -> Given {
         let line = self.0.lock().entry(place.clone()).or_default().clone();
         let (reply, mut given) = oneshot::channel();
-        line.waiting.lock().push(Waiting { most, reply });
+        line.waiting.lock().push(Waiting {
+            most,
+            is_left,
+            reply,
+        });
         let turn = line.turn.lock().await;
         let given = loop {
             match given.try_recv() {
@@ -92,8 +106,14 @@ impl Line {
     /// Pops once for those that wait, first for those that have waited longest. Who gets nothing goes on waiting, unless
     /// there is nothing.
     async fn serve(&self, take: Take<'_>, has_changed: &AtomicBool) {
-        let mut all = mem::take(&mut *self.waiting.lock());
-        all.retain(|waiting| !waiting.reply.is_closed());
+        let all = mem::take(&mut *self.waiting.lock());
+        let (gone, mut all): (Vec<_>, Vec<_>) = all.into_iter().partition(Waiting::has_left);
+        for waiting in gone {
+            let _ = waiting.reply.send(Ok(Vec::new())); // its command may have ended
+        }
+        if all.is_empty() {
+            return;
+        }
         let (mut wanted, mut count) = (0, 0);
         for waiting in &all {
             if count > 0 && wanted + waiting.most > MOST_AT_ONCE {
@@ -111,15 +131,15 @@ impl Line {
         let is_empty = taken.as_ref().map_or(true, Vec::is_empty);
         let mut taken = taken.map(Vec::into_iter);
         let mut unserved = Vec::new();
-        for Waiting { most, reply } in all {
+        for waiting in all {
             let own = match &mut taken {
-                Ok(taken) => Ok(taken.take(most).collect()),
+                Ok(taken) => Ok(taken.take(waiting.most).collect()),
                 Err(failure) => Err(failure.clone()),
             };
             if !is_empty && own.as_ref().is_ok_and(Vec::is_empty) {
-                unserved.push(Waiting { most, reply });
+                unserved.push(waiting);
             } else {
-                let _ = reply.send(own); // the client has disconnected
+                let _ = waiting.reply.send(own); // the client has disconnected
             }
         }
         unserved.extend(later);
@@ -153,7 +173,7 @@ mod tests {
             })
         };
         let has_changed = AtomicBool::default();
-        let all = join_all((0..5).map(|_| pops.pop(place(), 2, &take, &has_changed))).await;
+        let all = join_all((0..5).map(|_| pops.pop(place(), 2, None, &take, &has_changed))).await;
         let mut sizes: Vec<usize> = all.into_iter().map(|own| own.unwrap().len()).collect();
         sizes.sort_unstable();
         assert_eq!(sizes, [0, 1, 1, 2, 2]);
@@ -169,7 +189,7 @@ mod tests {
             Box::pin(async { Err(failure) })
         };
         let has_changed = AtomicBool::default();
-        let all = join_all((0..3).map(|_| pops.pop(place(), 1, &take, &has_changed))).await;
+        let all = join_all((0..3).map(|_| pops.pop(place(), 1, None, &take, &has_changed))).await;
         assert!(all.iter().all(|own| own == &Err(failure.clone())));
     }
 
@@ -186,7 +206,7 @@ mod tests {
                     Err(failure)
                 })
             };
-            let all = (0..3).map(|_| pops.pop(place(), 1, &take, &has_changed));
+            let all = (0..3).map(|_| pops.pop(place(), 1, None, &take, &has_changed));
             for own in join_all(all).await {
                 assert_eq!(own.unwrap_err().is_unknown(), removes);
             }

@@ -12,8 +12,8 @@ mod pages;
 mod parts;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use annulus_proto::model::{Key, KeyspaceName, RequestError};
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 pub(super) use self::conditions::{wants_absent, watched_and_read};
 pub(super) use self::draft::{Draft, Written};
@@ -78,6 +79,8 @@ pub(super) struct Store {
     absent: Mutex<BTreeSet<Key>>,
     /// What the script has read and changed that the command belongs to; `None` outside of one.
     draft: Option<Arc<Draft>>,
+    /// Tells that the client has left. Only blocking commands have it: others are carried out all the same.
+    is_left: OnceLock<CancellationToken>,
 }
 
 /// A string value.
@@ -109,6 +112,7 @@ impl Store {
             sees_all: Arc::default(),
             watcher: None,
             absent: Mutex::default(),
+            is_left: OnceLock::new(),
         })
     }
 

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use nix::sys::signal::Signal;
 use tokio::time::timeout;
 
-use super::client::Redis;
+use super::client::{Redis, sorted};
 use super::{client, ring};
 use crate::cluster::{Cluster, until};
 use crate::trio::Trio;
@@ -148,4 +148,35 @@ async fn pops_behind_one_that_waits_take_nothing() {
     drop(waiting);
     until(async || redis.ask("client list").await.lines().count() == 1).await;
     assert_eq!(redis.ask("lrange jobs 0 -1").await, "[a b]");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_hangs_up_behind_the_pop_of_another_takes_nothing() {
+    let trio = Trio::start().await;
+    let address = trio.addresses(0).redis;
+    let mut redis = Redis::connect(address).await;
+    for key in 0..30 {
+        assert_eq!(redis.ask(&format!("zadd {key} 1 a 2 b")).await, "2");
+    }
+    // This port lists the keys whose changes its node makes.
+    let mut owner = Redis::connect(trio.addresses(1).redis_cluster).await;
+    let keys = owner.ask("keys *").await;
+    let key = sorted(&keys)[0];
+    let (mut first, mut second) = (Redis::connect(address).await, Redis::connect(address).await);
+    trio.signal(1, Signal::SIGSTOP);
+    // Commands that arrive together begin together, so the first answer shows that the pop has begun.
+    let sent = format!("exists none\r\nzpopmin {key}\r\n");
+    first.write(sent).await;
+    assert_eq!(first.read().await, "0");
+    second.write(format!("bzpopmin {key} 0\r\n")).await;
+    // It counts the members once before it waits for its turn.
+    for _ in 0..3 {
+        redis.ask(&format!("zcard {key}")).await;
+    }
+    drop(second);
+    assert_eq!(redis.ask("exists none").await, "0");
+    trio.signal(1, Signal::SIGCONT);
+    first.read().await;
+    until(async || redis.ask("client list").await.lines().count() == 2).await;
+    assert_eq!(redis.ask(&format!("zscore {key} b")).await, "2");
 }

@@ -92,6 +92,7 @@ async fn wait_for(call: &Call, wanted: Wanted, wait: Duration) -> Answered {
     let clock = &call.store.door.clock;
     let until = clock.now() + wait;
     let (mut pause, mut waiting) = (FIRST_PAUSE, None);
+    call.store.pop_until(&call.is_left);
     loop {
         check_rights(call)?;
         if let Some(reply) = wanted.take(call, waiting.is_some()).await? {

@@ -8,6 +8,7 @@ use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
 use annulus_replica::types::MEMBER_BYTES;
 use annulus_ring::has_slots;
+use tokio_util::sync::CancellationToken;
 
 use super::{Change, Counted, Draft, Only, Precision, Step, Store};
 use crate::server::redis::failure::Failure;
@@ -82,6 +83,11 @@ impl Store {
         self.draft.as_ref()
     }
 
+    /// From now on, a pop that waits for its turn takes nothing once the client has left.
+    pub(in crate::server::redis) fn pop_until(&self, is_left: &CancellationToken) {
+        self.is_left.get_or_init(|| is_left.clone());
+    }
+
     /// Pops members of a key, together with other clients of this node that pop the same ones. Commands of transactions
     /// and scripts pop by themselves, and so do those that want very many.
     pub(in crate::server::redis) async fn pop_together(
@@ -95,8 +101,9 @@ impl Store {
             take(most).await?
         } else {
             let place = (self.keyspace.name.clone(), key.clone(), which);
-            let pops = &self.door.pops;
-            pops.pop(place, most, take, &self.has_changed).await?
+            let (pops, is_left) = (&self.door.pops, self.is_left.get().cloned());
+            pops.pop(place, most, is_left, take, &self.has_changed)
+                .await?
         };
         self.keep_only_popped(&popped);
         Ok(popped)
