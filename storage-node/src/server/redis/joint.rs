@@ -179,6 +179,7 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
         };
         if tried.as_ref().is_err_and(|failure| *failure == NEEDS_ORDER) {
             needs_order = true;
+            call.store.drop_rooms(); // nobody came in between, so this needs no patience
             continue;
         }
         match tried.map_err(Failure::of_transaction)? {
@@ -191,7 +192,6 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
 
 /// Runs the commands one after the other on a draft of their keys, which is then written.
 async fn in_order(call: &Call, queued: &[Queued], watched: &[Step]) -> Result<Tried, Failure> {
-    call.store.drop_rooms(); // of an earlier try
     let draft = Arc::new(Draft::default());
     let mut replies = Vec::with_capacity(queued.len());
     for one in queued {

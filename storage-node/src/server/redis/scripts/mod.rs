@@ -248,7 +248,7 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
             let (Ok(reply) | Err(reply)) = ended;
             return Ok(reply);
         }
-        call.store.check_patience(until)?;
+        call.store.begin_again(until)?;
     }
 }
 
