@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use super::audit::Audit;
 use super::login::Login;
 use super::rules::{Right, Rules};
+use crate::tasks::blocking;
 
 /// File with [`CHECKSUM_TAG`], the CRC-32C of the document, and the document as it was received.
 const FILE: &str = "access.bin";
@@ -155,15 +156,11 @@ fn read(file: &Path) -> Result<Option<Rules>, String> {
 
 async fn write(path: PathBuf, content: Vec<u8>, turns: Arc<Mutex<()>>) -> io::Result<()> {
     let turn = turns.lock_owned().await;
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "file work blocks; simulations keep no file"
-    )]
-    let writing = tokio::task::spawn_blocking(move || {
+    let writing = blocking(move || {
         let _turn = turn;
         atomic_file::replace(&path, &content)
     });
-    writing.await.map_err(io::Error::other)?
+    writing.await
 }
 
 #[cfg(test)]

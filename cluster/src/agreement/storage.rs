@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::vote::Record;
 #[cfg(feature = "simulation")]
 use crate::placement::SimFile;
-use crate::placement::blocking;
+use crate::tasks::blocking;
 
 const FILE: &str = "keyspaces.json";
 

@@ -36,5 +36,4 @@ pub use holding::{comparable, takes_writes};
 #[cfg(feature = "simulation")]
 pub use sim_file::SimFile;
 pub use storage::PlacementStorage;
-pub(crate) use storage::blocking;
 pub use store::{InUse, InstallError, PlacementStore};

@@ -10,6 +10,7 @@ use super::file;
 #[cfg(feature = "simulation")]
 use super::sim_file::SimFile;
 use super::store::InstallError;
+use crate::tasks::blocking;
 
 /// Where the placement is stored, so that it survives the process.
 #[derive(Debug)]
@@ -70,15 +71,4 @@ impl PlacementStorage {
             Self::Simulated(file) => file.read().map(|placement| placement.cluster_id()),
         }
     }
-}
-
-/// Runs work on files on a thread that may block.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "file work blocks; simulations keep no file"
-    )]
-    let work = tokio::task::spawn_blocking(work);
-    work.await
-        .expect("file work does not panic and is not cancelled while the runtime runs")
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::rebuild::OtherCopies;
+use annulus_cluster::tasks::blocking;
 use annulus_replica::replica::Replica;
 use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{DataDir, lost_database};
@@ -125,10 +126,5 @@ async fn on_disk<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let path = dir.path().to_owned();
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "file work blocks; simulations replace whole disks"
-    )]
-    let working = tokio::task::spawn_blocking(move || work(&path));
-    working.await?
+    blocking(move || work(&path)).await
 }
