@@ -268,7 +268,7 @@ impl Coordinator {
         let known = match owners.first() {
             Some(owner) => {
                 let asked = self.crowd_of(placement, *owner, read, (cut, false));
-                timeout_at(self.after_a_quarter(read), asked)
+                timeout_at(self.after_a_quarter(read.deadline), asked)
                     .await
                     .ok()
                     .and_then(Result::ok)
@@ -279,10 +279,10 @@ impl Coordinator {
         Ok(known.or(most).unwrap_or(0))
     }
 
-    /// Returns when a quarter of the time that is left for a read has passed.
-    pub(super) fn after_a_quarter(&self, read: &Read) -> Instant {
+    /// Returns when a quarter of the time that is left until `deadline` has passed.
+    pub(super) fn after_a_quarter(&self, deadline: Instant) -> Instant {
         let now = self.0.clock.now();
-        now + read.deadline.saturating_duration_since(now) / 4
+        now + deadline.saturating_duration_since(now) / 4
     }
 
     /// Asks all owners, and returns a count that a read quorum of them agrees on: the one that differs may have been away.
@@ -300,7 +300,7 @@ impl Coordinator {
         let ask = |owner| self.crowd_of(placement, owner, read, (cut, false));
         let mut answers: FuturesUnordered<_> =
             self.up(placement, owners).into_iter().map(ask).collect();
-        let until = self.after_a_quarter(read);
+        let until = self.after_a_quarter(read.deadline);
         let mut crowds = Vec::new();
         loop {
             match timeout_at(until, answers.next()).await.ok()?? {

@@ -51,7 +51,7 @@ impl Coordinator {
         };
         let others = (0..candidates.len()).filter(|place| !finding.holders.contains(place));
         // Silence means that the key is repaired, which needs time, too.
-        let until = self.after_a_quarter(read);
+        let until = self.after_a_quarter(read.deadline);
         let copies = others.map(|place| {
             let (owner, address) = (candidates[place], &read.address);
             self.read_state(placement, owner, address, until)

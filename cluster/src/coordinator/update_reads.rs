@@ -80,8 +80,7 @@ impl Coordinator {
             .cloned()
             .map(Unsure::Record)
             .collect();
-        let now = self.0.clock.now();
-        let until = now + placed.deadline.saturating_duration_since(now) / 4;
+        let until = self.after_a_quarter(placed.deadline);
         match timeout_at(until, self.clear_up(placement, placed, &records, seen)).await {
             Ok(Err(stale @ RoundError::Stale(_))) => Err(stale),
             _ => Ok(()),
