@@ -18,7 +18,6 @@ use super::poll::{Glance, Sight};
 use super::propose::majorities;
 use super::{check_levels, check_no_context};
 use crate::coordinator::owners::OwnerFailure;
-use crate::coordinator::quorum::Verdict;
 use crate::coordinator::replicate::passed_over;
 use crate::coordinator::request::{Found, Get};
 use crate::coordinator::{Coordinator, MAX_ROUNDS};
@@ -105,7 +104,6 @@ impl Coordinator {
                 self.ask_to_show((placement, owner), address, Some(owner) == best, deadline)
             })
             .collect();
-        let mut answered = majorities(placement, address);
         let (began, mut until) = (self.0.clock.now(), None);
         loop {
             let reply = match until {
@@ -117,7 +115,6 @@ impl Coordinator {
                 Ok(None) => return Ok(Sight::Unsettled),
                 Err(_) => return Ok(Sight::Pending),
             };
-            let has_majority = shown.is_ok() && answered.ack(owner) == Verdict::Reached;
             let sight = match shown {
                 Ok(Shown::State(state)) => glance.state(owner, state),
                 Ok(Shown::Digest(digest)) => glance.digest(owner, digest),
@@ -128,7 +125,7 @@ impl Coordinator {
                 return Ok(sight);
             }
             // A large state may take longer than digests, and would take as long again.
-            if has_majority && glance.has_state() {
+            if glance.has_compared_majority() {
                 let now = self.0.clock.now();
                 until.get_or_insert(now + grace.max(now - began));
             }

@@ -90,6 +90,8 @@ impl Poll {
 /// ballot.
 #[derive(Debug, Clone)]
 pub struct Glance {
+    /// Owners whose answers were compared with the state, whatever the result.
+    compared: Tally,
     same: Tally,
     /// State that one owner has sent (`None` if it never accepted any), with its digest. `None` as a whole: it has
     /// not come yet.
@@ -113,6 +115,7 @@ impl Glance {
     /// Creates a count without answers. `tally` has to count majorities.
     pub fn new(tally: Tally) -> Self {
         Self {
+            compared: tally.clone(),
             same: tally,
             shown: None,
             early: Vec::new(),
@@ -130,9 +133,9 @@ impl Glance {
         self.sight()
     }
 
-    /// Returns whether the owner that was asked for its state has sent it.
-    pub fn has_state(&self) -> bool {
-        self.shown.is_some()
+    /// Returns whether a majority has answered, and the state has come.
+    pub fn has_compared_majority(&self) -> bool {
+        self.compared.verdict() == Verdict::Reached
     }
 
     /// Takes in the digest of another owner.
@@ -146,11 +149,12 @@ impl Glance {
 
     /// Counts an owner that does not answer.
     pub fn failed(&mut self, owner: NodeIndex) -> Sight {
-        self.compare(owner, false);
+        self.same.fail(owner);
         self.sight()
     }
 
     fn compare(&mut self, owner: NodeIndex, is_same: bool) {
+        self.compared.ack(owner);
         if is_same {
             self.same.ack(owner);
         } else {
@@ -232,6 +236,7 @@ mod tests {
         let mut glance = Glance::new(Tally::of_majorities([OLD]));
         let digest = |round| Some(state(round).digest());
         assert_eq!(glance.digest(NodeIndex(2), digest(2)), Sight::Pending);
+        assert!(!glance.has_compared_majority());
         let mut other = glance.clone();
         let found = glance.state(NodeIndex(1), Some(state(2)));
         assert_eq!(found, Sight::Settled(Arc::new(state(2))));
@@ -240,6 +245,7 @@ mod tests {
             Sight::Pending,
             "the third may hold the same"
         );
+        assert!(other.has_compared_majority());
         assert_eq!(other.failed(NodeIndex(3)), Sight::Unsettled);
     }
 }
