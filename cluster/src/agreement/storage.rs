@@ -95,25 +95,21 @@ impl VoteStorage {
 
 fn read(directory: &Path) -> Result<Record, VoteStorageError> {
     let path = directory.join(FILE);
-    let text = mirrored_file::read(&path).map_err(io_error("read", &path))?;
-    let Some(text) = text else {
-        return Ok(Record::default());
-    };
-    let damaged = |reason: String| VoteStorageError::Damaged {
+    let damaged = |error: serde_json::Error| VoteStorageError::Damaged {
         path: path.clone(),
-        reason,
+        reason: error.to_string(),
     };
-    let content: Content =
-        serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
-    if content.format_version == FORMAT_VERSION {
-        mirrored_file::mend(&path, &text);
-        Ok(content.record)
-    } else {
-        let found = content.format_version;
-        Err(damaged(format!(
-            "it has format {found}, this program reads {FORMAT_VERSION}"
-        )))
-    }
+    let record = mirrored_file::load(&path, io_error("read", &path), damaged, |text| {
+        let content: Content = serde_json::from_slice(text).map_err(damaged)?;
+        match content.format_version {
+            FORMAT_VERSION => Ok(content.record),
+            found => Err(VoteStorageError::Damaged {
+                path: path.clone(),
+                reason: format!("it has format {found}, this program reads {FORMAT_VERSION}"),
+            }),
+        }
+    })?;
+    Ok(record.unwrap_or_default())
 }
 
 fn write(directory: &Path, record: Record) -> Result<(), VoteStorageError> {
@@ -128,13 +124,7 @@ fn write(directory: &Path, record: Record) -> Result<(), VoteStorageError> {
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VoteStorageError {
     let path = path.to_owned();
-    move |error| match error.kind() {
-        io::ErrorKind::InvalidData => VoteStorageError::Damaged {
-            path,
-            reason: error.to_string(),
-        },
-        _ => VoteStorageError::Io { what, path, error },
-    }
+    move |error| VoteStorageError::Io { what, path, error }
 }
 
 #[cfg(test)]

@@ -92,34 +92,29 @@ struct Content {
 /// Reads the placement from a data directory; `None`: there is none yet. Blocks.
 pub fn read(directory: &Path) -> Result<Option<Placement>, PlacementFileError> {
     let path = directory.join(FILE);
-    let Some(bytes) = mirrored_file::read(&path).map_err(io_error("read", &path))? else {
-        return Ok(None);
-    };
     let damaged = |error: serde_json::Error| PlacementFileError::Damaged {
         path: path.clone(),
         reason: error.to_string(),
     };
-    let Header { format_version } = serde_json::from_slice(&bytes).map_err(damaged)?;
-    if format_version != FORMAT_VERSION {
-        return Err(PlacementFileError::Format {
-            path,
-            found: format_version,
-        });
-    }
-    let written: Written = serde_json::from_slice(&bytes).map_err(damaged)?;
-    let format = written.placement.format;
-    if format > FINGERPRINT_FORMAT {
-        let error = PlacementError::Format(format);
-        return Err(PlacementFileError::Newer { path, error });
-    }
-    let content: Content = serde_json::from_slice(&bytes).map_err(damaged)?;
-    match Placement::try_from(content.placement) {
-        Ok(placement) => {
-            mirrored_file::mend(&path, &bytes);
-            Ok(Some(placement))
+    mirrored_file::load(&path, io_error("read", &path), damaged, |bytes| {
+        let path = path.clone();
+        let Header { format_version } = serde_json::from_slice(bytes).map_err(damaged)?;
+        if format_version != FORMAT_VERSION {
+            return Err(PlacementFileError::Format {
+                path,
+                found: format_version,
+            });
         }
-        Err(error) => Err(PlacementFileError::Invalid { path, error }),
-    }
+        let written: Written = serde_json::from_slice(bytes).map_err(damaged)?;
+        let format = written.placement.format;
+        if format > FINGERPRINT_FORMAT {
+            let error = PlacementError::Format(format);
+            return Err(PlacementFileError::Newer { path, error });
+        }
+        let content: Content = serde_json::from_slice(bytes).map_err(damaged)?;
+        Placement::try_from(content.placement)
+            .map_err(|error| PlacementFileError::Invalid { path, error })
+    })
 }
 
 /// Stores a placement in a data directory. It is durable when this returns. Blocks.
@@ -135,13 +130,7 @@ pub fn write(directory: &Path, placement: &Placement) -> Result<(), PlacementFil
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PlacementFileError {
     let path = path.to_owned();
-    move |error| match error.kind() {
-        io::ErrorKind::InvalidData => PlacementFileError::Damaged {
-            path,
-            reason: error.to_string(),
-        },
-        _ => PlacementFileError::Io { what, path, error },
-    }
+    move |error| PlacementFileError::Io { what, path, error }
 }
 
 #[cfg(test)]

@@ -259,25 +259,22 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
 
 fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
     let file = path.join(Identity::FILE);
-    let Some(text) = mirrored_file::read(&file).map_err(io_error("read", &file))? else {
-        return Ok(None);
-    };
     let damaged = |error: serde_json::Error| DataDirError::Damaged {
         path: file.clone(),
         reason: error.to_string(),
     };
-    // The format is checked first, because a newer program may have changed the other fields.
-    let header: Header = serde_json::from_slice(&text).map_err(damaged)?;
-    if header.format_version > versions::own().data {
-        return Err(DataDirError::Format {
-            path: path.to_owned(),
-            found: header.format_version,
-            by: header.program,
-        });
-    }
-    let identity = serde_json::from_slice(&text).map_err(damaged)?;
-    mirrored_file::mend(&file, &text);
-    Ok(Some(identity))
+    mirrored_file::load(&file, io_error("read", &file), damaged, |text| {
+        // The format is checked first, because a newer program may have changed the other fields.
+        let header: Header = serde_json::from_slice(text).map_err(damaged)?;
+        if header.format_version > versions::own().data {
+            return Err(DataDirError::Format {
+                path: path.to_owned(),
+                found: header.format_version,
+                by: header.program,
+            });
+        }
+        serde_json::from_slice(text).map_err(damaged)
+    })
 }
 
 fn create_identity(path: &Path, randomness: &dyn Randomness) -> Result<Identity, DataDirError> {
@@ -309,13 +306,7 @@ fn write_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> 
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_owned();
-    move |error| match error.kind() {
-        io::ErrorKind::InvalidData => DataDirError::Damaged {
-            path,
-            reason: error.to_string(),
-        },
-        _ => DataDirError::Io { what, path, error },
-    }
+    move |error| DataDirError::Io { what, path, error }
 }
 
 #[cfg(test)]

@@ -29,6 +29,22 @@ pub fn replace(path: &Path, object: &[u8]) -> io::Result<()> {
     atomic_file::replace(path, &encode(object)?)
 }
 
+/// Returns what `parse` makes of the object, or `None` if there is no such file. The file is mended only if `parse`
+/// accepts it. `failed` gets the errors of the file system, and `damaged` is told if no copy is sound.
+pub fn load<T, E>(
+    path: &Path,
+    failed: impl FnOnce(io::Error) -> E,
+    damaged: impl FnOnce(serde_json::Error) -> E,
+    parse: impl FnOnce(&[u8]) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let object = read(path).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => damaged(serde::de::Error::custom(error)),
+        _ => failed(error),
+    })?;
+    let parsed = object.map(|object| parse(&object).inspect(|_| mend(path, &object)));
+    parsed.transpose()
+}
+
 /// Returns the object from a sound copy, or `None` if there is no such file.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
@@ -56,7 +72,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Writes the file anew unless it holds two sound copies of `object`, which was read from it and is understood. A
 /// failure is only logged.
-pub fn mend(path: &Path, object: &[u8]) {
+fn mend(path: &Path, object: &[u8]) {
     if fs::read(path).ok() == encode(object).ok() {
         return;
     }
