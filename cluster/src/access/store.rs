@@ -165,6 +165,8 @@ async fn write(path: PathBuf, content: Vec<u8>, turns: Arc<Mutex<()>>) -> io::Re
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::access::TestIssuer;
 
@@ -250,6 +252,29 @@ mod tests {
         std::fs::create_dir(directory.path()).unwrap();
         store.install(only("next")).await.unwrap();
         assert_eq!(store.issue(), "next");
+    }
+
+    #[test]
+    fn a_write_keeps_its_turn_when_its_caller_gives_up() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = AccessStore::open(directory.path());
+        let document = |issue: &str| pb::Access {
+            issue: issue.to_owned(),
+            ..pb::Access::default()
+        };
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            // The only thread for files is kept busy, so the write outlasts its caller.
+            let (release, held) = std::sync::mpsc::channel::<()>();
+            assert!(blocking(move || held.recv()).now_or_never().is_none());
+            assert!(store.install(document("older")).now_or_never().is_none());
+            assert!(store.0.writing.try_lock().is_err(), "the next one waits");
+            drop(release);
+            store.install(document("newer")).await.unwrap();
+        });
+        let stored = AccessStore::open(directory.path()).rules().unwrap();
+        assert_eq!(stored.issue(), "newer");
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
-//! Keyspaces that are deleted and made again while other changes wait.
+//! Keyspaces that are deleted and made again while other changes or requests wait.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use annulus_causality::ContextKey;
@@ -9,16 +10,16 @@ use annulus_replica::keyspace::change::Change;
 use annulus_replica::keyspace::examples::first;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_replica::storage::DataDir;
+use futures::FutureExt as _;
 use futures::future::join_all;
 
 use super::cluster::Cluster;
+use super::network::Fault;
 use crate::agreement::{Agreement, AgreementSettings, VoteStorage};
 
-#[tokio::test]
-async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
-    let cluster = Cluster::start(1).await;
-    let directory = tempfile::tempdir().unwrap();
-    let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
+/// Returns an agreement at the first node, which knows the keyspace `orders`.
+fn agreement_in(cluster: &Cluster, directory: &Path) -> Agreement {
+    let data_dir = DataDir::open(directory, &SystemRandomness).unwrap();
     let settings = AgreementSettings {
         storage: VoteStorage::DataDir(Arc::new(data_dir)),
         configured: Vec::new(),
@@ -27,7 +28,14 @@ async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
     };
     let record = serde_json::json!({"document": first(&["orders"])});
     let record = serde_json::from_str(&record.to_string()).unwrap();
-    let agreement = Agreement::new(&cluster.nodes[0].parts, settings, record);
+    Agreement::new(&cluster.nodes[0].parts, settings, record)
+}
+
+#[tokio::test]
+async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
+    let cluster = Cluster::start(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let agreement = agreement_in(&cluster, directory.path());
     let name = KeyspaceName::new("orders").unwrap();
     let delete = Change::Delete {
         name: name.clone(),
@@ -45,4 +53,22 @@ async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
     assert_eq!(codes, [None, None, Some(ErrorCode::Conflict)]);
     assert!(agreement.listed(&name).is_ok());
     agreement.change(&delete, deadline).await.unwrap();
+}
+
+#[tokio::test]
+async fn those_who_wait_for_a_round_of_asking_ask_themselves_if_it_is_dropped() {
+    let cluster = Cluster::start(3).await;
+    let directory = tempfile::tempdir().unwrap();
+    let agreement = agreement_in(&cluster, directory.path());
+    cluster.fail(1, Fault::Hangs);
+    let deadline = agreement.deadline(None);
+    // The third comes before the round of the second begins, and so would share it.
+    let mut callers = [deadline; 3].map(|until| Box::pin(agreement.ask_others(until)));
+    for caller in &mut callers {
+        assert!(caller.as_mut().now_or_never().is_none());
+    }
+    for (earlier, caller) in callers.into_iter().enumerate() {
+        assert!(caller.now_or_never().is_none(), "it waits for an answer");
+        assert_eq!(cluster.stuck(), earlier + 1);
+    }
 }
