@@ -166,3 +166,30 @@ async fn a_restore_that_goes_on_reads_everything_again_after_a_node_has_lost_its
         "{again:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_not_complete_while_most_copies_wait_to_be_rebuilt() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let dirs @ [_, new, place] = dirs.each_ref().map(tempfile::TempDir::path);
+    let ring = backed_up(dirs, 3).await;
+    let port = ring.base_port;
+    ring.stop();
+    let ring = DevRing::start_at(new, port, 3, &["--respawn"]);
+    for node in [2, 3] {
+        kill(ring.pid(node).unwrap(), Signal::SIGSTOP).unwrap();
+        let database = new.join(format!("node-{node}/data/rocksdb"));
+        std::fs::rename(database, new.join(format!("lost-{node}"))).unwrap();
+    }
+    ring.kill_node(2);
+    ring.kill_node(3);
+    eventually("both are back without their data", || {
+        let status = ring.annulus(1, &["status"]).stdout;
+        status.matches("rebuilds 16 vnodes").count() == 2
+    });
+    let restore = ["backup", "restore", place.to_str().unwrap(), "--continue"];
+    eventually("the restore names what can't be read", || {
+        let restored = ring.annulus(1, &restore);
+        assert_ne!(restored.code, 0, "{restored:?}");
+        restored.stderr.contains("only 1 of its 3 copies")
+    });
+}

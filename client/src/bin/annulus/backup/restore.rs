@@ -1,11 +1,13 @@
 //! `annulus backup restore`: restores a whole backup into a new cluster. `rewrite` restores one keyspace into a running
 //! one.
 
+use std::collections::{HashMap, HashSet};
+
 use annulus_backup::{Damage, Manifest, Nodes, Reading, restore, text_of_ms};
 use annulus_client::{Client, KeyspaceName};
 use annulus_proto::admin::v1::{ListVnodesRequest, Vnode};
-use annulus_ring::Placement;
-use anyhow::{Context as _, bail};
+use annulus_ring::{Node, Placement};
+use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -143,7 +145,43 @@ async fn fill(
     let checkpoints = InCluster::new(client, mark, &there, vnodes);
     let damaged = restore(reading, nodes, &there, &checkpoints).await?;
     keyspaces::check_still_there(client, &there).await?;
+    if damaged.is_empty() {
+        check_readable(client.ring().await?.as_ref(), vnodes).await?;
+    }
     Ok(damaged)
+}
+
+/// Fails unless most copies of each partition answer reads, and one of these is among the vnodes from `before`.
+///
+/// That all keys were taken shows neither: a copy takes keys while it waits to be rebuilt, and may lose them afterwards.
+async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Result<()> {
+    let before: HashSet<u64> = before.iter().map(|vnode| vnode.vnode_id).collect();
+    let mut sound = HashMap::new();
+    for node in placement.node_indexes() {
+        // A node that is away has no copy that can be read.
+        let vnodes = vnodes_at(placement.node(node)).await.unwrap_or_default();
+        let vnodes = vnodes
+            .into_iter()
+            .filter(|vnode| vnode.serving && !vnode.damaged);
+        sound.extend(vnodes.map(|vnode| ((node.0, vnode.partition), vnode.vnode_id)));
+    }
+    for partition in placement.partitions().ids() {
+        let (owners, number) = (placement.owners(partition), u32::from(partition.0));
+        let ids = owners.iter().filter_map(|it| sound.get(&(it.0, number)));
+        let ids: Vec<u64> = ids.copied().collect();
+        ensure!(
+            ids.len() > owners.len() / 2,
+            "partition {partition} can be read from only {} of its {} copies: see with `annulus status` why. If the \
+             others can't be rebuilt, restore into a new cluster",
+            ids.len(),
+            owners.len()
+        );
+        ensure!(
+            ids.iter().any(|id| before.contains(id)),
+            "all copies of partition {partition} have moved, lost data or got new ids meanwhile"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the vnodes of all nodes. Fails for the cluster that the backup is of: old states have no effect where newer
@@ -155,13 +193,17 @@ async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result
     }
     let mut vnodes = Vec::new();
     for node in placement.nodes() {
-        let mut admin = admin::client(&node.addresses.admin)?;
-        let asked = timeout(admin::NODE_TIMEOUT, admin.list_vnodes(ListVnodesRequest {}));
-        let Ok(Ok(answer)) = asked.await else {
-            let (name, address) = (&node.name, &node.addresses.admin);
-            bail!("{name} does not answer at {address}: all nodes have to, to be restored to");
-        };
-        vnodes.extend(answer.into_inner().vnodes);
+        vnodes.extend(vnodes_at(node).await?);
     }
     Ok(vnodes)
+}
+
+async fn vnodes_at(node: &Node) -> anyhow::Result<Vec<Vnode>> {
+    let mut admin = admin::client(&node.addresses.admin)?;
+    let asked = timeout(admin::NODE_TIMEOUT, admin.list_vnodes(ListVnodesRequest {}));
+    let Ok(Ok(answer)) = asked.await else {
+        let (name, address) = (&node.name, &node.addresses.admin);
+        bail!("{name} does not answer at {address}: all nodes have to, to be restored to");
+    };
+    Ok(answer.into_inner().vnodes)
 }
