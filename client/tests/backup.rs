@@ -209,6 +209,7 @@ async fn a_lost_ring_comes_back_in_another_size_and_a_damaged_object_does_not() 
     assert_eq!(missing(&client).await, 0);
     let foreign = ring.annulus(1, &go_on);
     assert_eq!(foreign.code, 2, "it has other data by now: {foreign:?}");
+    assert!(foreign.stderr.contains("it is complete"), "{foreign:?}");
     let busy = ["get", "busy", "--keyspace", "data"];
     let busy = ring.annulus(1, &busy).ok().stdout;
     assert!(busy.parse::<u64>().unwrap() >= before, "{busy}, {before}");

@@ -114,7 +114,8 @@ fn is_set(
             format!("the cluster is not empty (deleted keys count for some time): {INSTEAD}")
         }
         (true, false, true) => format!(
-            "the cluster is not empty, and no restore of this backup was interrupted there: {INSTEAD}. If you are \
+            "the cluster is not empty, and no restore of this backup was interrupted there. If one was begun there and \
+             nobody has deleted the keyspace {own} by hand, it is complete. Otherwise {INSTEAD}. If you are \
              sure that the cluster has nothing but a part of this backup, run `annulus keyspace create {own}` first"
         ),
     };
