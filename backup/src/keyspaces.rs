@@ -57,6 +57,11 @@ impl Kept {
         })
     }
 
+    /// Returns whether this very keyspace is among those, and not just another one that has its name now.
+    pub fn is_among(&self, those: &[Self]) -> bool {
+        those.iter().any(|it| it.stored == self.stored)
+    }
+
     /// Returns whether the keyspace has typed values, which can be restored only with the whole cluster.
     pub fn has_types(&self) -> bool {
         self.rules.conflict.as_deref() == Some("types")

@@ -86,7 +86,7 @@ impl Making<'_> {
         self.nodes.check_cluster(manifest.cluster).await?;
         for kept in &manifest.keyspaces {
             anyhow::ensure!(
-                kept.rules.evict.is_some() || now.iter().any(|it| it.stored == kept.stored),
+                kept.rules.evict.is_some() || kept.is_among(&now),
                 "keyspace {} was deleted while it was copied, so no backup was made; if it is still needed, restore it \
                  from an earlier one before you run this again",
                 kept.name

@@ -13,6 +13,8 @@ pub(super) struct InCluster<'a> {
     mark: &'a KeyspaceName,
     /// Hash of the keyspaces and the vnodes that are restored into.
     target: blake3::Hash,
+    /// Whether there may be any from an earlier attempt.
+    may_exist: bool,
 }
 
 impl<'a> InCluster<'a> {
@@ -23,14 +25,15 @@ impl<'a> InCluster<'a> {
         vnodes: &[Vnode],
     ) -> Self {
         let keyspaces = there.iter().map(|kept| kept.stored.clone());
-        let vnodes = vnodes.iter().map(|vnode| vnode.vnode_id.to_string());
-        let mut names: Vec<_> = keyspaces.chain(vnodes).collect();
+        let ids = vnodes.iter().map(|vnode| vnode.vnode_id.to_string());
+        let mut names: Vec<_> = keyspaces.chain(ids).collect();
         names.sort();
         let target = blake3::hash(names.join(" ").as_bytes());
         Self {
             client,
             mark,
             target,
+            may_exist: has_keys(vnodes), // checkpoints are keys
         }
     }
 
@@ -41,6 +44,9 @@ impl<'a> InCluster<'a> {
 
 impl Checkpoints for InCluster<'_> {
     async fn has(&self, partition: usize) -> bool {
+        if !self.may_exist {
+            return false;
+        }
         let (key, options) = (self.key(partition), GetOptions::of(self.mark.clone()));
         let read = self.client.get(&key, &options).await;
         read.is_ok_and(|read| !read.is_absent())
@@ -50,4 +56,9 @@ impl Checkpoints for InCluster<'_> {
         let (key, options) = (self.key(partition), PutOptions::of(self.mark.clone()));
         let _ = self.client.put(&key, "restored", &options).await;
     }
+}
+
+/// Returns whether any of these vnodes has keys, deleted ones included.
+pub(super) fn has_keys(vnodes: &[Vnode]) -> bool {
+    vnodes.iter().any(|vnode| vnode.tree_keys > 0)
 }

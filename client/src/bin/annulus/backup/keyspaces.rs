@@ -25,10 +25,11 @@ pub(super) async fn check_still_there<'a>(
     filled: impl IntoIterator<Item = &'a Kept>,
 ) -> anyhow::Result<()> {
     let there = newest(client).await?;
-    for Kept { name, stored, .. } in filled {
+    for kept in filled {
         anyhow::ensure!(
-            there.iter().any(|it| it.stored == *stored),
-            "keyspace {name} was deleted meanwhile"
+            kept.is_among(&there),
+            "keyspace {} was deleted meanwhile",
+            kept.name
         );
     }
     Ok(())

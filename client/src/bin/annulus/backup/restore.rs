@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::checkpoints::InCluster;
+use super::checkpoints::{self, InCluster};
 use super::chosen::Chosen;
 use super::cluster::Reached;
 use super::marks::{self, INSTEAD};
@@ -86,7 +86,7 @@ pub(super) async fn run(
     let nodes = Nodes::of(cluster, reading.watcher).await?;
     nodes.check_willing().await?;
     let vnodes = vnodes_of(client.ring().await?.as_ref(), &manifest).await?;
-    let has_keys = vnodes.iter().any(|vnode| vnode.tree_keys > 0); // deleted ones included
+    let has_keys = checkpoints::has_keys(&vnodes);
     let mark = marks::mark_of(&manifest.id)?;
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
     if let Err(error) = keyspaces::make(&client, &manifest.keyspaces).await {
