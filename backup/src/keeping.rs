@@ -114,7 +114,7 @@ async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn folder_of_lists(id: &str) -> String {
+pub(crate) fn folder_of_lists(id: &str) -> String {
     format!("{BACKUPS}/{id}/partitions")
 }
 

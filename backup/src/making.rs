@@ -1,6 +1,6 @@
 //! Makes a backup: copies all partitions, and writes the manifest last.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
@@ -10,7 +10,8 @@ use tokio::time::sleep;
 
 use crate::catalogue::Catalogue;
 use crate::clock::{self, LAST_DATE_MS, text_of_ms};
-use crate::format::{Manifest, OBJECTS, ObjectName};
+use crate::format::{Manifest, OBJECTS, ObjectName, PartitionList};
+use crate::keeping::folder_of_lists;
 use crate::mistake::Mistake;
 use crate::nodes::{Nodes, PATIENCE, PAUSE};
 use crate::partition::{Copying, Finds};
@@ -75,6 +76,7 @@ impl Making<'_> {
         if !Mistake::SealedWithoutObjects.is_made() {
             check_there(store, &objects).await?;
         }
+        check_lists(store, &manifest).await?;
         store.put(&Manifest::path(&id), manifest.write()?).await?;
         let left_out = found.left_out.into_inner().into_iter().collect();
         Ok(Made { manifest, left_out })
@@ -157,13 +159,31 @@ async fn check_there(store: &Store, objects: &HashMap<ObjectName, u64>) -> anyho
     let there = objects_in(store).await?;
     let mut objects = objects.iter();
     if let Some((name, _)) = objects.find(|(name, bytes)| there.get(*name) != Some(*bytes)) {
-        bail!(
-            "{} was removed while the backup was made, maybe by another backup into the same place: run the command \
-             again, and only one at a time",
-            name.path()
-        );
+        return Err(removed(&name.path()));
     }
     Ok(())
+}
+
+/// Fails if any of a backup's lists is not in the store any more: a person, or after a day another backup, may have
+/// taken this one for a failed attempt.
+async fn check_lists(store: &Store, manifest: &Manifest) -> anyhow::Result<()> {
+    let folder = folder_of_lists(&manifest.id);
+    let files = store.files(&folder).await?.into_iter();
+    let there: HashSet<String> = files.map(|it| format!("{folder}/{}", it.name)).collect();
+    for partition in 0..manifest.lists.len() {
+        let path = PartitionList::path(&manifest.id, partition);
+        if !there.contains(&path) {
+            return Err(removed(&path));
+        }
+    }
+    Ok(())
+}
+
+fn removed(path: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "{path} was removed while the backup was made, maybe by another backup into the same place: run the command \
+         again, and only one at a time"
+    )
 }
 
 /// Waits until hinted writes, which other nodes accepted for owners that were down, have reached these owners.

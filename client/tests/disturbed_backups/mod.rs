@@ -193,3 +193,17 @@ async fn a_restore_is_not_complete_while_most_copies_wait_to_be_rebuilt() {
         restored.stderr.contains("only 1 of its 3 copies")
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_whose_list_was_removed_meanwhile_is_not_complete() {
+    let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let ring = DevRing::start(dir.path(), 1, &SHAPE);
+    let backup = slow_backup(&ring, "kv", backups.path()).await;
+    eventually("a list is removed", || {
+        let mut begun = std::fs::read_dir(backups.path().join("backups")).unwrap();
+        begun.any(|it| std::fs::remove_file(it.unwrap().path().join("partitions/0.json")).is_ok())
+    });
+    let made = backup.join().unwrap();
+    let is_named = made.stderr.contains("0.json was removed");
+    assert!(made.code != 0 && is_named, "{made:?}");
+}
