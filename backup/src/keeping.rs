@@ -4,6 +4,7 @@
 //! deleted if a backup names it, or if a backup in progress may be about to name it. So no object younger than
 //! [`SETTLED`] is deleted, and none at all while another backup younger than that has no manifest, or while something
 //! can't be read. A backup that has not written any list yet is not seen; it looks for its objects before it ends.
+//! Deleting stops as soon as it is seen. There is no lock, so the deletes between two looks can still hit it.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,6 +19,9 @@ use crate::store::{Store, UNFINISHED};
 
 /// Time after which no backup is still in progress.
 const SETTLED: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Deletes after which a sweep looks for new backups again. Buckets charge for each listing.
+const DELETES_PER_LOOK: usize = 32;
 
 /// What was removed.
 #[derive(Debug, Default)]
@@ -93,17 +97,30 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
             used.extend(list.objects().map(|object| object.name));
         }
     }
-    for file in store.files(OBJECTS).await? {
-        let name = ObjectName::try_from(file.name.clone()).ok();
-        let is_used = match name {
-            Some(name) => used.contains(&name),
-            None => !file.name.ends_with(UNFINISHED),
+    let mut unused = store.files(OBJECTS).await?;
+    unused.retain(|file| {
+        let is_used = match ObjectName::try_from(file.name.clone()) {
+            Ok(name) => used.contains(&name),
+            Err(_) => !file.name.ends_with(UNFINISHED),
         };
-        if file.age >= SETTLED && !is_used {
+        file.age >= SETTLED && !is_used
+    });
+    for files in unused.chunks(DELETES_PER_LOOK) {
+        if has_another(store, &catalogue).await? {
+            break; // it may count on these objects: the next backup removes what is left
+        }
+        for file in files {
             store.delete(&format!("{OBJECTS}/{}", file.name)).await?;
         }
     }
     Ok(())
+}
+
+/// Returns whether a backup has appeared since the catalogue was read.
+async fn has_another(store: &Store, seen: &Catalogue) -> anyhow::Result<bool> {
+    let mut ids = store.folders(BACKUPS).await?;
+    ids.retain(|id| !seen.unfinished.contains(id) && seen.ids().all(|it| it != id.as_str()));
+    Ok(!ids.is_empty())
 }
 
 async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
@@ -120,11 +137,16 @@ pub(crate) fn folder_of_lists(id: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bytes::Bytes;
+    use futures::future::LocalBoxFuture;
 
     use super::*;
+    use crate::encryption::Keys;
     use crate::format::{FORMAT, Object, Page};
     use crate::memory::Memory;
+    use crate::store::{Files, Found};
 
     const CLUSTER: u128 = 1;
 
@@ -202,6 +224,51 @@ mod tests {
         assert!(is_there(&shared).await && is_there(&new).await);
         let left = Catalogue::read(&store).await.unwrap();
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));
+    }
+
+    /// A place in which a backup with this object is made just when the objects are listed.
+    #[derive(Debug)]
+    struct Overtaken(Memory, Object);
+
+    type Answer<'a, T> = LocalBoxFuture<'a, anyhow::Result<T>>;
+
+    impl Files for Overtaken {
+        fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Answer<'a, ()> {
+            self.0.put(name, content)
+        }
+
+        fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Bytes>> {
+            self.0.get(name)
+        }
+
+        fn files<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<Found>> {
+            Box::pin(async move {
+                if folder == OBJECTS {
+                    put_backup(&Store::at(&self.0), "t2", &[&self.1]).await;
+                }
+                self.0.files(folder).await
+            })
+        }
+
+        fn folders<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<String>> {
+            self.0.folders(folder)
+        }
+
+        fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+            self.0.delete(name)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_overtakes_a_sweep_keeps_its_objects() {
+        let memory = Memory::default();
+        let reused = put_object(&Store::at(&memory), "reused").await;
+        let path = reused.name.path();
+        memory.age(2 * SETTLED);
+        let store = Store::new(Arc::new(Overtaken(memory, reused)), Keys::default());
+        put_backup(&store, "t1", &[]).await;
+        assert!(removed(&store, 1).await.is_empty());
+        assert!(store.get(&path).await.unwrap().is_some());
     }
 
     #[tokio::test]
