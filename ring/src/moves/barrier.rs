@@ -6,9 +6,14 @@
 //! the other way round for the joining owner. So whoever joins or leaves must have acknowledged. Of a node that was
 //! given up, and that nobody can prove to be stopped, this is not known: then fewer than min(R, W) nodes of its set,
 //! itself counted, may be left that could take a stale request, so that none collects a quorum there.
+//!
+//! Where nobody leaves, the quorums grow with the set: a majority of O, or all of O, need not be one of Nw. So READ_NEW
+//! lasts until no majority of O is left that could answer a stale read. Stale writes have ended before: the N-W+1
+//! sources refuse them.
 
 use super::evidence::Evidence;
 use super::record::Move;
+use super::stage::Stage;
 use crate::node::{NodeId, NodeIndex};
 use crate::placement::Placement;
 
@@ -65,6 +70,13 @@ pub(crate) fn missing_acks(
             .map(id_of)
             .is_some_and(|node| behind(&node) && !needed(&node));
         if unknown && left.len() >= rules.too_many_behind() {
+            missing.extend(left);
+        }
+    }
+    if mv.remove.is_none() && mv.stage == Stage::ReadNew {
+        let old = placement.old_owners(mv.partition());
+        let left: Vec<NodeId> = old.iter().map(id_of).filter(behind).collect();
+        if 2 * left.len() > old.len() {
             missing.extend(left);
         }
     }

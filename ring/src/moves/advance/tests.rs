@@ -496,3 +496,17 @@ fn a_silent_leaver_is_waited_for_if_writes_need_only_one_disk() {
         assert!(it.goes_on());
     }
 }
+
+/// Otherwise they could go on answering reads among themselves, and miss writes that the added owners hold.
+#[test]
+fn an_owner_is_added_only_when_no_majority_of_the_old_ones_reads_without_it() {
+    let mut it = Story::new(Some(D), None);
+    for stage in [Stage::Dual, Stage::Stream, Stage::Verify, Stage::ReadNew] {
+        it.do_all();
+        it.enters(stage);
+    }
+    it.ack(&[D]);
+    it.waits("e6-p0 READ_NEW: barrier: node-0, node-1 have not acknowledged epoch 10");
+    it.ack(&[A]);
+    it.enters(Stage::Commit);
+}
