@@ -491,21 +491,18 @@ impl Responder {
     }
 }
 
+/// Reads a quorum of a forwarded write. If N fell since its sender counted, it needs no more than all owners.
 fn quorum(
     field: &'static str,
     count: u32,
     is_majority: bool,
     owners: usize,
 ) -> Result<Quorum, FieldRefused> {
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    if (1..=owners).contains(&count) {
-        Ok(Quorum { count, is_majority })
-    } else {
-        Err(FieldRefused::invalid(
-            field,
-            format!("is {count}; there are {owners} owners"),
-        ))
+    if count == 0 {
+        return Err(FieldRefused::invalid(field, "is 0; at least 1 is needed"));
     }
+    let count = usize::try_from(count).unwrap_or(usize::MAX).min(owners);
+    Ok(Quorum { count, is_majority })
 }
 
 fn refused(field: FieldRefused) -> Box<PeerError> {

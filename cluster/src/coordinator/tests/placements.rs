@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_proto::peer::v1::Gossip;
-use annulus_ring::{NodeIndex, Placement, RingEpoch};
+use annulus_ring::{Change, NodeIndex, Placement, ReplicationFactor, RingEpoch};
 use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
@@ -159,4 +159,26 @@ async fn gossip_hands_a_placement_over_again_after_a_failure() {
     }
     tokio::time::resume();
     until("it is handed over", async || epoch_of(old) == RingEpoch(2)).await;
+}
+
+#[tokio::test]
+async fn a_write_is_taken_from_a_node_that_has_not_heard_that_n_fell() {
+    let cluster = Cluster::start(5).await;
+    let ask = Ask::key("k").w("all");
+    let (owners, others) = cluster.owners(&ask);
+    let to = |n| {
+        [Change::ReplicationFactor(
+            ReplicationFactor::new(n).unwrap(),
+        )]
+    };
+    let five = cluster.placement(1).apply(&to(5)).unwrap();
+    let three = five.apply(&to(3)).unwrap();
+    for node in &cluster.nodes {
+        node.placement.install(five.clone()).await.unwrap();
+    }
+    for owner in owners {
+        let store = &cluster.nodes[owner].placement;
+        store.install(three.clone()).await.unwrap();
+    }
+    cluster.nodes[others[0]].put(&ask, "value").await.unwrap();
 }
