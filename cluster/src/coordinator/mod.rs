@@ -286,8 +286,11 @@ fn quorum_of(
             format!("{parameter}: {level} replicas are asked for, each key has {owners}"),
         )
     })?;
-    let is_majority = level.is_majority();
-    Ok(Quorum { count, is_majority })
+    Ok(Quorum {
+        count,
+        is_majority: level.is_majority(),
+        is_all: level == Consistency::All,
+    })
 }
 
 fn placement_keeps_changing() -> RequestError {

@@ -90,6 +90,7 @@ impl Coordinator {
         let quorum = Quorum {
             count: write.min(contacted),
             is_majority: level.is_majority() && contacted >= write && !grows,
+            is_all: false,
         };
         let mut tally = Tally::of(sets.iter().map(OwnerSet::iter), quorum);
         for place in &finding.holders {

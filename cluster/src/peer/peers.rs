@@ -263,6 +263,8 @@ impl Peers {
             read_quorum: quorum(write.read_quorum.count),
             write_majority: write.write_quorum.is_majority,
             read_majority: write.read_quorum.is_majority,
+            write_all: write.write_quorum.is_all,
+            read_all: write.read_quorum.is_all,
             request_client: write.request_id.client,
             request_sequence: write.request_id.sequence,
             sloppy: write.sloppy,

@@ -10,6 +10,8 @@ pub struct Quorum {
     pub count: usize,
     /// Whether a majority was asked for.
     pub is_majority: bool,
+    /// Whether all owners were asked for, also those that are added during the request.
+    pub is_all: bool,
 }
 
 impl Quorum {
@@ -18,6 +20,7 @@ impl Quorum {
         Self {
             count,
             is_majority: false,
+            is_all: false,
         }
     }
 
@@ -25,6 +28,8 @@ impl Quorum {
     pub fn among(self, owners: usize) -> usize {
         if self.is_majority {
             owners / 2 + 1
+        } else if self.is_all {
+            owners
         } else {
             self.count.min(owners)
         }

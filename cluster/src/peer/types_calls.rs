@@ -27,6 +27,8 @@ impl Peers {
     ) -> Result<Updated, PeerFailure> {
         let level = if write_quorum.is_majority {
             Consistency::Quorum.to_string()
+        } else if write_quorum.is_all {
+            Consistency::All.to_string()
         } else {
             write_quorum.count.to_string()
         };

@@ -404,13 +404,13 @@ impl Responder {
             write_quorum: quorum(
                 "write_quorum",
                 write.write_quorum,
-                write.write_majority,
+                (write.write_majority, write.write_all),
                 owners,
             )?,
             read_quorum: quorum(
                 "read_quorum",
                 write.read_quorum,
-                write.read_majority,
+                (write.read_majority, write.read_all),
                 owners,
             )?,
             request_id: RequestId {
@@ -495,14 +495,18 @@ impl Responder {
 fn quorum(
     field: &'static str,
     count: u32,
-    is_majority: bool,
+    (is_majority, is_all): (bool, bool),
     owners: usize,
 ) -> Result<Quorum, FieldRefused> {
     if count == 0 {
         return Err(FieldRefused::invalid(field, "is 0; at least 1 is needed"));
     }
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(owners);
-    Ok(Quorum { count, is_majority })
+    Ok(Quorum {
+        count,
+        is_majority,
+        is_all,
+    })
 }
 
 fn refused(field: FieldRefused) -> Box<PeerError> {

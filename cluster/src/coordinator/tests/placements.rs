@@ -182,3 +182,28 @@ async fn a_write_is_taken_from_a_node_that_has_not_heard_that_n_fell() {
     }
     cluster.nodes[others[0]].put(&ask, "value").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_write_to_all_needs_the_owners_that_were_added_since_it_began() {
+    for is_forwarded in [false, true] {
+        let cluster = Cluster::start(5).await;
+        let ask = Ask::key("k").w("all");
+        let first = cluster.owners(&ask).0[0];
+        let (added, outsider) = ((first + 3) % 5, (first + 4) % 5);
+        let mut document = cluster.document(9);
+        document.replication_factor = ReplicationFactor::new(4).unwrap();
+        let rows = document.partitions.ids().flat_map(|it| it.0..it.0 + 4);
+        document.owners = rows.map(|node| NodeIndex(node % 5)).collect();
+        let four = Placement::try_from(document).unwrap();
+        let asked = if is_forwarded { outsider } else { first };
+        let behind = &cluster.nodes[asked];
+        // Nobody tells it the new placement before it asks.
+        cluster.fail(asked, Fault::Refuses);
+        for node in cluster.nodes.iter().filter(|node| node.id != behind.id) {
+            node.placement.install(four.clone()).await.unwrap();
+        }
+        cluster.fail(added, Fault::Refuses);
+        let error = behind.put(&ask, "value").await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::QuorumUnavailable, "{error}");
+    }
+}
