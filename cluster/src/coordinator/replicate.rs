@@ -133,6 +133,16 @@ impl Coordinator {
             self.await_placement(epoch, job.deadline).await;
             placement = self.0.placement.current().unwrap_or(placement);
         }
+        // Each round ended at its first stale reply, so any owner may lack the write.
+        let round = ReplicationRound {
+            placement: &placement,
+            job: &job,
+            state: &state,
+            answer: &answer,
+        };
+        for owner in placement.write_sets(job.address.partition()).targets() {
+            self.keep_for(round, owner);
+        }
         let error = RequestError {
             outcome: Outcome::Unknown,
             ..placement_keeps_changing()

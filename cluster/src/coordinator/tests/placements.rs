@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_proto::peer::v1::Gossip;
-use annulus_ring::{Change, NodeIndex, Placement, ReplicationFactor, RingEpoch};
+use annulus_ring::{Change, HashSeed, NodeIndex, Placement, ReplicationFactor, RingEpoch};
 use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
@@ -206,4 +206,31 @@ async fn a_write_to_all_needs_the_owners_that_were_added_since_it_began() {
         let error = behind.put(&ask, "value").await.unwrap_err();
         assert_eq!(error.code, ErrorCode::QuorumUnavailable, "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_write_that_is_stale_in_every_round_leaves_a_hint() {
+    let cluster = Cluster::start_without_placement(3).await;
+    // The others refuse this placement, so they never catch up.
+    let mut ahead = cluster.document(3);
+    ahead.hash_seed = HashSeed(99);
+    let documents = [cluster.document(1), cluster.document(1), ahead];
+    for (node, document) in cluster.nodes.iter().zip(documents) {
+        let placement = Placement::try_from(document).unwrap();
+        node.placement.install(placement).await.unwrap();
+    }
+    let (minting, missed) = (&cluster.nodes[0], cluster.nodes[2].id);
+    let ask = Ask::key("k").w("all").within_ms(20_000);
+    let error = minting.put(&ask, "value").await.unwrap_err();
+    assert_eq!(
+        (error.code, error.outcome),
+        (ErrorCode::Unavailable, Outcome::Unknown)
+    );
+    until("a hint is kept", async || {
+        let backlog = minting.hints.backlog();
+        backlog
+            .iter()
+            .any(|(target, kept)| *target == missed && kept.hints == 1)
+    })
+    .await;
 }
