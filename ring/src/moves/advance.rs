@@ -10,6 +10,7 @@ use super::barrier::{Rules, missing_acks};
 use super::change::Change;
 use super::evidence::{Evidence, MoveReport, Standing};
 use super::id::MoveId;
+use super::plan::costs_majority;
 use super::record::Move;
 use super::stage::Stage;
 use super::wait::{Wait, WaitReason};
@@ -96,10 +97,11 @@ impl View<'_> {
 
     /// Whether a sound owner leaves without a successor, while half or more of those that stay are given up.
     fn costs_majority(&self) -> bool {
-        let is_sound = !self.mv.lost && !self.is_given_up(self.mv.remove);
-        let staying = self.placement.new_owners(self.mv.partition());
-        let given_up = staying.iter().filter(|it| self.standing(*it).is_given_up());
-        self.mv.add.is_none() && is_sound && 2 * given_up.count() >= staying.len()
+        let leaver = self.mv.remove.map(|it| self.id_of(it));
+        let is_gone = |node: NodeId| self.evidence.standing(node).is_given_up();
+        self.mv.add.is_none()
+            && !self.mv.lost
+            && costs_majority(self.placement, self.mv.partition(), leaver, is_gone)
     }
 
     /// Whether the leaver's data is no longer waited for. Silence is not enough if it alone may have a promised write.

@@ -41,7 +41,8 @@ fn is_aimless(placement: &Placement, desired: &Desired<'_>, mv: &Move) -> bool {
         (Some(_), None) => owners > wanted,
         (None, leaver) => {
             let leaver = leaver.map(|it| placement.node(it).id);
-            owners < wanted || costs_majority(placement, desired, mv.partition(), leaver)
+            let is_gone = |node: NodeId| desired.gone.contains(&node);
+            owners < wanted || costs_majority(placement, mv.partition(), leaver, is_gone)
         }
         (Some(_), Some(_)) => false,
     }

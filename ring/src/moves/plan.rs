@@ -141,7 +141,8 @@ fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool
     let PlannedMove {
         add, remove, lost, ..
     } = it.planned;
-    if add.is_none() && costs_majority(placement, desired, it.planned.partition, remove) {
+    let is_gone = |node: NodeId| desired.gone.contains(&node);
+    if add.is_none() && costs_majority(placement, it.planned.partition, remove, is_gone) {
         return false;
     }
     let needed = add.into_iter().chain(remove.filter(|_| !lost));
@@ -154,11 +155,10 @@ fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool
 /// successor. No quorum would be left, and copies of `strong` keys could not be made equal, so the move might never end.
 pub(super) fn costs_majority(
     placement: &Placement,
-    desired: &Desired<'_>,
     partition: PartitionId,
     leaver: Option<NodeId>,
+    is_gone: impl Fn(NodeId) -> bool,
 ) -> bool {
-    let is_gone = |node: NodeId| desired.gone.contains(&node);
     let owners = placement.old_owners(partition);
     let gone = owners.iter().filter(|it| is_gone(placement.node(*it).id));
     leaver.is_some_and(|it| !is_gone(it)) && 2 * gone.count() + 1 >= owners.len()
