@@ -2,6 +2,7 @@
 
 use crate::components::Job;
 use annulus_proto::model::{ErrorCode, KeyspaceName, Outcome};
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
@@ -189,7 +190,11 @@ async fn a_hint_that_is_no_longer_allowed_goes_if_its_target_has_the_write() {
     with_carts(&cluster, false);
     let state = cluster.nodes[owners[0]].copy(&ask).await.unwrap();
     cluster.nodes[owners[2]].merge(&ask, &state).await;
-    tokio::time::sleep(std::time::Duration::from_millis(5)).await; // paced: the write gets old
+    let written_ms = state.max_stamp().unwrap().ms();
+    until("the write is old", async || {
+        SystemClock.wall_ms() > written_ms
+    })
+    .await;
     cluster.heal();
     until("it is gone", async || sloppy_kept(&cluster, &others) == 0).await;
 }
