@@ -28,7 +28,7 @@ use super::record::{record, shared_keyspace};
 use super::way::{Check, Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
 use crate::overload::{BackgroundClass, RateLimiter};
-use crate::site_notes::{Obstacle, SiteLacks};
+use crate::site_notes::{Obstacle, SiteLacks, can_be_shared};
 
 /// Time between two checks which partitions are due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -217,8 +217,10 @@ impl Comparer {
         let started_ms = answer.unwitnessed_start_ms;
         self.note_who_answers(answer);
         self.note_start(started_ms, now);
-        let refused = places.into_iter().map(|place| &named[place].name);
-        let refused: BTreeSet<_> = refused.cloned().collect();
+        // The site is not told that a keyspace is a cache here, and may accept what is never sent.
+        let unfit = named.iter().filter(|keyspace| !can_be_shared(keyspace));
+        let refused = places.into_iter().map(|place| &named[place]).chain(unfit);
+        let refused: BTreeSet<_> = refused.map(|keyspace| keyspace.name.clone()).collect();
         for keyspace in refused.iter().filter(|name| !self.site.refuses(name)) {
             tracing::warn!(
                 site = self.site.name(),

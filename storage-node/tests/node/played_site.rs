@@ -311,3 +311,19 @@ async fn a_state_that_is_too_large_for_the_line_holds_up_no_others_of_its_partit
     assert_eq!(site.0.lock().held.len(), SMALL);
     assert!(figure(&cluster, 0, "marked_partitions").await >= 1.0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_counts_as_not_shared_although_the_site_would_take_it() {
+    let site = PlayedSite::default();
+    site.0.lock().takes_keyspaces = true;
+    let name_pages = |config: &mut Config| {
+        config.sites.keyspaces.insert("pages".to_owned());
+    };
+    let cluster = start_beside_with(&site, name_pages).await;
+    let (path, rules) = (
+        "/v1/keyspaces/pages",
+        r#"{"conflict": "lww", "evict": "lru"}"#,
+    );
+    until(async || cluster.send(0, "PUT", path, rules).await.status < 300).await;
+    until(async || figure(&cluster, 0, "refused_keyspaces").await > 0.0).await;
+}
