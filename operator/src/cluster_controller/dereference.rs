@@ -242,10 +242,11 @@ impl NodeView {
         claim.is_some_and(|claim| claim.metadata.deletion_timestamp.is_some())
     }
 
-    /// Returns the creation time of the node's claim.
+    /// Returns the time when the node got its claim. A claim that was kept from an earlier node is older than that.
     pub(crate) fn claim_made(&self) -> Option<Timestamp> {
-        let made = self.claim.as_deref()?.metadata.creation_timestamp.as_ref();
-        made.map(|made| made.0)
+        let claim = self.claim.as_deref()?.creation_timestamp();
+        let node = self.node.as_deref().and_then(KVNode::creation_timestamp);
+        claim.into_iter().chain(node).map(|made| made.0).max()
     }
 
     /// Returns the recorded time since when the ring's member of this name has been missing.

@@ -90,3 +90,36 @@ async fn a_pool_that_is_taken_out_is_emptied_first() {
     let claims = lab.api.all::<Value>("persistentvolumeclaims").len();
     assert_eq!(claims, 3, "whenScaled is Delete, as it said last");
 }
+
+#[tokio::test]
+async fn a_node_that_returns_to_its_old_claim_is_waited_for_like_a_new_one() {
+    let lab = Lab::with_little_data().await;
+    let returns = "orders-default-3";
+    let made_now = |plural: &str| {
+        let mut object = lab.api.get(plural, returns).unwrap();
+        object["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
+        lab.api.put(plural, object);
+    };
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab.settle().await;
+    made_now("persistentvolumeclaims");
+    lab.edit(|cluster| {
+        cluster.spec.pools[0].nodes = 3;
+        cluster.spec.pools.push(fixtures::pool("fast", 1));
+    });
+    lab.settle().await;
+    pass(3600);
+
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab.run().await.unwrap();
+    made_now("kvnodes");
+    lab.unschedule(returns);
+    lab.kubelet();
+    let before = lab.ring().unwrap().spec;
+    lab.edit(|cluster| cluster.spec.pools[1].nodes = 0);
+    lab.run().await.unwrap();
+    assert_eq!(lab.ring().unwrap().spec, before, "orders-fast-0 stays");
+    pass(900);
+    lab.run().await.unwrap();
+    assert_ne!(lab.ring().unwrap().spec, before, "but not for ever");
+}
