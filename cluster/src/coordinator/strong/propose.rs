@@ -195,7 +195,10 @@ impl Coordinator {
     /// Continues the request under the placement that is in use now.
     fn follow_placement(&self, proposing: &mut Proposing) -> Result<(), RequestError> {
         let placement = self.0.placement.require()?;
-        self.check_mints(&placement, &proposing.address)?;
+        // A node that has forwarded the request would take `stale_epoch` to mean that nothing was changed.
+        let code = ErrorCode::Unavailable;
+        self.check_mints(&placement, &proposing.address)
+            .map_err(|error| RequestError { code, ..error })?;
         proposing.placement = placement;
         Ok(())
     }

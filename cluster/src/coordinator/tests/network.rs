@@ -36,6 +36,8 @@ pub enum Fault {
     HoldsMerges,
     /// One more merge reaches it. Then it is like [`Self::HoldsMerges`].
     HoldsAfterOneMerge,
+    /// It promises ballots, and requests to accept a state wait as with [`Self::Holds`].
+    HoldsAccepts,
     /// Each request takes [`SLOW`] longer.
     Slow,
     /// It answers reads, and merges never reach it.
@@ -103,6 +105,11 @@ impl Network {
             Some(Fault::HoldsAfterOneMerge) => {
                 if matches!(call.body, request::Body::Merge(_)) {
                     self.faults.lock().insert(to, Fault::HoldsMerges);
+                }
+            }
+            Some(fault @ Fault::HoldsAccepts) => {
+                if matches!(call.body, request::Body::Accept(_)) {
+                    self.hold(to, fault, deadline).await?;
                 }
             }
             Some(Fault::Slow) => sleep(SLOW).await,

@@ -7,13 +7,14 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, Proposal, ProposalStep, Vote, version_of};
 use annulus_replica::types::{Change, Expiry, Only, Scalar, Step, Update};
-use annulus_ring::RingEpoch;
+use annulus_ring::{RingEpoch, Stage};
 use futures::future::{join, join_all};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::ask::{put_of, strong_keyspace};
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
+use super::moves::Operator;
 use crate::components::Job;
 use crate::peer::intent::{Intent, Wanted};
 
@@ -336,4 +337,31 @@ async fn a_read_that_finds_two_owners_apart_asks_again_instead_of_waiting_for_th
     assert_eq!(reader.values(&ask).await, ["v"]);
     // One round and the two steps of a ballot would have asked it three times.
     assert!(cluster.stuck() > 3, "{}", cluster.stuck());
+}
+
+#[tokio::test]
+async fn a_forwarded_change_is_not_rejected_after_its_proposer_has_left_halfway() {
+    let mut operator = Operator::start().await;
+    let placement = operator.cluster.placement(1);
+    let moving = placement.locate("kv", b"k").0;
+    let mut keys = (0..1000).map(|number| format!("k-{number}"));
+    let key = keys.find(|key| placement.locate("locks", key.as_bytes()).0 == moving);
+    let ask = Ask::key(&key.unwrap()).strong();
+    for stayer in operator.stayers {
+        operator.cluster.fail(stayer, Fault::HoldsAccepts);
+    }
+    let forwarder = operator.node(operator.joiner).coordinator.clone();
+    let writing = Box::pin(forwarder.write(put_of(&ask, "v")));
+    let leaving = Box::pin(async {
+        operator.cluster.until_stuck(2).await;
+        for stage in Stage::ALL.into_iter().filter(|it| *it <= Stage::ReadNew) {
+            operator.enter(Some(stage)).await;
+        }
+        // What has waited goes on, and finds the newer placement. No further ballot gets a majority.
+        for stayer in operator.stayers {
+            operator.cluster.fail(stayer, Fault::Refuses);
+        }
+    });
+    let error = join(writing, leaving).await.0.unwrap_err();
+    assert_eq!(error.outcome, Outcome::Unknown, "{error}");
 }
