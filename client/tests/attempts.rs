@@ -4,6 +4,7 @@
     reason = "a test fails by panicking, in its helpers too"
 )]
 
+mod doubtful_writes;
 mod scripted_node;
 
 use std::time::Duration;

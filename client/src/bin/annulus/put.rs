@@ -183,7 +183,7 @@ async fn write(
         }
         // In `strong` keyspaces an update depends on the version it has read, and other writers were faster each time.
         // The caller set no condition, so write without one.
-        Err(error) if is_unmet(&error) => {
+        Err(error) if is_unmet(&error) && error.outcome == Outcome::Rejected => {
             let writing = client.put(key, value, &without_reading).await?;
             Ok((writing, 1))
         }

@@ -1,0 +1,24 @@
+//! What consists of several requests does not forget that one of them may have had an effect.
+
+use std::process::Output;
+
+use annulus_client::ErrorCode;
+use annulus_proto::model::RequestError;
+use tokio::process::Command;
+
+use super::scripted_node::{Node, Reply, Running};
+
+async fn annulus(running: &Running, args: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
+    command.args(["--endpoint", &running.address]).args(args);
+    command.output().await.unwrap()
+}
+
+#[tokio::test]
+async fn the_command_does_not_put_again_what_it_may_have_written() {
+    let unmet = RequestError::unknown(ErrorCode::Conflict, "if: the condition does not hold");
+    let running = Node::start([Reply::Succeed, Reply::Fail(unmet)]).await;
+    let ended = annulus(&running, &["put", "k", "v", "--keyspace", "locks"]).await;
+    assert_eq!(ended.status.code(), Some(4), "{ended:?}");
+    assert_eq!(running.node.puts.lock().len(), 1);
+}
