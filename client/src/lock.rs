@@ -100,7 +100,8 @@ impl Client {
     /// clients are served in no particular order.
     ///
     /// While waiting, this survives nodes that fail for a while; an error of the first attempt is returned at once.
-    /// After an error the lock may be taken, though nobody holds it, until its time to live is over.
+    /// After an error with the outcome `unknown`, the lock may be taken, though nobody holds it, until its time to live
+    /// is over.
     pub async fn lock(
         &self,
         name: &Key,
@@ -127,9 +128,11 @@ impl Client {
             Some(wait.saturating_sub(began.elapsed()))
         };
         let mut is_waiting = false;
+        let mut outcome = Outcome::Rejected;
         loop {
             let end = end_of_try(clock::now(), left());
-            let failed = match lock.take(end).await {
+            let taken = lock.take(end, &mut outcome).await;
+            let failed = match taken.map_err(|error| ClientError { outcome, ..error }) {
                 Ok(true) => return Ok(Some(lock)),
                 Ok(false) => None,
                 Err(error) if is_waiting && error.retryable => Some(error),
@@ -228,8 +231,12 @@ impl Lock {
     }
 
     /// Acquires the lock if it is free, or if an earlier attempt acquired it but its answer was lost. Gives up at
-    /// `end`.
-    async fn take(&mut self, end: Option<Instant>) -> Result<bool, ClientError> {
+    /// `end`. Sets `outcome` to `unknown` once a write may have had an effect.
+    async fn take(
+        &mut self,
+        end: Option<Instant>,
+        outcome: &mut Outcome,
+    ) -> Result<bool, ClientError> {
         let mut doubts = 0;
         loop {
             let read = GetOptions {
@@ -243,6 +250,9 @@ impl Lock {
                 Some(_) => return Ok(false),
             };
             let written = self.write(condition, self.time_until(end)).await;
+            if !matches!(&written, Err(error) if error.outcome == Outcome::Rejected) {
+                *outcome = Outcome::Unknown;
+            }
             let is_over = end.is_some_and(|end| end <= clock::now());
             match written {
                 Ok(version) if clock::now() < self.lost_at() => {

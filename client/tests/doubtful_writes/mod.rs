@@ -2,11 +2,12 @@
 
 use std::process::Output;
 
-use annulus_client::ErrorCode;
+use annulus_client::{ErrorCode, LockOptions, Outcome};
 use annulus_proto::model::RequestError;
 use tokio::process::Command;
 
 use super::scripted_node::{Node, Reply, Running};
+use super::{client, key, rejected, unknown};
 
 async fn annulus(running: &Running, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
@@ -21,4 +22,15 @@ async fn the_command_does_not_put_again_what_it_may_have_written() {
     let ended = annulus(&running, &["put", "k", "v", "--keyspace", "locks"]).await;
     assert_eq!(ended.status.code(), Some(4), "{ended:?}");
     assert_eq!(running.node.puts.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_lock_that_may_have_been_written_is_not_rejected() {
+    let write = (0..4).map(|_| unknown(ErrorCode::Timeout));
+    let next_read = (0..4).map(|_| rejected(ErrorCode::QuorumUnavailable));
+    let free = std::iter::once(rejected(ErrorCode::NotFound));
+    let running = Node::start(free.chain(write).chain(next_read)).await;
+    let client = client(&[&running.address]).await;
+    let lock = client.lock(&key(), &LockOptions::default()).await;
+    assert_eq!(lock.err().map(|it| it.outcome), Some(Outcome::Unknown));
 }
