@@ -34,3 +34,13 @@ async fn a_lock_that_may_have_been_written_is_not_rejected() {
     let lock = client.lock(&key(), &LockOptions::default()).await;
     assert_eq!(lock.err().map(|it| it.outcome), Some(Outcome::Unknown));
 }
+
+#[tokio::test]
+async fn a_failed_delete_of_many_keys_does_not_say_that_the_others_are_left() {
+    let failures = (0..16).map(|_| rejected(ErrorCode::QuorumUnavailable));
+    let running = Node::start(std::iter::once(Reply::Succeed).chain(failures)).await;
+    let ended = annulus(&running, &["delete", "--prefix", "a", "--yes"]).await;
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(said.contains("maybe more"), "{said}");
+    assert!(!said.contains("nothing happened"), "{said}");
+}

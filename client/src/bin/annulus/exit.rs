@@ -170,9 +170,9 @@ fn hint(error: &ClientError) -> Option<&'static str> {
         (ErrorCode::QuorumUnavailable | ErrorCode::Timeout, Outcome::Unknown) => Some(
             "the request may or may not take effect; `annulus status` shows which nodes are missing",
         ),
-        (ErrorCode::QuorumUnavailable | ErrorCode::Timeout, Outcome::Rejected) => {
-            Some("nothing happened; `annulus status` shows which nodes are missing")
-        }
+        (ErrorCode::QuorumUnavailable | ErrorCode::Timeout, Outcome::Rejected) => Some(
+            "the request that failed had no effect; `annulus status` shows which nodes are missing",
+        ),
         (_, Outcome::Unknown) => Some("the request may have taken effect; read the key to see"),
         _ => None,
     }

@@ -31,7 +31,7 @@ pub(crate) async fn delete_many(
     loop {
         let removal = removals.try_next().await;
         let removal = removal.with_context(|| {
-            format!("{deleted} keys are deleted, the others not; run it again to go on")
+            format!("{deleted} keys are deleted, maybe more; run it again to go on")
         });
         let Some(removal) = removal? else {
             return Ok(deleted);
