@@ -61,19 +61,17 @@ pub fn zone_spread(ring: &Placement) -> ZoneSpread {
         .iter()
         .map(|node| node.zone.0.as_str())
         .collect();
-    let possible = zones
-        .len()
-        .min(usize::from(ring.replication_factor().get()));
     let crowded = ring
         .partitions()
         .ids()
         .filter(|partition| {
-            let used: BTreeSet<&str> = ring
-                .owners(*partition)
+            // While the replication factor changes, a partition may have fewer owners than that.
+            let owners = ring.owners(*partition);
+            let used: BTreeSet<&str> = owners
                 .iter()
                 .map(|owner| ring.node(*owner).zone.0.as_str())
                 .collect();
-            used.len() < possible
+            used.len() < zones.len().min(owners.len())
         })
         .count();
     ZoneSpread {

@@ -407,3 +407,15 @@ async fn the_stricter_of_read_and_write_decides_whether_the_cluster_is_available
     lab.run().await.unwrap();
     assert_eq!(lab.condition("Available").1, "QuorumLost");
 }
+
+#[tokio::test]
+async fn copies_that_are_still_to_be_made_crowd_no_zone() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.replication_factor = 1);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| cluster.spec.replication_factor = 3);
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("TopologySatisfied").1, "ZonesSpread");
+    }
+}
