@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeClient, NodeReport};
-use crate::status::{EventLevel, Facts, Reason, changes, is_news, milestones, report};
+use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
 
 const MIB_64: u64 = 64 << 20;
 const GIB: u64 = 1 << 30;
@@ -91,7 +91,7 @@ pub(crate) async fn update_status<N: NodeClient>(
     for (reason, message) in milestones(operation, new.operation.as_ref()) {
         publish(cluster, reason, &message, context).await;
     }
-    for change in changes(before, &new.conditions) {
+    for change in changes_to_tell(old, &new) {
         publish(cluster, change.reason, &change.message, context).await;
     }
     nodes

@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::crd::KVClusterStatus;
 use crate::status::reason::{ConditionType, EventLevel, Reason};
 
 /// Reasons that make an event for each further node: a second lost disk, for example, is a problem of its own.
@@ -22,9 +23,20 @@ pub(crate) struct Change {
     pub(crate) message: String,
 }
 
+/// Returns the events for a change of the status. A cluster that is founded or restored has its ring before its pods
+/// are ready, and has lost nothing by that.
+pub(crate) fn changes_to_tell(old: Option<&KVClusterStatus>, new: &KVClusterStatus) -> Vec<Change> {
+    let before = old.map(|old| old.conditions.as_slice()).unwrap_or_default();
+    let mut all = changes(before, &new.conditions);
+    if old.is_none_or(|old| old.ring_epoch.is_none()) {
+        all.retain(|it| !matches!(it.reason, Reason::QuorumLost | Reason::NodesNotReady));
+    }
+    all
+}
+
 /// Returns the events for the change of conditions from `old` to `new`: one for each new reason, even if several
 /// conditions have it.
-pub(crate) fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
+fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
     let mut changes: Vec<Change> = Vec::new();
     for condition in new {
         let reason = Reason::ALL

@@ -14,7 +14,7 @@ mod reason;
 mod report;
 
 pub(crate) use ailment::{Ailment, Ailments, in_words};
-pub(crate) use events::changes;
+pub(crate) use events::changes_to_tell;
 pub(crate) use facts::{Facts, Reach, RingFacts, explained, listed};
 pub(crate) use operation::{lasting_kind, milestones};
 pub(crate) use pace::is_news;

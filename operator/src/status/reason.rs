@@ -239,7 +239,8 @@ pub(crate) fn conditions_page() -> String {
     }
     page.push_str(
         "\n## Reasons\n\nA condition that takes up a reason with an event type also makes an \
-         event of that name.\n\n| reason | event | meaning | what to do |\n|---|---|---|---|\n",
+         event of that name. `QuorumLost` and `NodesNotReady` make none when a cluster starts that was just \
+         founded or restored.\n\n| reason | event | meaning | what to do |\n|---|---|---|---|\n",
     );
     for reason in Reason::ALL {
         let event = match reason.level() {

@@ -419,3 +419,24 @@ async fn copies_that_are_still_to_be_made_crowd_no_zone() {
         assert_eq!(lab.condition("TopologySatisfied").1, "ZonesSpread");
     }
 }
+
+#[tokio::test]
+async fn only_a_cluster_that_had_a_ring_warns_of_nodes_that_do_not_serve() {
+    let lab = Lab::ready(3).await;
+    let warnings = || {
+        let told = lab.api.take_events().into_iter();
+        told.filter(|it| it.starts_with("QuorumLost") || it.starts_with("NodesNotReady"))
+            .count()
+    };
+    assert_eq!(warnings(), 0, "founded");
+    for (is_restored, expected) in [(true, 0), (false, 2)] {
+        if is_restored {
+            lab.edit(|cluster| cluster.status = None);
+        }
+        for pod in lab.pods() {
+            lab.api.remove("pods", &pod);
+        }
+        lab.run_until("Ready").await;
+        assert_eq!(warnings(), expected, "restored: {is_restored}");
+    }
+}
