@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::{Api, Patch};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster_controller::apply::{
     Created, create, delete, described, patch_params, refuse_foreign,
 };
-use crate::cluster_controller::build::{Revision, revision, revision_id};
+use crate::cluster_controller::build::{Revision, cluster_owner, revision, revision_id};
 use crate::cluster_controller::dereference::{ObservedCluster, belongs};
 use crate::cluster_controller::pod_state;
 use crate::cluster_controller::rollout::Rollout;
@@ -38,6 +38,7 @@ impl Revisions {
         for map in &kept {
             all.add(map);
         }
+        all.adopt(cluster, context, errors).await;
         if cluster.image.is_none() {
             all.note_default_image(cluster, context, errors).await;
         }
@@ -86,6 +87,22 @@ impl Revisions {
         errors
     }
 
+    /// Makes the cluster the owner of revisions that have none, as after a restore of the namespace.
+    async fn adopt<N>(
+        &self,
+        cluster: &ValidCluster,
+        context: &Context<N>,
+        errors: &mut Vec<WriteError>,
+    ) {
+        let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        for (_, map) in self.0.values() {
+            if map.owner_references().is_empty() {
+                let owner = json!({"ownerReferences": [cluster_owner(cluster)]});
+                errors.extend(add_metadata(&maps, map, &owner).await.err());
+            }
+        }
+    }
+
     /// Labels the revisions of a spec without an image. Earlier operators made them without the label, and the default
     /// image would be forgotten once the spec names another.
     async fn note_default_image<N>(
@@ -99,7 +116,8 @@ impl Revisions {
             let found = self.0.get_mut(&revision_id(cluster, pool));
             if let Some((revision, map)) = found.filter(|(it, _)| !it.has_default_image) {
                 revision.has_default_image = true;
-                errors.extend(label(&maps, map).await.err());
+                let label = json!({"labels": {DEFAULT_IMAGE: "true"}});
+                errors.extend(add_metadata(&maps, map, &label).await.err());
             }
         }
     }
@@ -140,10 +158,14 @@ pub(super) fn usual_image(cluster: &ValidCluster, world: &ObservedCluster) -> St
     )
 }
 
-/// Notes in the ConfigMap of a revision that it has the default image. Labels may change though the data may not.
-async fn label(maps: &Api<ConfigMap>, map: &ConfigMap) -> Result<(), WriteError> {
+/// Adds to the metadata of a revision's ConfigMap, which may change though the data may not.
+async fn add_metadata(
+    maps: &Api<ConfigMap>,
+    map: &ConfigMap,
+    metadata: &Value,
+) -> Result<(), WriteError> {
     let params = patch_params();
-    let patch = Patch::Merge(json!({"metadata": {"labels": {DEFAULT_IMAGE: "true"}}}));
+    let patch = Patch::Merge(json!({"metadata": metadata}));
     let written = maps.patch(&map.name_any(), &params, &patch).await;
     written.map_err(|error| WriteError::new(described(map), &error))?;
     Ok(())

@@ -149,7 +149,8 @@ fn annotations(cluster: &ValidCluster) -> Option<BTreeMap<String, String>> {
     (!asked.is_empty()).then(|| asked.clone())
 }
 
-fn cluster_owner(cluster: &ValidCluster) -> OwnerReference {
+/// Returns the reference by which an object is deleted with the cluster.
+pub(crate) fn cluster_owner(cluster: &ValidCluster) -> OwnerReference {
     OwnerReference {
         api_version: "annulus.dev/v1alpha1".to_owned(),
         kind: "KVCluster".to_owned(),

@@ -106,3 +106,14 @@ async fn pods_that_have_outlived_their_cluster_wait_for_a_person() {
     assert_eq!(lab.uids(), before);
     assert!(lab.message("Stalled").contains("kubectl delete pod"));
 }
+
+#[tokio::test]
+async fn restored_revisions_get_their_owner_back() {
+    let lab = Lab::ready(3).await;
+    let mut map = lab.api.all::<Value>("configmaps").remove(0);
+    let owners = map["metadata"]["ownerReferences"].take();
+    lab.api.put("configmaps", map);
+    lab.run().await.unwrap();
+    let map = lab.api.all::<Value>("configmaps").remove(0);
+    assert_eq!(map["metadata"]["ownerReferences"], owners);
+}
