@@ -341,7 +341,8 @@ pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<()
     let params = post_params();
     let mut written = secrets.replace(&secret.name_any(), &params, secret).await;
     // A restored Secret has no owner. Some API servers let only those give it one who may delete it.
-    if matches!(&written, Err(kube::Error::Api(status)) if status.message.contains("ownerRef")) {
+    // What is forbidden for another reason is forbidden again.
+    if matches!(&written, Err(kube::Error::Api(status)) if status.code == 403) {
         let mut unowned = secret.clone();
         unowned.metadata.owner_references = None;
         written = secrets.replace(&secret.name_any(), &params, &unowned).await;

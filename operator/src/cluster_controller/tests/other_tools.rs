@@ -117,3 +117,16 @@ async fn restored_revisions_get_their_owner_back() {
     let map = lab.api.all::<Value>("configmaps").remove(0);
     assert_eq!(map["metadata"]["ownerReferences"], owners);
 }
+
+#[tokio::test]
+async fn a_secret_that_is_forbidden_in_whatever_words_is_tried_once_more() {
+    let lab = Lab::ready(3).await;
+    let secrets = kube::Api::namespaced(lab.api.client(), "shop");
+    let secret = lab.api.all("secrets").remove(0);
+    lab.api.take_requests();
+    for (code, tries) in [(403, 2), (422, 1)] {
+        lab.api.refuse("secrets", code);
+        assert!(certify::replace(&secrets, &secret).await.is_err());
+        assert_eq!(lab.api.take_requests().len(), tries, "{code}");
+    }
+}
