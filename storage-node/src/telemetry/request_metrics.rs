@@ -1,10 +1,14 @@
 //! Metrics of client requests.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::{Consistency, KeyspaceName};
+use annulus_replica::keyspace::Keyspaces;
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -46,8 +50,7 @@ impl EncodeLabelValue for Operation {
     }
 }
 
-/// Label with the keyspace's name as users gave it: a keyspace that is deleted and created again continues the same
-/// metrics.
+/// Label with the keyspace's name as users gave it: a keyspace that is deleted and created again has the same label.
 #[derive(Debug, Clone)]
 struct KeyspaceLabel(KeyspaceName);
 
@@ -89,6 +92,8 @@ struct DeniedLabels {
 #[derive(Debug, Clone)]
 pub(crate) struct RequestMetrics {
     duration: Family<RequestLabels, Histogram, fn() -> Histogram>,
+    /// The labels in `duration`, which can't list them. Locked while a series is added or removed.
+    series: Arc<Mutex<HashSet<RequestLabels>>>,
     siblings: Histogram,
     in_flight: Gauge,
     refused: Counter,
@@ -113,6 +118,7 @@ impl RequestMetrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
             duration: Family::new_with_constructor(durations),
+            series: Arc::default(),
             siblings: Histogram::new([1.0, 2.0, 3.0, 5.0, 10.0, 25.0, 64.0]),
             in_flight: Gauge::default(),
             refused: Counter::default(),
@@ -175,9 +181,26 @@ impl RequestMetrics {
             outcome,
         };
         self.lately.count(operation, outcome, took);
-        self.duration
-            .get_or_create(&labels)
-            .observe(took.as_secs_f64());
+        let seconds = took.as_secs_f64();
+        if let Some(histogram) = self.duration.get(&labels) {
+            histogram.observe(seconds);
+            return;
+        }
+        let mut series = self.series.lock();
+        self.duration.get_or_create(&labels).observe(seconds);
+        series.insert(labels);
+    }
+
+    /// Removes the series of keyspaces that no longer exist.
+    pub(crate) fn forget_deleted(&self, keyspaces: &Keyspaces) {
+        self.series.lock().retain(|labels| {
+            let name = KeyspaceName::new(labels.keyspace.0.given());
+            let exists = name.is_ok_and(|name| keyspaces.named(&name).is_ok());
+            if !exists {
+                self.duration.remove(labels);
+            }
+            exists
+        });
     }
 
     /// Returns the statistics of the last ten minutes, which are for humans.

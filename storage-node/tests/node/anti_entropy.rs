@@ -31,7 +31,7 @@ fn keys(trees: &BTreeMap<u32, (u64, u32)>) -> u32 {
     trees.values().map(|(_, keys)| keys).sum()
 }
 
-async fn metrics(ring: &Cluster, node: usize) -> String {
+pub(crate) async fn metrics(ring: &Cluster, node: usize) -> String {
     let metrics = format!("http://{}/metrics", ring.addresses(node).admin);
     let metrics = ring.http.get(metrics).send().await.unwrap();
     metrics.text().await.unwrap()

@@ -13,6 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use crate::anti_entropy::metrics;
 use crate::cluster::{Cluster, SOON, until};
 use crate::reaping::{hurry, keys};
 
@@ -290,4 +291,17 @@ async fn a_name_is_not_used_again_while_a_quorum_may_serve_the_deleted_one() {
     until(async || ring.send(0, "PUT", "/v1/keyspaces/new", "{}").await.status < 300).await;
     ring.restart(3).await;
     make_at_last(&ring, 0, json!({})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_of_a_deleted_one_go_with_it() {
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    make_at_last(&ring, 0, json!({"conflict": "lww"})).await;
+    ring.get(0, ORDER).await;
+    ring.get(0, "/kv/x").await;
+    let (orders, kv) = (r#"keyspace="orders""#, r#"keyspace="kv""#);
+    assert!(metrics(&ring, 0).await.contains(orders));
+    assert_eq!(ring.send(0, "DELETE", ORDERS, "").await.status, 204);
+    until(async || !metrics(&ring, 0).await.contains(orders)).await;
+    assert!(metrics(&ring, 0).await.contains(kv));
 }

@@ -27,6 +27,8 @@ pub(super) fn router(status: StatusSource, metrics: Metrics) -> Router {
 }
 
 async fn scrape(State(probed): State<Probed>) -> Response {
+    let keyspaces = probed.status.keyspaces();
+    probed.metrics.requests.forget_deleted(keyspaces);
     match probed.metrics.encode() {
         Ok(text) => ([(CONTENT_TYPE, OPENMETRICS)], text).into_response(),
         Err(error) => {

@@ -234,6 +234,10 @@ impl StatusSource {
         &self.0.access
     }
 
+    pub(super) fn keyspaces(&self) -> &Keyspaces {
+        &self.0.keyspaces
+    }
+
     pub(super) fn replica(&self) -> &Replica {
         &self.0.replica
     }
