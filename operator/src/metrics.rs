@@ -5,6 +5,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
+use kube::runtime::reflector::Store;
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -13,7 +15,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::api_requests::Asked;
-use crate::crd::KVCluster;
+use crate::crd::{KVCluster, KVKeyspace};
 use crate::status::ConditionType;
 
 /// Labels of the metric for one condition of one cluster.
@@ -25,6 +27,14 @@ struct ConditionLabels {
     condition: String,
 }
 
+/// Labels of the metric for one KVKeyspace.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct KeyspaceLabels {
+    namespace: String,
+    kvcluster: String,
+    kvkeyspace: String,
+}
+
 /// The operator's metrics, and the registry that exports them.
 pub(crate) struct Metrics {
     registry: Registry,
@@ -32,6 +42,9 @@ pub(crate) struct Metrics {
     errors: Counter,
     last_success: Gauge,
     conditions: Family<ConditionLabels, Gauge>,
+    keyspaces: Family<KeyspaceLabels, Gauge>,
+    /// The watches from which `keyspaces` is filled for each reader, so that a deleted object leaves nothing behind.
+    watched: Mutex<Vec<Store<KVKeyspace>>>,
     requests: Family<Asked, Counter>,
     leader: Gauge,
 }
@@ -45,6 +58,8 @@ impl Metrics {
             errors: Counter::default(),
             last_success: Gauge::default(),
             conditions: Family::default(),
+            keyspaces: Family::default(),
+            watched: Mutex::default(),
             requests: Family::default(),
             leader: Gauge::default(),
             registry: Registry::default(),
@@ -70,6 +85,11 @@ impl Metrics {
             "cluster_condition",
             "1 where a cluster's condition is True, 0 where it is not",
             metrics.conditions.clone(),
+        );
+        registry.register(
+            "keyspace_ready",
+            "1 where a KVKeyspace is Ready, 0 where it is not",
+            metrics.keyspaces.clone(),
         );
         registry.register(
             "api_requests",
@@ -121,6 +141,24 @@ impl Metrics {
         }
     }
 
+    /// Reports on the KVKeyspaces of this watch from now on.
+    pub(crate) fn follow(&self, keyspaces: Store<KVKeyspace>) {
+        self.watched.lock().push(keyspaces);
+    }
+
+    fn record_keyspace(&self, keyspace: &KVKeyspace) {
+        let labels = KeyspaceLabels {
+            namespace: keyspace.namespace().unwrap_or_default(),
+            kvcluster: keyspace.spec.cluster.clone(),
+            kvkeyspace: keyspace.name_any(),
+        };
+        let mut conditions = keyspace.status.iter().flat_map(|it| &it.conditions);
+        let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
+        self.keyspaces
+            .get_or_create(&labels)
+            .set(i64::from(is_ready));
+    }
+
     /// Records whether this replica is the leader.
     pub(crate) fn leads(&self, leads: bool) {
         self.leader.set(i64::from(leads));
@@ -128,6 +166,12 @@ impl Metrics {
 
     /// Returns the metrics in the OpenMetrics text format.
     pub(crate) fn text(&self) -> String {
+        // Locked to the end, so that no other reader clears what this one has filled.
+        let watched = self.watched.lock();
+        self.keyspaces.clear();
+        for keyspace in watched.iter().flat_map(Store::state) {
+            self.record_keyspace(&keyspace);
+        }
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text

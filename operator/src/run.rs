@@ -158,6 +158,7 @@ async fn work(
             client.clone(),
             namespace.clone(),
             Arc::new(of_keyspaces),
+            metrics.clone(),
             shutdown.clone(),
         );
         let clusters = run_controller(

@@ -34,6 +34,7 @@ use crate::cluster_controller::{ReconcileError, no_cluster, on_error, reconcile,
 use crate::context::Context;
 use crate::crd::{KVCluster, KVKeyspace, KVNode, KVRing, KVUser};
 use crate::keyspace_controller::{KeyspaceContext, on_keyspace_error, reconcile_keyspace};
+use crate::metrics::Metrics;
 use crate::names;
 use crate::node_client::{KeyspaceClient, NodeClient};
 use crate::watches::own_statuses::SeenNodes;
@@ -186,10 +187,12 @@ pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
     client: Client,
     namespace: Option<String>,
     context: Arc<KeyspaceContext<N>>,
+    metrics: Arc<Metrics>,
     shutdown: CancellationToken,
 ) {
     let scope = Scope { client, namespace };
-    let (keyspaces, keyspaces_w) = reflector::store();
+    let (keyspaces, keyspaces_w) = reflector::store::<KVKeyspace>();
+    metrics.follow(keyspaces.clone());
     let changes = watcher(scope.api::<KVKeyspace>(), watcher::Config::default())
         .default_backoff()
         .reflect(keyspaces_w)

@@ -391,3 +391,24 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusMetricsMissing",alertstate="firing"})'
         eval_time: 20m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusKeyspaceNotReady: one that was just made is none'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_keyspace_ready{namespace="shop",kvcluster="bad",kvkeyspace="a"}', values: '0x30'}
+      - {series: 'annulus_operator_keyspace_ready{namespace="shop",kvcluster="bad",kvkeyspace="b"}', values: '1x30'}
+      - {series: 'annulus_operator_keyspace_ready{namespace="shop",kvcluster="new",kvkeyspace="c"}', values: '_x15 0x15'}
+      - {series: 'annulus_operator_keyspace_ready{namespace="shop",kvcluster="well",kvkeyspace="d"}', values: '1x30'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusKeyspaceNotReady",alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusTombstonesStay: what passes by itself does not count'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_node_tombstones_blocked{namespace="shop",kvcluster="bad",pod="bad-0",reason="site_replaced"}', values: '9x1500'}
+      - {series: 'annulus_node_tombstones_blocked{namespace="shop",kvcluster="busy",pod="busy-0",reason="copies_differ"}', values: '9x1500'}
+      - {series: 'annulus_node_tombstones_blocked{namespace="shop",kvcluster="well",pod="well-0",reason="owner_down"}', values: '0x900 9x600'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusTombstonesStay",alertstate="firing"})'
+        eval_time: 25h
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]

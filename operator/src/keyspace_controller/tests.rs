@@ -3,12 +3,14 @@
 use std::cell::Cell;
 
 use annulus_proto::kv::v1::Keyspace;
+use kube::runtime::{reflector, watcher};
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::*;
 use crate::fake_api::FakeApi;
 use crate::fixtures;
+use crate::metrics::Metrics;
 
 thread_local! {
     static CLOCK: Cell<Timestamp> = const { Cell::new(Timestamp::UNIX_EPOCH) };
@@ -337,4 +339,20 @@ async fn an_object_manages_its_keyspace_after_a_move_to_another_namespace() {
     pass(60);
     lab.run().await;
     assert_eq!(*lab.node.keyspaces.lock(), []);
+}
+
+#[tokio::test]
+async fn a_metric_says_whether_it_is_ready_for_as_long_as_it_exists() {
+    let (lab, metrics) = (Lab::new(), Metrics::new());
+    let (store, mut writer) = reflector::store::<KVKeyspace>();
+    metrics.follow(store);
+    let object = || lab.api.all::<KVKeyspace>("kvkeyspaces").remove(0);
+    let series = r#"keyspace_ready{namespace="shop",kvcluster="orders",kvkeyspace="sessions"}"#;
+    for value in [0, 1] {
+        writer.apply_watcher_event(&watcher::Event::Apply(object()));
+        assert!(metrics.text().contains(&format!("{series} {value}")));
+        lab.run().await;
+    }
+    writer.apply_watcher_event(&watcher::Event::Delete(object()));
+    assert!(!metrics.text().contains(series));
 }

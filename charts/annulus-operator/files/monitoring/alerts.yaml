@@ -170,6 +170,21 @@ groups:
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the site {{ $labels.site }} lacks writes'
           description: 'Another site lacks writes: applications that change over to it see the past. It catches up by itself once it is reached. The nodes'' log says why it is not.'
+      - alert: AnnulusKeyspaceNotReady
+        expr: max by (namespace, kvcluster, kvkeyspace) (annulus_operator_keyspace_ready) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the KVKeyspace {{ $labels.kvkeyspace }} is not ready'
+          description: 'A keyspace was not created, changed or deleted as its KVKeyspace asks. `kubectl describe kvk` says why.'
+      - alert: AnnulusTombstonesStay
+        # A busy cluster may always have some that wait for a move or a merge, each for a short time.
+        expr: sum by (namespace, kvcluster, reason) (annulus_node_tombstones_blocked{reason!~"moving|placement_changing|copies_differ|site_differs"}) > 0
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} deleted keys are kept because of {{ $labels.reason }}'
+          description: 'Deleted keys could not be removed for a day, and take disk space. The label `reason` and `annulus status` say what holds them up.'
       - alert: AnnulusBackupMissing
         # Needs kube-state-metrics. A backup was due, and none has ended well since.
         expr: |

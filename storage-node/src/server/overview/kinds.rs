@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 28] = [
+static KINDS: [Kind; 30] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -187,6 +187,18 @@ static KINDS: [Kind; 28] = [
         means: "Another site lacks writes: applications that change over to it see the past. It catches up by itself \
                 once it is reached.",
         to_do: "The nodes' log says why it is not.",
+    },
+    Kind {
+        id: "AnnulusKeyspaceNotReady",
+        severity: Severity::Warning,
+        means: "A keyspace was not created, changed or deleted as its KVKeyspace asks.",
+        to_do: "`kubectl describe kvk` says why.",
+    },
+    Kind {
+        id: "AnnulusTombstonesStay",
+        severity: Severity::Warning,
+        means: "Deleted keys could not be removed for a day, and take disk space.",
+        to_do: "The label `reason` and `annulus status` say what holds them up.",
     },
     Kind {
         id: "AnnulusBackupMissing",
