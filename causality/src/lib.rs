@@ -53,7 +53,6 @@ pub use hlc::{HlcError, HlcStamp, MAX_SKEW_MS};
 pub use key_state::KeyState;
 pub use minting::{
     ConflictPolicy, KEY_BYTES_MAX, MintError, Minted, NewWrite, Received, SIBLINGS_MAX,
-    SIBLINGS_WARN,
 };
 pub use recent_requests::{RECENT_REQUESTS_MAX, RECENT_REQUESTS_WINDOW_MS, RecentRequest};
 pub use register::{Adding, Setting, Shown, Sight};

@@ -34,9 +34,6 @@ use crate::sibling::{Content, RequestId, Sibling};
 use crate::version_vector::VersionVector;
 use crate::vnode_clock::{EpochError, Rule, VnodeClock};
 
-/// Number of siblings from which on a warning about a key is justified.
-pub const SIBLINGS_WARN: usize = 10;
-
 /// Largest number of siblings that writes may create on a key.
 pub const SIBLINGS_MAX: usize = 64;
 
@@ -82,13 +79,6 @@ pub struct Minted {
     /// Whether the request was known already. Then `state` is the unchanged local one, and `dot` the event of the first
     /// attempt.
     pub replayed: bool,
-}
-
-impl Minted {
-    /// Whether the key has [`SIBLINGS_WARN`] siblings or more.
-    pub fn has_many_siblings(&self) -> bool {
-        self.state.siblings().len() >= SIBLINGS_WARN
-    }
 }
 
 /// Result of merging another replica's state.

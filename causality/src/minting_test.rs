@@ -383,12 +383,7 @@ fn blind_writes_stop_at_the_sibling_limit_but_writes_that_merge_pass() {
     let mut me = vnode(ME);
     let mut state = blind(&mut me, None, 1).state;
     for stamp in 2..=SIBLINGS_MAX as u64 {
-        let minted = blind(&mut me, Some(&state), stamp);
-        assert_eq!(
-            minted.has_many_siblings(),
-            minted.state.siblings().len() >= SIBLINGS_WARN
-        );
-        state = minted.state;
+        state = blind(&mut me, Some(&state), stamp).state;
     }
     let refused = me.mint(
         Some(&state),
