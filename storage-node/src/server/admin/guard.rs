@@ -22,7 +22,7 @@ use crate::server::answer_bytes::AnswerPlaces;
 use crate::server::request_bytes::RequestBytes;
 use crate::server::served::REFLECTION;
 
-/// Paths open to everyone: they change nothing, and show no key.
+/// Paths open to everyone: they change nothing, and show no key but one that holds up a move.
 const OPEN: [&str; 8] = [
     "/livez",
     "/readyz",
