@@ -172,7 +172,8 @@ mod tests {
             let here = part(mine, &range);
             let through = here.last.clone().or_else(|| range.through.clone());
             let there = part(theirs, &PartRange { through, ..range });
-            let differs = there.sum != here.sum;
+            // As in `tree_wire::part`: the sum of a beginning says nothing of the rest.
+            let differs = there.sum != here.sum || there.last.is_some();
             let keys = there
                 .keys
                 .map(|keys| keys.into_iter().map(|(_, key)| key).collect());
