@@ -1,5 +1,6 @@
 //! Backups and restores while the cluster changes, or lacks nodes.
 
+use std::net::TcpStream;
 use std::path::Path;
 use std::thread::{JoinHandle, spawn};
 
@@ -206,4 +207,30 @@ async fn a_backup_whose_list_was_removed_meanwhile_is_not_complete() {
     let made = backup.join().unwrap();
     let is_named = made.stderr.contains("0.json was removed");
     assert!(made.code != 0 && is_named, "{made:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ring_whose_nodes_have_just_started_is_not_taken_for_an_empty_one() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [old, new, place] = dirs.each_ref().map(tempfile::TempDir::path);
+    let ring = DevRing::start(old, 1, &SHAPE);
+    ring.annulus(1, &["backup", "create", place.to_str().unwrap()])
+        .ok();
+    let ring = DevRing::start(new, 3, &[&SHAPE[..], &["--respawn"]].concat());
+    ring.annulus(1, &["put", "own", "data"]).ok();
+    let listens =
+        |node: u16| TcpStream::connect(("127.0.0.1", ring.base_port + 100 * node + 3)).is_ok();
+    // Nodes show their copies only once others have vouched for their disks, which takes a moment.
+    for _ in 0..3 {
+        for node in 1..=3 {
+            ring.kill_node(node);
+        }
+        eventually("all are back", || (1..=3).all(listens));
+        eventually("the restore is refused", || {
+            let restored = ring.annulus(1, &["backup", "restore", place.to_str().unwrap()]);
+            let has_begun = restored.code == 0 || restored.stderr.contains("--continue");
+            assert!(!has_begun, "{restored:?}");
+            restored.stderr.contains("not empty")
+        });
+    }
 }

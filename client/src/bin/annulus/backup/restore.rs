@@ -3,13 +3,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use annulus_backup::{Damage, Manifest, Nodes, Reading, restore, text_of_ms};
+use annulus_backup::{Damage, Manifest, Nodes, PATIENCE, PAUSE, Reading, restore, text_of_ms};
 use annulus_client::{Client, KeyspaceName};
 use annulus_proto::admin::v1::{ListVnodesRequest, Vnode};
-use annulus_ring::{Node, Placement};
+use annulus_ring::{Node, NodeIndex, Placement};
 use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::checkpoints::{self, InCluster};
 use super::chosen::Chosen;
@@ -21,7 +21,7 @@ use super::{keyspaces, report};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
-use crate::{admin, text};
+use crate::{admin, clock, text};
 
 /// Brings a backup back: into a new cluster, or one keyspace into a running one.
 ///
@@ -159,7 +159,7 @@ async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Resu
     let mut sound = HashMap::new();
     for node in placement.node_indexes() {
         // A node that is away has no copy that can be read.
-        let vnodes = vnodes_at(placement.node(node)).await.unwrap_or_default();
+        let vnodes = vnodes_at(placement, node).await.unwrap_or_default();
         let vnodes = vnodes
             .into_iter()
             .filter(|vnode| vnode.serving && !vnode.damaged);
@@ -192,13 +192,36 @@ async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result
         return Err(UsageError(format!("{why}: {INSTEAD}")).into());
     }
     let mut vnodes = Vec::new();
-    for node in placement.nodes() {
-        vnodes.extend(vnodes_at(node).await?);
+    for node in placement.node_indexes() {
+        vnodes.extend(vnodes_at(placement, node).await?);
     }
     Ok(vnodes)
 }
 
-async fn vnodes_at(node: &Node) -> anyhow::Result<Vec<Vnode>> {
+/// Returns all vnodes of a node. One that has just started lists none until others vouch for its disk, and would seem
+/// to be empty.
+async fn vnodes_at(placement: &Placement, index: NodeIndex) -> anyhow::Result<Vec<Vnode>> {
+    let (node, owned) = (
+        placement.node(index),
+        placement.partitions_of(index).count(),
+    );
+    let since = clock::now();
+    loop {
+        let vnodes = listed_by(node).await?;
+        if vnodes.len() >= owned {
+            return Ok(vnodes);
+        }
+        ensure!(
+            since.elapsed() < PATIENCE,
+            "{} shows only {} of its {owned} copies: see with `annulus status` why, and run this again",
+            node.name,
+            vnodes.len()
+        );
+        sleep(PAUSE).await;
+    }
+}
+
+async fn listed_by(node: &Node) -> anyhow::Result<Vec<Vnode>> {
     let mut admin = admin::client(&node.addresses.admin)?;
     let asked = timeout(admin::NODE_TIMEOUT, admin.list_vnodes(ListVnodesRequest {}));
     let Ok(Ok(answer)) = asked.await else {
