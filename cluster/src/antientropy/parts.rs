@@ -198,7 +198,7 @@ mod tests {
             mine in prop::collection::btree_set(0..64_u8, 0..40),
             theirs in prop::collection::btree_set(0..64_u8, 0..40),
         ) {
-            let (here, there, differing) = compare(&mine, &theirs, None);
+            let (here, there, mut differing) = compare(&mine, &theirs, None);
             let found: BTreeSet<u8> = here.iter().copied().collect();
             prop_assert_eq!(found.len(), here.len());
             let told: BTreeSet<u8> = there.iter().copied().collect();
@@ -207,6 +207,8 @@ mod tests {
             let listed: Vec<_> = found.symmetric_difference(&told).collect();
             prop_assert_eq!(listed, expected);
             let again = compare(&mine, &theirs, Some(differing.clone()));
+            // An equal part is listed in the first look if the other owner has more keys behind it.
+            differing.retain(|range| part(&mine, range).sum != part(&theirs, range).sum);
             prop_assert_eq!(again, (here, there, differing));
         }
 
