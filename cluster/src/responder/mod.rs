@@ -522,7 +522,7 @@ fn unsupported(what: &str) -> Box<PeerError> {
 }
 
 fn too_late() -> Box<PeerError> {
-    let message = "the request arrived after its deadline, and nothing was done";
+    let message = "a node got the request after its deadline";
     let error = RequestError::rejected(ErrorCode::Timeout, message);
     Box::new(wire::peer_error(&error))
 }
