@@ -36,7 +36,7 @@ pub enum Fault {
     HoldsMerges,
     /// One more merge reaches it. Then it is like [`Self::HoldsMerges`].
     HoldsAfterOneMerge,
-    /// It promises ballots, and requests to accept a state wait as with [`Self::Holds`].
+    /// The node promises ballots, but holds requests to accept a state, as with [`Self::Holds`].
     HoldsAccepts,
     /// Each request takes [`SLOW`] longer.
     Slow,

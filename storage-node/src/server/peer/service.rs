@@ -39,7 +39,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most reply frames that wait to be sent to one caller.
 const MAX_WAITING_FRAMES: usize = 8;
 
-/// Longest wait for room among those frames, after which the stream ends. Meanwhile the caller's running requests
+/// Longest wait for room for a reply frame, after which the stream ends. Meanwhile the caller's running requests
 /// stand still, and keep the locks and turns that the requests of others need.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -13,7 +13,7 @@ pub(super) struct InCluster<'a> {
     mark: &'a KeyspaceName,
     /// Hash of the keyspaces and the vnodes that are restored into.
     target: blake3::Hash,
-    /// Whether there may be any from an earlier attempt.
+    /// Whether an earlier attempt may have left checkpoints.
     may_exist: bool,
 }
 

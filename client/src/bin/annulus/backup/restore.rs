@@ -153,7 +153,7 @@ async fn fill(
 
 /// Fails unless most copies of each partition answer reads, and one of these is among the vnodes from `before`.
 ///
-/// That all keys were taken shows neither: a copy takes keys while it waits to be rebuilt, and may lose them afterwards.
+/// A copy accepts keys while it waits to be rebuilt, and may lose them later. So accepted keys prove no readable ring.
 async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Result<()> {
     let before: HashSet<u64> = before.iter().map(|vnode| vnode.vnode_id).collect();
     let mut sound = HashMap::new();
