@@ -21,7 +21,7 @@ pub(crate) struct FakeApi(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     /// Objects by plural kind and name. There is only one namespace.
-    objects: BTreeMap<(String, String), Value>,
+    objects: Objects,
     /// Log of the writes that changed something, as "METHOD plural/name".
     log: Vec<String>,
     /// Log of all requests, as "verb kind".
@@ -32,6 +32,10 @@ struct State {
     budget: Option<usize>,
     /// Kinds whose creation and change is refused, with the status code of the answer.
     refused: BTreeMap<String, StatusCode>,
+    /// Kinds of which only the next creations and changes are forbidden, with the number of those.
+    forbidden_briefly: BTreeMap<String, usize>,
+    /// Whether the owners of an existing Secret can't be changed.
+    owners_are_guarded: bool,
     /// Whether claims can't ask for another size than before.
     disks_are_fixed: bool,
     /// Kinds that the operator may not read.
@@ -41,6 +45,7 @@ struct State {
     version: u64,
 }
 
+type Objects = BTreeMap<(String, String), Value>;
 type Answer = (StatusCode, Value);
 
 impl FakeApi {
@@ -55,7 +60,13 @@ impl FakeApi {
                 let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
                 let Asked { verb, kind } = asked(&parts.method, &parts.uri);
                 api.0.lock().requests.push(format!("{verb} {kind}"));
+                let is_dry = parts.uri.query().is_some_and(|it| it.contains("dryRun"));
+                let before = is_dry.then(|| api.0.lock().written());
                 let (status, value) = api.answer(&parts.method, parts.uri.path(), body);
+                if let Some(before) = before {
+                    let state = &mut *api.0.lock();
+                    (state.objects, state.log, state.budget) = before;
+                }
                 let response = Response::builder().status(status);
                 Ok::<_, kube::Error>(
                     response
@@ -116,6 +127,17 @@ impl FakeApi {
     pub(crate) fn refuse(&self, plural: &str, code: u16) {
         let code = StatusCode::from_u16(code).unwrap();
         self.0.lock().refused.insert(plural.to_owned(), code);
+    }
+
+    /// Forbids the next requests that create or change objects of a kind, as while rights are being renewed.
+    pub(crate) fn forbid_next(&self, plural: &str, requests: usize) {
+        let briefly = &mut self.0.lock().forbidden_briefly;
+        briefly.insert(plural.to_owned(), requests);
+    }
+
+    /// Refuses to change the owners of Secrets from now on, as `OwnerReferencesPermissionEnforcement` does.
+    pub(crate) fn guard_owners(&self) {
+        self.0.lock().owners_are_guarded = true;
     }
 
     /// Refuses to change the size of claims from now on, as for a storage class whose disks can't grow.
@@ -218,7 +240,7 @@ impl State {
             return failure(*code, "Refused");
         }
         let resizes = found.as_ref().is_some_and(|old| resizes(old, &body));
-        if self.disks_are_fixed && resizes {
+        if (self.disks_are_fixed && resizes) || self.forbids(method, &key, &body) {
             return failure(StatusCode::FORBIDDEN, "Refused");
         }
         let new = match (method.as_str(), found) {
@@ -267,6 +289,24 @@ impl State {
         self.stamp(&mut object);
         self.objects.insert(key, object.clone());
         (StatusCode::OK, object)
+    }
+
+    /// Whether a write is forbidden for the moment, or for the owners that it names.
+    fn forbids(&mut self, method: &Method, key: &(String, String), body: &Value) -> bool {
+        let left = self.forbidden_briefly.get_mut(&key.0);
+        if let Some(left) = left.filter(|left| **left > 0 && *method != Method::DELETE) {
+            *left -= 1;
+            return true;
+        }
+        let owners = |object: &Value| object["metadata"]["ownerReferences"].clone();
+        let old = self.objects.get(key);
+        let changes_owners = old.is_some_and(|old| owners(old) != owners(body));
+        self.owners_are_guarded && key.0 == "secrets" && *method == Method::PUT && changes_owners
+    }
+
+    /// Returns all that a write changes, so that a dry run can be undone.
+    fn written(&self) -> (Objects, Vec<String>, Option<usize>) {
+        (self.objects.clone(), self.log.clone(), self.budget)
     }
 
     fn stamp(&mut self, object: &mut Value) {

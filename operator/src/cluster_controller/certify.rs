@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use annulus_tls::{Clients, Identity, IssueError, Pem, Role, Stage, Subject, Target, Terms};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::Api;
+use kube::api::{Api, PostParams};
 use kube::{Resource, ResourceExt};
 
 use crate::certificates::{Authorities, Issue, Place, next};
@@ -337,19 +337,35 @@ fn rungs(nodes: &BTreeMap<String, NodeView>, authorities: &Authorities) -> Vec<P
 }
 
 /// Overwrites a Secret that the operator can't read.
+///
+/// A restored Secret has no owner, and some API servers let only those change its owners who may delete it. It is then
+/// written without one. Other API servers would remove an owner with that write, and a refusal does not tell its cause.
+/// So the owner is left out only if it is refused both before and after a dry run without it has passed.
 pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<(), WriteError> {
-    let params = post_params();
-    let mut written = secrets.replace(&secret.name_any(), &params, secret).await;
-    // A restored Secret has no owner. Some API servers let only those give it one who may delete it.
-    // What is forbidden for another reason is forbidden again.
-    if matches!(&written, Err(kube::Error::Api(status)) if status.code == 403) {
-        let mut unowned = secret.clone();
-        unowned.metadata.owner_references = None;
-        written = secrets.replace(&secret.name_any(), &params, &unowned).await;
+    let (name, params) = (secret.name_any(), post_params());
+    let failed = |error: kube::Error| WriteError::new(described(secret), &error);
+    let is_forbidden = || async {
+        match secrets.replace(&name, &params, secret).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(true),
+            written => written.map(|_| false).map_err(failed),
+        }
+    };
+    if !is_forbidden().await? {
+        return Ok(());
     }
-    written
-        .map(drop)
-        .map_err(|error| WriteError::new(described(secret), &error))
+    let mut unowned = secret.clone();
+    unowned.metadata.owner_references = None;
+    let dry = PostParams {
+        dry_run: true,
+        ..post_params()
+    };
+    let tried = secrets.replace(&name, &dry, &unowned).await;
+    tried.map_err(failed)?;
+    if is_forbidden().await? {
+        let written = secrets.replace(&name, &params, &unowned).await;
+        written.map_err(failed)?;
+    }
+    Ok(())
 }
 
 /// The certificates and terms that nodes are to be given now.

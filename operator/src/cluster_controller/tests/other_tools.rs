@@ -1,5 +1,7 @@
 //! Tests beside other programs that change, delete or restore the operator's objects.
 
+use k8s_openapi::api::core::v1::Secret;
+
 use super::*;
 use crate::crd::Encryption;
 
@@ -129,4 +131,44 @@ async fn a_secret_that_is_forbidden_in_whatever_words_is_tried_once_more() {
         assert!(certify::replace(&secrets, &secret).await.is_err());
         assert_eq!(lab.api.take_requests().len(), tries, "{code}");
     }
+}
+
+/// Returns a Secret that a KVUser owns.
+fn owned_secret(password: &str) -> Value {
+    let owner = json!({"apiVersion": "v1", "kind": "KVUser", "name": "app", "uid": "uid-9"});
+    let metadata = json!({"name": "app", "ownerReferences": [owner]});
+    json!({"metadata": metadata, "stringData": {"password": password}})
+}
+
+/// Overwrites that Secret with the password `new`. Returns whether that succeeded, and what is stored afterwards.
+async fn overwrite(api: &FakeApi) -> (bool, Value) {
+    let secrets = kube::Api::namespaced(api.client(), "shop");
+    let secret: Secret = serde_json::from_value(owned_secret("new")).unwrap();
+    let written = certify::replace(&secrets, &secret).await;
+    (written.is_ok(), api.get("secrets", "app").unwrap())
+}
+
+#[tokio::test]
+async fn a_secret_that_is_forbidden_for_a_moment_keeps_its_owner() {
+    for requests in 1..5 {
+        let api = FakeApi::default();
+        api.put("secrets", owned_secret("old"));
+        api.forbid_next("secrets", requests);
+        let (is_written, stored) = overwrite(&api).await;
+        let owner = &stored["metadata"]["ownerReferences"][0];
+        assert_eq!(owner["name"], "app", "{requests} forbidden");
+        assert_eq!(stored["stringData"]["password"] == "new", is_written);
+    }
+}
+
+#[tokio::test]
+async fn a_restored_secret_that_may_get_no_owner_is_written_without_one() {
+    let api = FakeApi::default();
+    let mut restored = owned_secret("old");
+    restored["metadata"]["ownerReferences"].take();
+    api.put("secrets", restored);
+    api.guard_owners();
+    let (is_written, stored) = overwrite(&api).await;
+    assert!(is_written);
+    assert_eq!(stored["stringData"]["password"], "new");
 }
