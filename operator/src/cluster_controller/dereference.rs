@@ -20,7 +20,9 @@ use crate::cluster_controller::apply::described;
 use crate::cluster_controller::build::has_certificates;
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
-use crate::cluster_controller::lost_machines::{DiskPlace, find_lost_machines};
+use crate::cluster_controller::lost_machines::{
+    DiskPlace, find_lost_machines, find_stranded_newcomers,
+};
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
 use crate::cluster_controller::pod_state::revision;
 use crate::cluster_controller::zones::find_zones;
@@ -70,6 +72,8 @@ pub(crate) struct NodeView {
     pub(crate) zone: Option<String>,
     /// Whether the machine that has the node's disk still exists.
     pub(crate) disk_place: DiskPlace,
+    /// Missing machine that the node's claim is bound to, if the node is no member of the ring.
+    pub(crate) stranded_on: Option<String>,
     /// Tells what is on the node's disk if its claim is being deleted; `None`: it is not.
     pub(crate) ending: Option<Ending>,
     /// Report of the node about itself; `None` if it does not answer.
@@ -335,6 +339,9 @@ pub(crate) async fn dereference<N: NodeClient>(
     ask_nodes(&mut nodes, &cluster_name, &context.nodes, moves).await;
     find_zones(&mut nodes, context).await;
     find_lost_machines(&mut nodes, &context.client).await;
+    if let Some(ring) = ring.placement() {
+        find_stranded_newcomers(&mut nodes, ring, &context.client).await;
+    }
     find_ending_claims(&mut nodes, ring.placement());
     Ok(ObservedCluster {
         nodes,

@@ -189,8 +189,8 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         let is_hidden = view.disk_place == DiskPlace::Hidden;
         let of_pod = view.pod.as_deref().and_then(problem);
         let of_pod = of_pod.map(|problem| {
-            let disk = missing_disk(view).unwrap_or_default();
-            problem + &disk + if is_hidden { hidden } else { "" }
+            let disk = missing_disk(view).or_else(|| stranded_disk(name, view));
+            problem + &disk.unwrap_or_default() + if is_hidden { hidden } else { "" }
         });
         let own = || ailments.get(name).map(|ailments| in_words(ailments));
         let silence = || view.silence.clone();
@@ -211,6 +211,16 @@ fn missing_disk(view: &NodeView) -> Option<String> {
         None => "names no storage class".to_owned(),
     };
     is_pending(claim).then(|| format!("; its claim has no disk yet, and {asks}"))
+}
+
+/// Returns what a person can do for a node that can't join the ring, because the machine with its disk is missing.
+fn stranded_disk(name: &str, view: &NodeView) -> Option<String> {
+    let machine = view.stranded_on.as_deref()?;
+    Some(format!(
+        "; its claim is bound to a disk on the machine {machine}, and Kubernetes has no machine of that name. The \
+         node is no member of the ring, so the operator does not replace that disk: bring the machine back, or, if \
+         you need nothing on the disk, run `kubectl delete pvc/{name} pod/{name}`"
+    ))
 }
 
 /// Returns a node that has the new revision and does not run, while other nodes still have the old revision or it has

@@ -5,9 +5,13 @@
 //! that machine does not exist. An error is no evidence, nor is a refused request. A network disk outlives its machine,
 //! even where each machine is a zone of its own. How long this state has to last, and who is replaced when, is decided
 //! by `annulus_ring_control`.
+//!
+//! The disk of a node that is no member is never given up. Only the node could say that it is empty, and its claim may
+//! have been kept on purpose, or by an older cluster with all its data. Its machine is looked for only to tell people.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use annulus_ring::Placement;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, PersistentVolume};
 use kube::api::Api;
 use kube::{Client, ResourceExt};
@@ -44,6 +48,46 @@ pub(crate) async fn find_lost_machines(nodes: &mut BTreeMap<String, NodeView>, c
     }
 }
 
+/// Finds the nodes that can't join the ring, because their claim is bound to a machine that Kubernetes does not have.
+pub(crate) async fn find_stranded_newcomers(
+    nodes: &mut BTreeMap<String, NodeView>,
+    ring: &Placement,
+    client: &Client,
+) {
+    for (name, view) in nodes {
+        let is_member = ring.nodes().iter().any(|member| member.name == *name);
+        if is_member || !view.pod.as_deref().is_some_and(is_unscheduled) {
+            continue;
+        }
+        match view.disk_place {
+            DiskPlace::Gone => view.stranded_on = view.machine().map(str::to_owned),
+            DiskPlace::Unknown => match missing_host(view, client).await {
+                Ok(host) => view.stranded_on = host,
+                Err(error) => view.disk_place = unanswered(&error),
+            },
+            DiskPlace::Hidden | DiskPlace::There => {}
+        }
+    }
+}
+
+/// Returns the one host that the node's volume asks for, if no machine has that name.
+///
+/// The record of a node's machine is deleted when the node leaves. A host name mostly is the machine's name, but need
+/// not be, so this is too little evidence to act on.
+async fn missing_host(view: &NodeView, client: &Client) -> kube::Result<Option<String>> {
+    let Some(volume) = volume_name(view) else {
+        return Ok(None);
+    };
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    let volume = volumes.get_opt(volume).await?;
+    let Some(host) = volume.as_ref().and_then(|it| only_host(it, None)) else {
+        return Ok(None);
+    };
+    let machines: Api<Node> = Api::all(client.clone());
+    let machine = machines.get_metadata_opt(host).await?;
+    Ok(machine.is_none().then(|| host.to_owned()))
+}
+
 /// Looks for the machine that has the disk of a node whose pod no machine takes.
 pub(crate) async fn disk_place(view: &NodeView, client: &Client) -> DiskPlace {
     let Some((volume, machine)) = disk(view) else {
@@ -67,9 +111,12 @@ pub(crate) async fn disk_place(view: &NodeView, client: &Client) -> DiskPlace {
 /// Returns the volume with the node's identity, and the machine that the node ran on with it.
 fn disk(view: &NodeView) -> Option<(&str, &str)> {
     let (node, claim) = (view.node.as_deref()?, view.claim.as_deref()?);
-    let volume = claim.spec.as_ref()?.volume_name.as_deref()?;
     let is_own = node.spec.claim.is_some() && node.spec.claim == claim.uid();
-    Some((volume, view.machine()?)).filter(|_| is_own)
+    Some((volume_name(view)?, view.machine()?)).filter(|_| is_own)
+}
+
+fn volume_name(view: &NodeView) -> Option<&str> {
+    view.claim.as_deref()?.spec.as_ref()?.volume_name.as_deref()
 }
 
 fn unanswered(error: &kube::Error) -> DiskPlace {
@@ -84,21 +131,26 @@ fn unanswered(error: &kube::Error) -> DiskPlace {
 
 /// Whether a volume that was used on `machine` can be used nowhere else.
 fn is_on_one_machine(volume: &PersistentVolume, machine: &str) -> bool {
+    only_host(volume, Some(machine)).is_some()
+}
+
+/// Returns the only machine that can use a volume, if it has one. `machine` is where it was used, if that is known.
+fn only_host<'a>(volume: &'a PersistentVolume, machine: Option<&str>) -> Option<&'a str> {
     let spec = volume.spec.as_ref();
     let affinity = spec.and_then(|spec| spec.node_affinity.as_ref());
     let ways = affinity.and_then(|affinity| affinity.required.as_ref());
     let ways = ways.map_or(&[][..], |it| it.node_selector_terms.as_slice());
     let hosts: Option<BTreeSet<&str>> = ways.iter().map(|way| host(way, machine)).collect();
-    hosts.is_some_and(|hosts| hosts.len() == 1)
+    hosts.filter(|hosts| hosts.len() == 1)?.pop_first()
 }
 
 /// Returns the one machine that a selector term asks for; `None` if it does not name one. Some storage drivers have
 /// their own label for a machine's name.
-fn host<'a>(term: &'a NodeSelectorTerm, machine: &str) -> Option<&'a str> {
+fn host<'a>(term: &'a NodeSelectorTerm, machine: Option<&str>) -> Option<&'a str> {
     let labels = term.match_expressions.iter().flatten();
     let mut asked = labels.chain(term.match_fields.iter().flatten());
     let names_one = |key: &str, value: &str| {
-        key == HOST_LABEL || (value == machine && !key.to_lowercase().ends_with("zone"))
+        key == HOST_LABEL || (Some(value) == machine && !key.to_lowercase().ends_with("zone"))
     };
     asked.find_map(|it| match it.values.as_deref()? {
         [only] if it.operator == "In" && names_one(&it.key, only) => Some(only.as_str()),

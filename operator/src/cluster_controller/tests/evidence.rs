@@ -20,7 +20,7 @@ impl Lab {
     }
 
     /// Returns what the operation in progress waits for.
-    fn waits_for(&self) -> String {
+    pub(super) fn waits_for(&self) -> String {
         let operation = self.cluster().status.unwrap().operation;
         operation.unwrap().waiting_for.unwrap()
     }

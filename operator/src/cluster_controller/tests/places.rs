@@ -258,3 +258,96 @@ async fn what_the_operator_may_not_see_is_no_evidence() {
         assert!(message.contains("may not see"), "{kind}: {message}");
     }
 }
+
+/// Returns a cluster that is to get its fourth node back, whose claim was kept and has its disk on `m3`.
+async fn with_a_kept_claim() -> Lab {
+    let lab = Lab::ready(4).await;
+    let mut machine = lab.api.get("nodes", "m0").unwrap();
+    machine["metadata"]["name"] = json!("m3");
+    lab.api.put("nodes", machine);
+    lab.place(NODE, "m3");
+    lab.put_disks_on_machines();
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    lab.settle().await;
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab
+}
+
+#[tokio::test]
+async fn a_kept_claim_whose_machine_is_gone_is_named_and_left_to_a_person() {
+    for policy in [RetentionPolicy::Retain, RetentionPolicy::Delete] {
+        let lab = with_a_kept_claim().await;
+        lab.edit(|cluster| cluster.spec.pools[0].storage.when_scaled = policy);
+        lab.api.remove("nodes", "m3");
+        for _ in 0..4 {
+            lab.run().await.unwrap();
+            pass(900);
+        }
+        let claim = lab.api.get("persistentvolumeclaims", NODE).unwrap();
+        assert_eq!(claim["spec"]["volumeName"], NODE);
+        let waits = lab.waits_for();
+        for words in [
+            "its claim is bound to a disk on the machine m3, and Kubernetes has no machine of that name",
+            "`kubectl delete pvc/orders-default-3 pod/orders-default-3`",
+        ] {
+            assert!(waits.contains(words), "{waits}");
+        }
+        lab.api.remove("persistentvolumeclaims", NODE);
+        lab.api.remove("pods", NODE);
+        lab.settle().await;
+        assert_eq!(lab.members().len(), 4);
+    }
+}
+
+#[tokio::test]
+async fn a_machine_that_goes_before_its_node_has_joined_is_named_too() {
+    let lab = with_a_kept_claim().await;
+    lab.edit(|cluster| cluster.spec.approval = Approval::Manual);
+    lab.run().await.unwrap();
+    lab.place(NODE, "m3");
+    lab.run().await.unwrap();
+    lab.api.remove("nodes", "m3");
+    lab.api.remove("pods", NODE);
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+    }
+    let status = lab.api.get("kvnodes", NODE).unwrap()["status"].take();
+    assert!(status["machineGoneSince"].is_string(), "{status}");
+    let problem = status["problem"].as_str().unwrap();
+    assert!(problem.contains("a disk on the machine m3"), "{problem}");
+}
+
+#[tokio::test]
+async fn nobody_is_told_to_delete_a_kept_claim_whose_machine_may_be_there() {
+    for hidden in [None, Some("persistentvolumes"), Some("nodes")] {
+        let lab = with_a_kept_claim().await;
+        lab.run().await.unwrap();
+        lab.unschedule(NODE);
+        let mut pod = lab.api.get("pods", NODE).unwrap();
+        pod["spec"]["nodeName"].take();
+        lab.api.put("pods", pod);
+        if let Some(kind) = hidden {
+            lab.api.hide(kind);
+        }
+        pass(5);
+        lab.run().await.unwrap();
+        let waits = lab.waits_for();
+        assert!(!waits.contains("kubectl delete"), "{waits}");
+        assert_eq!(waits.contains("may not see"), hidden.is_some(), "{waits}");
+    }
+}
+
+#[tokio::test]
+async fn nobody_is_told_to_delete_the_claim_of_a_member() {
+    for lost in [None, Some(("kvnodes", "orders-default-1"))] {
+        let lab = Lab::ready(4).await;
+        lab.lose_a_machine().await;
+        if let Some((kind, name)) = lost {
+            lab.api.remove(kind, name);
+        }
+        lab.run().await.unwrap();
+        let node = lab.api.get("kvnodes", "orders-default-1").unwrap();
+        let problem = node["status"]["problem"].as_str().unwrap();
+        assert!(!problem.contains("kubectl delete"), "{problem}");
+    }
+}
