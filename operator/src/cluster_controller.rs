@@ -27,6 +27,7 @@ mod given_up;
 mod growth;
 mod lost_machines;
 mod make_room;
+mod new_nodes;
 mod orphaned_pods;
 mod ownership;
 mod pod_state;

@@ -73,6 +73,7 @@ impl Planned<'_> {
 
     fn rollout(&self, paused: bool) -> Rollout {
         let is_kept = |id: &str| self.revisions.get(id).is_some();
+        let made = |id: &str| self.revisions.made(id);
         let can_spare = |name: &str| can_spare(self.cluster, self.world, self.evictions, name);
         let can_lose = |name: &str| can_lose(self.cluster, self.world, self.evictions, name);
         let needs_restart = |name: &str| {
@@ -84,6 +85,7 @@ impl Planned<'_> {
             members: &self.evictions.members,
             paused,
             is_kept: &is_kept,
+            made: &made,
             can_spare: &can_spare,
             can_lose: &can_lose,
             needs_restart: &needs_restart,

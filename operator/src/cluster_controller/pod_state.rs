@@ -74,6 +74,24 @@ pub(crate) fn waits_for_volumes(pod: &Pod) -> bool {
     is_idle(pod) && !is_unscheduled(pod) && problem(pod).is_none()
 }
 
+/// Whether a process in the pod ends again and again.
+pub(crate) fn crashes(pod: &Pod) -> bool {
+    let mut containers = pod.status.iter().flat_map(containers);
+    containers.any(|it| crashed_again(it).is_some() || waits_for(it) == Some("CrashLoopBackOff"))
+}
+
+/// Returns the time when a process that runs or has just ended was started in the pod, or else when the pod was made.
+pub(crate) fn last_start(pod: &Pod) -> Option<Timestamp> {
+    let containers = pod.status.iter().flat_map(containers);
+    let starts = containers.filter_map(|container| {
+        let state = container.state.as_ref()?;
+        let runs = state.running.as_ref().and_then(|it| it.started_at.as_ref());
+        runs.or_else(|| state.terminated.as_ref()?.started_at.as_ref())
+    });
+    let times = starts.chain(&pod.metadata.creation_timestamp);
+    times.map(|time| time.0).max()
+}
+
 /// Whether Kubernetes has tried and found no machine for the pod.
 pub(crate) fn is_unscheduled(pod: &Pod) -> bool {
     pod.status

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use kube::api::{Api, Patch};
@@ -58,6 +59,12 @@ impl Revisions {
     /// Returns the revision with this identifier; `None` if there is none.
     pub(crate) fn get(&self, id: &str) -> Option<&Revision> {
         self.0.get(id).map(|(revision, _)| revision)
+    }
+
+    /// Returns the time when a revision was made; `None` if that was in this run, or if there is none.
+    pub(crate) fn made(&self, id: &str) -> Option<Timestamp> {
+        let (_, map) = self.0.get(id)?;
+        map.creation_timestamp().map(|made| made.0)
     }
 
     /// Deletes the revisions that neither the spec nor any node uses.

@@ -3,7 +3,7 @@
 //! Each node has a revision of its own, recorded in its KVNode, so a pod that is lost during the rollout comes back as
 //! it was. The next node gets the wanted revision, and its pod is deleted, when all others serve, no data moves, and
 //! the ring can spare the node. So the first node tests the change: if it does not come back, no other node follows,
-//! and correcting the spec solves the problem.
+//! and correcting the spec solves the problem. If nodes are being added, they test it first (see `new_nodes`).
 //!
 //! A node that does not serve at all, though it has had time to, does not wait for the others: one of them may be away
 //! for as long as this one is. A node that would lose its disk with its pod is never restarted. If its pod has ended,
@@ -14,9 +14,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::new_nodes::holds_up;
 use crate::cluster_controller::pod_state::{
     is_idle, is_late, is_unscheduled, makes_room, problem, revision,
 };
@@ -43,6 +45,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) paused: bool,
     /// Whether a revision with this identifier exists.
     pub(crate) is_kept: &'a dyn Fn(&str) -> bool,
+    /// Time when the revision with this identifier was made; `None` for just now.
+    pub(crate) made: &'a dyn Fn(&str) -> Option<Timestamp>,
     /// Whether the ring can spare this node now.
     pub(crate) can_spare: &'a dyn Fn(&str) -> bool,
     /// Whether the ring can do without the disk of this node for good.
@@ -150,13 +154,29 @@ impl<'a> Nodes<'a> {
     fn may_try(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let wanted = &self.rules.wanted[name];
         let others = || revisions.iter().filter(|(other, _)| *other != name);
-        let runs = others().any(|(other, _)| {
-            let answers = self.view(other).is_some_and(|view| view.report.is_some());
-            self.runs(other) == Some(wanted.as_str()) && (answers || self.serves(other))
-        });
+        let runs = others().any(|(other, _)| self.has_started_with(other, wanted));
         let is_tried = others()
             .any(|(other, has)| has == wanted && !self.pod(other).is_some_and(is_unscheduled));
         runs || !is_tried
+    }
+
+    /// Whether the node answers or serves with this revision.
+    fn has_started_with(&self, name: &str, id: &str) -> bool {
+        let answers = self.view(name).is_some_and(|view| view.report.is_some());
+        self.runs(name) == Some(id) && (answers || self.serves(name))
+    }
+
+    /// Whether the node serves and waits for a new node, which tries the wanted revision before any has started with it.
+    fn awaits_new_node(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
+        let wanted = &self.rules.wanted[name];
+        let is_awaited = |(other, has): (&String, &String)| {
+            let is_new = has == wanted && !self.rules.members.contains(other);
+            let view = self.view(other).filter(|_| is_new);
+            view.is_some_and(|view| holds_up(view, has, (self.rules.made)(has), self.world.seen))
+        };
+        self.serves(name)
+            && !revisions.keys().any(|it| self.has_started_with(it, wanted))
+            && revisions.iter().any(is_awaited)
     }
 
     /// Returns the next node to restart: one whose restart has begun, then one that does not serve, then the others;
@@ -184,6 +204,7 @@ impl<'a> Nodes<'a> {
         (self.rules.is_kept)(&self.rules.wanted[name])
             && !self.view(name).is_some_and(NodeView::loses_disk_with_pod)
             && (self.is_dispensable(name) || self.is_useless(name, revisions))
+            && !self.awaits_new_node(name, revisions)
     }
 
     /// Returns a node whose pod has ended and keeps a disk that no other pod can use, if the others have its data.

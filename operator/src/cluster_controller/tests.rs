@@ -35,6 +35,7 @@ mod fake_nodes;
 mod formats;
 mod made_anew;
 mod moving;
+mod new_nodes;
 mod other_tools;
 mod places;
 mod pools;

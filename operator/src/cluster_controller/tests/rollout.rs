@@ -22,7 +22,7 @@ impl Lab {
         self.api.all("pods")
     }
 
-    fn images(&self) -> Vec<String> {
+    pub(super) fn images(&self) -> Vec<String> {
         let pods = self.live_pods();
         pods.iter().map(|pod| image(pod).to_owned()).collect()
     }

@@ -1,0 +1,42 @@
+//! Decides whether a rollout waits for a new node that has been given the wanted revision. Pure.
+//!
+//! A node that is no member yet tests a revision at no cost. So members wait while it starts, and for as long as it
+//! visibly fails to. Whatever else it may wait for says nothing about the revision, and the rollout may be what frees a
+//! machine or a quota for it: that wait is short.
+
+use jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
+
+use crate::cluster_controller::dereference::NodeView;
+use crate::cluster_controller::pod_state::{
+    crashes, is_over, is_unscheduled, last_start, problem, revision,
+};
+
+/// Time in which a new node has to answer or to fail. After it, members no longer wait for the node.
+const TRIED_WITHIN: SignedDuration = SignedDuration::from_secs(120);
+
+/// Whether members wait for a new node that has not answered with the revision `id`.
+///
+/// `made` is the time when that revision was made; `None` for just now.
+pub(super) fn holds_up(view: &NodeView, id: &str, made: Option<Timestamp>, now: Timestamp) -> bool {
+    // If the clock was set back, the time may be in the future, which must not prolong the wait.
+    let is_recent = |since: Option<Timestamp>| {
+        since.is_none_or(|since| now.duration_since(since).abs() < TRIED_WITHIN)
+    };
+    let pod = view.pod.as_deref();
+    let pod = pod.filter(|pod| revision(pod) == Some(id));
+    let Some(pod) = pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) else {
+        return is_recent(made);
+    };
+    if is_unscheduled(pod) || is_over(pod) || (crashes(pod) && has_kept_disk(view)) {
+        return false;
+    }
+    problem(pod).is_some() || is_recent(last_start(pod))
+}
+
+/// Whether the node's claim is older than the node, so that what is on its disk may be why its process ends.
+fn has_kept_disk(view: &NodeView) -> bool {
+    let claim = view.claim.as_ref().and_then(|it| it.creation_timestamp());
+    let node = view.node.as_ref().and_then(|it| it.creation_timestamp());
+    claim.zip(node).is_some_and(|(claim, node)| claim < node)
+}

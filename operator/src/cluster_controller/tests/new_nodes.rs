@@ -1,0 +1,159 @@
+//! Tests of rollouts while nodes are added.
+
+use super::*;
+
+const NEW: &str = "orders-default-3";
+
+impl Lab {
+    /// Returns a cluster of three nodes after the first run for a spec with this image and a fourth node, and the uids
+    /// of the members' pods.
+    async fn with_a_new_node(image: &str) -> (Self, Vec<Option<String>>) {
+        let lab = Self::ready(3).await;
+        let members = lab.uids();
+        lab.set_image(image);
+        lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+        lab.run_beside(&json!({"phase": "Pending"}), 1).await;
+        (lab, members)
+    }
+
+    /// Runs the loop and the kubelet, while each pod of the new node has this status and does not answer.
+    async fn run_beside(&self, status: &Value, runs: usize) {
+        for _ in 0..runs {
+            self.hold_new_node(status);
+            self.run().await.unwrap();
+            self.hold_new_node(status);
+        }
+    }
+
+    fn hold_new_node(&self, status: &Value) {
+        if let Some(mut pod) = self.api.get("pods", NEW) {
+            pod["status"] = status.clone();
+            self.api.put("pods", pod);
+        }
+        for kind in ["pods", "configmaps", "kvnodes", "persistentvolumeclaims"] {
+            for mut object in self.api.all::<Value>(kind) {
+                if object["metadata"]["creationTimestamp"].is_null() {
+                    object["metadata"]["creationTimestamp"] = now();
+                    self.api.put(kind, object);
+                }
+            }
+        }
+    }
+}
+
+fn now() -> Value {
+    json!(CLOCK.get().to_string())
+}
+
+/// Returns the status of a pod whose container is in this state.
+fn container(state: &Value) -> Value {
+    json!({"phase": "Running", "containerStatuses": [{
+        "name": "node", "image": "node:2", "imageID": "", "ready": false, "restartCount": 0, "state": state,
+    }]})
+}
+
+fn waiting(reason: &str) -> Value {
+    container(&json!({"waiting": {"reason": reason}}))
+}
+
+#[tokio::test]
+async fn an_image_that_new_nodes_cannot_pull_reaches_no_member() {
+    for nodes in [4, 5] {
+        let lab = Lab::ready(3).await;
+        let members = lab.uids();
+        lab.edit(|cluster| cluster.spec.pools[0].nodes = nodes);
+        for image in ["broken:1", "broken:2"] {
+            lab.set_image(image);
+            for _ in 0..8 {
+                lab.run().await.unwrap();
+                pass(600);
+            }
+            assert_eq!(lab.uids()[..3], members, "{nodes} nodes, {image}");
+            assert_eq!(lab.condition("Stalled").1, "RolloutHalted");
+        }
+        lab.set_image("node:2");
+        lab.settle().await;
+        assert!(lab.images().iter().all(|it| it == "node:2"));
+    }
+}
+
+#[tokio::test]
+async fn members_wait_while_a_new_node_starts_and_while_its_process_ends_again_and_again() {
+    let (lab, members) = Lab::with_a_new_node("node:2").await;
+    pass(30);
+    lab.run_beside(&waiting("ContainerCreating"), 2).await;
+    assert_eq!(lab.uids()[..3], members, "it has not been tried yet");
+    pass(600);
+    lab.run_beside(&waiting("CrashLoopBackOff"), 2).await;
+    assert_eq!(lab.uids()[..3], members);
+    let once_more = container(&json!({"running": {"startedAt": now()}}));
+    lab.run_beside(&once_more, 2).await;
+    assert_eq!(lab.uids()[..3], members, "it runs between two ends");
+}
+
+#[tokio::test]
+async fn a_new_node_without_a_machine_holds_up_no_rollout() {
+    let (lab, _) = Lab::with_a_new_node("node:2").await;
+    let condition = json!({"type": "PodScheduled", "status": "False"});
+    let unscheduled = json!({"phase": "Pending", "conditions": [condition]});
+    lab.run_beside(&unscheduled, 12).await;
+    assert_eq!(lab.images(), ["node:2"; 4]);
+}
+
+#[tokio::test]
+async fn a_new_node_that_neither_starts_nor_fails_is_waited_for_two_minutes() {
+    let silent = container(&json!({"running": {"startedAt": now()}}));
+    for status in [silent, waiting("ContainerCreating")] {
+        let (lab, members) = Lab::with_a_new_node("node:2").await;
+        pass(119);
+        lab.run_beside(&status, 2).await;
+        assert_eq!(lab.uids()[..3], members);
+        pass(1);
+        lab.run_beside(&status, 12).await;
+        assert_eq!(lab.images(), ["node:2"; 4]);
+    }
+}
+
+#[tokio::test]
+async fn a_new_node_that_gets_no_pod_holds_up_no_rollout_for_long() {
+    let lab = Lab::ready(3).await;
+    lab.api.refuse("persistentvolumeclaims", 403);
+    lab.set_image("node:2");
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab.run_beside(&Value::Null, 1).await;
+    pass(120);
+    lab.run_beside(&Value::Null, 12).await;
+    assert_eq!(lab.images(), ["node:2"; 3]);
+}
+
+#[tokio::test]
+async fn a_process_that_ends_on_a_kept_disk_holds_up_no_rollout() {
+    let (lab, _) = Lab::with_a_new_node("node:2").await;
+    let mut claim = lab.api.get("persistentvolumeclaims", NEW).unwrap();
+    claim["metadata"]["creationTimestamp"] = json!("1969-01-01T00:00:00Z");
+    lab.api.put("persistentvolumeclaims", claim);
+    lab.run_beside(&waiting("CrashLoopBackOff"), 12).await;
+    assert_eq!(lab.images(), ["node:2"; 4]);
+}
+
+#[tokio::test]
+async fn a_new_node_that_fails_with_what_a_member_serves_with_holds_up_no_rollout() {
+    let lab = Lab::ready(3).await;
+    lab.set_image("node:2");
+    while !lab.images().contains(&"node:2".to_owned()) {
+        lab.run().await.unwrap();
+    }
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab.run_beside(&waiting("ImagePullBackOff"), 12).await;
+    assert_eq!(lab.images(), ["node:2"; 4]);
+}
+
+#[tokio::test]
+async fn a_member_that_does_not_serve_gets_what_may_mend_it_though_a_new_node_fails() {
+    let (lab, _) = Lab::with_a_new_node("node:2").await;
+    let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
+    pod["status"]["conditions"][0]["status"] = json!("False");
+    lab.api.put("pods", pod);
+    lab.run_beside(&waiting("ImagePullBackOff"), 2).await;
+    assert_eq!(lab.images()[1], "node:2");
+}
