@@ -25,6 +25,7 @@ mod former_pools;
 mod gather_facts;
 mod given_up;
 mod growth;
+mod kept_claims;
 mod lost_machines;
 mod make_room;
 mod new_nodes;

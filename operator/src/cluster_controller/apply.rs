@@ -31,6 +31,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::given_up::gives_up;
+use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
 use crate::cluster_controller::ownership::is_foreign;
 use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room, waits_for_volumes};
@@ -65,6 +66,7 @@ pub(crate) async fn apply<N: NodeClient>(
     let mut errors = apply_cluster(cluster, evictions, published, context).await;
     errors.extend(apply_backups(cluster, world, context).await);
     errors.extend(apply_sites(cluster, context).await);
+    errors.extend(release_kept_claims(cluster, &seats, world, &context.client).await);
     let revisions = Revisions::complete(cluster, world, context, &mut errors).await;
     let wanted = wanted_revisions(cluster, &seats);
     let planned = Planned {

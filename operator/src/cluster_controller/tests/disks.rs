@@ -239,3 +239,20 @@ async fn a_storage_class_that_there_is_not_is_mended_by_the_right_one() {
     }
     lab.run_until("Ready").await;
 }
+
+#[tokio::test]
+async fn a_kept_claim_outlives_the_cluster_once_the_spec_says_so() {
+    let lab = Lab::new(4);
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    lab.settle().await;
+    let kept = || lab.api.get("persistentvolumeclaims", "orders-default-3");
+    let owners = kept().unwrap()["metadata"]["ownerReferences"].take();
+    assert_eq!(owners[0]["name"], "orders");
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Retain);
+    lab.run().await.unwrap();
+    lab.api.remove("kvclusters", "orders");
+    lab.collect_garbage();
+    assert!(kept().is_some());
+}
