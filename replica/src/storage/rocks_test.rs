@@ -243,6 +243,7 @@ fn the_space_of_large_values_comes_back() {
     }
     let deleted: Vec<_> = deleted.collect();
     engine.compact(Space::Data, &deleted).unwrap();
+    drop(engine); // waits for the deletion of obsolete files
     let left = used(directory.path());
     let fair = full * u64::from(kept) / u64::from(partitions);
     assert!(
@@ -480,6 +481,7 @@ fn used(directory: &Path) -> u64 {
     size_of_files(directory, &["sst", "blob"])
 }
 
+/// Returns the size of the files with these extensions, in bytes. An open database may delete some meanwhile.
 fn size_of_files(directory: &Path, extensions: &[&str]) -> u64 {
     let files = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
     let chosen = files.filter(|file| {
@@ -487,7 +489,11 @@ fn size_of_files(directory: &Path, extensions: &[&str]) -> u64 {
         name.extension()
             .is_some_and(|kind| extensions.iter().any(|it| kind == *it))
     });
-    chosen.map(|file| file.metadata().unwrap().len()).sum()
+    let sizes = chosen.map(|file| match file.metadata() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
+        found => found.unwrap().len(),
+    });
+    sizes.sum()
 }
 
 #[test]
