@@ -134,6 +134,13 @@ pub struct DataDir {
     lock: File,
 }
 
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child process shares its lock until it has loaded its program.
+        let _ = self.lock.unlock(); // after an error, the lock ends when the file is closed
+    }
+}
+
 impl DataDir {
     /// Opens a directory, or creates one for a new node. It then records that this program has opened it, so that an
     /// older program, which may not be able to read newer data, refuses it.
@@ -338,6 +345,15 @@ mod tests {
         assert_eq!(open(one.path()).unwrap().node_id(), id);
         assert_ne!(open(two.path()).unwrap().node_id(), id);
         assert_eq!(id.0.get_version_num(), 4);
+    }
+
+    #[test]
+    fn a_directory_is_free_although_a_child_has_inherited_its_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = open(directory.path()).unwrap();
+        let _inherited = first.lock.try_clone().unwrap();
+        drop(first);
+        open(directory.path()).unwrap();
     }
 
     #[test]
