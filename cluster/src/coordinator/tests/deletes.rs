@@ -42,6 +42,8 @@ async fn a_delete_with_context_leaves_what_the_client_has_not_seen() {
     let delete = ask.clone().context(&seen);
     assert!(cluster.nodes[2].delete(&delete).await.unwrap().existed);
     assert_eq!(cluster.nodes[0].values(&ask).await, ["unseen"]);
+    // A delete with a context goes by its owner's copy, which may not have been among the quorum.
+    cluster.converged(&ask).await;
     assert!(
         !cluster.nodes[0].delete(&delete).await.unwrap().existed,
         "that is gone already"

@@ -107,8 +107,9 @@ async fn hints_of_a_node_that_stays_away_stay() {
     cluster.nodes[0].put(&Ask::key("k"), "value").await.unwrap();
     until("it is kept", async || cluster.nodes[0].hints_pending() == 1).await;
     cluster.fail(2, Fault::Hangs);
+    // The hint is kept at the write's deadline. The other two owners have to confirm it before.
     cluster.nodes[0]
-        .put(&Ask::key("l").within_ms(50), "value")
+        .put(&Ask::key("l").within_ms(3_000), "value")
         .await
         .unwrap();
     until("both are kept", async || {

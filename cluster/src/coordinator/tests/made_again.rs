@@ -2,9 +2,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_causality::ContextKey;
 use annulus_proto::model::{ErrorCode, KeyspaceName};
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::entropy::SystemRandomness;
 use annulus_replica::keyspace::change::Change;
 use annulus_replica::keyspace::examples::first;
@@ -46,7 +48,8 @@ async fn a_deletion_that_waits_spares_a_successor_of_the_same_name() {
         rules: KeyspaceRules::default(),
         manager: String::new(),
     };
-    let deadline = agreement.deadline(None);
+    // The third change waits for a dozen fsyncs of the two before it.
+    let deadline = SystemClock.now() + Duration::from_secs(60);
     let changes = [&delete, &create, &delete].map(|it| agreement.change(it, deadline));
     let ends = join_all(changes).await.into_iter();
     let codes: Vec<_> = ends.map(|end| end.err().map(|it| it.code)).collect();

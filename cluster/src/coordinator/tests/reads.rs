@@ -225,6 +225,8 @@ async fn where_all_owners_are_slow_no_more_are_asked_than_the_budget_allows() {
     cluster.fail(2, Fault::Slow);
     reader.put(&ask.clone().w("all"), "value").await.unwrap();
     spend_budget(reader);
+    // A read that has waited twice as long as usual asks one more owner, whatever the budget.
+    tokio::time::pause();
     assert_eq!(reader.values(&ask).await, ["value"]);
     assert_eq!(reader.coordinator.0.metrics.speculative_reads.get(), 0);
 }
@@ -248,6 +250,7 @@ async fn who_reads_beside_others_gives_up_at_its_own_deadline() {
     cluster.fail(1, Fault::Hangs);
     let (short, long) = (ask.clone().within_ms(50), ask.clone().within_ms(400));
     let node = &cluster.nodes[0];
+    tokio::time::pause(); // only waiting counts as time
     let begun = SystemClock.now();
     let short = async {
         let reads = join_all((0..20).map(|_| node.get(&short))).await;

@@ -129,7 +129,7 @@ async fn one_owner_of_three_may_be_away_and_learns_what_it_missed() {
 #[tokio::test]
 async fn without_a_majority_nothing_is_read_and_nothing_written() {
     let cluster = Cluster::start(3).await;
-    let ask = Ask::key("k").strong().within_ms(500);
+    let ask = Ask::key("k").strong();
     cluster.nodes[0].put(&ask, "v").await.unwrap();
     cluster.fail(1, Fault::Down);
     cluster.fail(2, Fault::Down);
@@ -216,6 +216,7 @@ async fn who_waits_for_a_turn_in_vain_is_told_before_the_time_is_over() {
     };
     let behind = async {
         cluster.until_stuck(2).await; // the first has its turn, and asks in vain
+        tokio::time::pause(); // from here on, only timers are waited for
         look(1_600).await
     };
     let told = tokio::select! {

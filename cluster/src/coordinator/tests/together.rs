@@ -21,12 +21,21 @@ fn set(value: &'static str) -> Change {
     }
 }
 
+/// Runs reads on a clock that moves only while all tasks wait, so that no owner is late unless it hangs. Not for
+/// writes, which wait for threads.
+async fn unhurried<T>(reads: impl Future<Output = T>) -> T {
+    tokio::time::pause();
+    let found = reads.await;
+    tokio::time::resume();
+    found
+}
+
 async fn read(node: &TestNode, keys: &[&str]) -> Vec<Seen> {
     let keys = keys.iter().map(|key| Key::new((*key).to_owned()).unwrap());
     let keys: Vec<_> = keys.collect();
     let how = (None, SystemClock.now() + WITHIN);
     let types = KeyspaceName::types();
-    node.coordinator.read_together(&types, &keys, how).await
+    unhurried(node.coordinator.read_together(&types, &keys, how)).await
 }
 
 fn one(value: &'static str) -> Seen {
@@ -73,7 +82,7 @@ async fn reads_of_a_busy_node_ask_together() {
     let ask = Ask::key("k");
     node.put(&ask.clone().w("all"), "value").await.unwrap();
     cluster.take_traffic();
-    let reads = join_all((0..READS).map(|_| node.values(&ask))).await;
+    let reads = unhurried(join_all((0..READS).map(|_| node.values(&ask)))).await;
     assert!(reads.iter().all(|values| *values == ["value"]));
     let (messages, _) = cluster.take_traffic();
     assert!(messages <= READS / 4, "{messages} messages");

@@ -155,7 +155,7 @@ async fn a_write_that_is_known_to_miss_its_quorum_leaves_no_trace() {
 #[tokio::test]
 async fn a_write_that_missed_its_quorum_after_the_mint_is_unknown() {
     let cluster = Cluster::start(3).await;
-    let ask = Ask::key("k").w("all").within_ms(200);
+    let ask = Ask::key("k").w("all");
     cluster.fail(1, Fault::Refuses);
     let error = cluster.nodes[0].put(&ask, "value").await.unwrap_err();
     assert_eq!(
@@ -164,12 +164,14 @@ async fn a_write_that_missed_its_quorum_after_the_mint_is_unknown() {
         "{error}"
     );
     cluster.fail(1, Fault::Hangs);
+    let ask = ask.within_ms(2_000);
     let error = cluster.nodes[0].put(&ask, "value").await.unwrap_err();
     assert_eq!(
         verdict(&error),
         (ErrorCode::Timeout, Outcome::Unknown),
         "{error}"
     );
+    cluster.nodes[0].replica.settled().await.unwrap(); // the errors do not wait for a log
     assert!(cluster.nodes[0].copy(&ask).await.is_some(), "it did happen");
 }
 
