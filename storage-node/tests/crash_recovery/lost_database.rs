@@ -26,20 +26,26 @@ async fn killed() -> tempfile::TempDir {
         let value = Bytes::from(vec![b'v'; 500]);
         node.put(&format!("key-{n}"), value).await.unwrap();
     }
-    until_marked(directory.path()).await;
+    until_marked(directory.path(), node.replica.written()).await;
     let copied = files::copy(directory.path());
     let data_dir = DataDir::open(copied.path(), &SystemRandomness).unwrap();
     data_dir.join_cluster(Uuid::from_u128(9)).unwrap();
     copied
 }
 
-/// Waits until the high-water mark has reached the end of the log.
-async fn until_marked(directory: &Path) {
-    let marked = || std::fs::read(directory.join("high-water")).unwrap();
-    let mut last = Vec::new();
-    while std::mem::replace(&mut last, marked()) != last {
-        tokio::time::sleep(Duration::from_millis(300)).await; // paced: longer than it lags
-    }
+/// Waits until the high-water mark has reached this change.
+async fn until_marked(directory: &Path, written: u64) {
+    let marked = || {
+        let mark = std::fs::read(directory.join("high-water")).unwrap();
+        u64::from_le_bytes(mark[..8].try_into().unwrap())
+    };
+    let waiting = async {
+        while marked() < written {
+            tokio::time::sleep(Duration::from_millis(10)).await; // paced: between two looks
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(30), waiting).await;
+    waited.expect("the mark follows the log");
 }
 
 fn open(

@@ -33,6 +33,15 @@ async fn make_at_last(ring: &Cluster, node: usize, rules: Value) {
     .await;
 }
 
+/// Repeats the deletion until the node lacks the keyspace: on a busy disk, votes come too late.
+async fn delete_at_last(ring: &Cluster, node: usize) {
+    match ring.send(node, "DELETE", ORDERS, "").await.status {
+        503 | 504 => {}
+        status => return assert_eq!(status, 204),
+    }
+    until(async || ring.send(node, "DELETE", ORDERS, "").await.status == 404).await;
+}
+
 async fn make(ring: &Cluster, node: usize, rules: Value) -> u16 {
     ring.send(node, "PUT", ORDERS, rules.to_string())
         .await
@@ -108,7 +117,7 @@ async fn a_deleted_one_leaves_all_disks_and_does_not_come_back_with_its_name() {
     let kept = ring.put_kv(0, "/kv/kept?w=all", "v", &Value::Null).await;
     assert_eq!(kept.status, 201, "{kept:?}");
     ring.stop(2).await;
-    assert_eq!(ring.send(1, "DELETE", ORDERS, "").await.status, 204);
+    delete_at_last(&ring, 1).await;
     assert_eq!(ring.send(1, "DELETE", ORDERS, "").await.status, 404);
     until(async || ring.get(0, ORDER).await.status == 400).await;
     make_at_last(&ring, 1, json!({"conflict": "siblings"})).await;

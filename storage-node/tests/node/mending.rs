@@ -135,8 +135,8 @@ async fn read_everywhere(
 }
 
 /// Reads all keys repeatedly and restarts processes that end, until the damaged node is repaired and every read
-/// succeeds.
-pub(crate) async fn until_mended(trio: &mut Trio, version: u64) {
+/// succeeds. Returns the ids that its vnodes had then: damage that outlasts a rebuild may end it at any later moment.
+pub(crate) async fn until_mended(trio: &mut Trio, version: u64) -> Vec<u64> {
     let mended = async {
         loop {
             trio.look_after();
@@ -144,15 +144,15 @@ pub(crate) async fn until_mended(trio: &mut Trio, version: u64) {
             for number in 0..KEYS {
                 all &= read_everywhere(trio, number, version..=version).await;
             }
-            if all && trio.is_whole(VICTIM).await {
-                return;
+            if all && let Some(vnodes) = trio.whole_vnodes(VICTIM).await {
+                return ids(vnodes);
             }
             sleep(Duration::from_millis(100)).await; // paced: between two looks
         }
     };
     timeout(MENDED_WITHIN, mended)
         .await
-        .expect("the node mends itself");
+        .expect("the node mends itself")
 }
 
 pub(crate) async fn write_all(trio: &Trio, version: u64) {
@@ -182,15 +182,13 @@ async fn tables_damaged_at_rest_are_mended_under_new_ids() {
         .max_by_key(|path| fs::metadata(path).unwrap().len());
     assert!(flip(largest.expect("the stop wrote it out"), 20));
     trio.look_after();
-    until_mended(&mut trio, 1).await;
-    let mut after = vnode_ids(&trio).await;
+    let mut after = until_mended(&mut trio, 1).await;
     assert_ne!(before, after, "what lost data has another identity");
     // A compaction may read the rest of the damaged table. In that case the whole database is replaced, once.
     for _ in 0..3 {
         trio.end(VICTIM, Signal::SIGKILL).await;
         trio.look_after();
-        until_mended(&mut trio, 1).await;
-        let before = std::mem::replace(&mut after, vnode_ids(&trio).await);
+        let before = std::mem::replace(&mut after, until_mended(&mut trio, 1).await);
         if before == after {
             return;
         }
@@ -347,15 +345,19 @@ async fn damage_that_comes_again_before_the_copies_are_whole_takes_nothing_away(
     until_mended(&mut trio, 1).await;
 }
 
+/// Returns whether the last log file of each node has more than so many bytes. A running node may have deleted it.
+fn are_last_logs_long(trio: &Trio, bytes: u64) -> bool {
+    (0..3).all(|node| {
+        let log = files(trio.data_dir(node), "log").pop();
+        log.is_some_and(|log| fs::metadata(log).is_ok_and(|found| found.len() > bytes))
+    })
+}
+
 /// Writes the last keys again until the last log file of each node has more than so many bytes.
 async fn grow_last_logs(trio: &Trio, bytes: u64) {
-    let is_long = |node| {
-        let log = files(trio.data_dir(node), "log").pop().unwrap();
-        fs::metadata(log).unwrap().len() > bytes
-    };
     for _ in 0..10 {
         sleep(Duration::from_secs(2)).await; // paced: a node that trims its log begins a new file within a second
-        if (0..3).all(is_long) {
+        if are_last_logs_long(trio, bytes) {
             return;
         }
         for number in KEYS - 12..KEYS {
@@ -376,16 +378,27 @@ async fn logs_that_a_power_cut_shortens_on_all_disks_cost_their_ends_alone() {
     let mut trio = Trio::start().await;
     write_all(&trio, 1).await;
     let cut_bytes = 10 * 8 * 1024;
-    grow_last_logs(&trio, cut_bytes).await;
-    // The mark is updated with a short delay.
-    for node in 0..3 {
-        let mut last = 0;
-        while std::mem::replace(&mut last, mark(&trio, node)) != last {
-            sleep(Duration::from_millis(300)).await; // paced: longer than it lags
+    for tries in 1.. {
+        grow_last_logs(&trio, cut_bytes).await;
+        // The mark is updated with a short delay.
+        for node in 0..3 {
+            let mut last = 0;
+            while std::mem::replace(&mut last, mark(&trio, node)) != last {
+                sleep(Duration::from_millis(300)).await; // paced: longer than it lags
+            }
         }
-    }
-    for node in 0..3 {
-        trio.end(node, Signal::SIGKILL).await;
+        for node in 0..3 {
+            trio.end(node, Signal::SIGKILL).await;
+        }
+        // A node may begin a new log file until it is killed.
+        if are_last_logs_long(&trio, cut_bytes) {
+            break;
+        }
+        assert!(tries < 5, "the nodes keep beginning new logs");
+        trio.look_after();
+        for node in 0..3 {
+            trio.until_answers(node, "readyz").await;
+        }
     }
     for node in 0..3 {
         let log = files(trio.data_dir(node), "log").pop().unwrap();
@@ -444,7 +457,17 @@ async fn tables_damaged_under_load_are_mended_and_lose_nothing() {
             })
         })
         .collect();
-    for round in 0..6 {
+    let acknowledged = || -> u64 {
+        let acked = versions
+            .iter()
+            .map(|[acked, _]| acked.load(Ordering::SeqCst));
+        acked.sum()
+    };
+    for round in 0..60 {
+        // A slow disk needs more rounds for the same number of writes.
+        if round >= 6 && acknowledged() > 50 {
+            break;
+        }
         let tables = files(trio.read().await.data_dir(VICTIM), "sst");
         for table in tables {
             flip(&table, 3 + round); // elsewhere than before, or that would be mended
@@ -457,10 +480,7 @@ async fn tables_damaged_under_load_are_mended_and_lose_nothing() {
         client.await.unwrap();
     }
     let mut trio = Arc::into_inner(trio).unwrap().into_inner();
-    let mut acknowledged = 0;
-    for [acked, _] in versions.iter() {
-        acknowledged += acked.load(Ordering::SeqCst);
-    }
+    let acknowledged = acknowledged();
     assert!(acknowledged > 50, "{acknowledged} writes under load");
     // Writes one more version of each key, to replace those with an unknown outcome.
     let last = versions

@@ -200,8 +200,14 @@ impl Trio {
 
     /// Returns whether all of a node's vnodes serve and none is known to be damaged.
     pub(crate) async fn is_whole(&self, node: usize) -> bool {
-        let vnodes = self.vnodes(node).await.unwrap_or_default();
-        vnodes.len() == 16 && vnodes.iter().all(|vnode| vnode.serving && !vnode.damaged)
+        self.whole_vnodes(node).await.is_some()
+    }
+
+    /// Returns a node's vnodes if it [is whole](Self::is_whole).
+    pub(crate) async fn whole_vnodes(&self, node: usize) -> Option<Vec<pb::Vnode>> {
+        let vnodes = self.vnodes(node).await?;
+        let are_sound = vnodes.iter().all(|vnode| vnode.serving && !vnode.damaged);
+        (vnodes.len() == 16 && are_sound).then_some(vnodes)
     }
 
     fn url(&self, node: usize, key: &str) -> String {

@@ -9,7 +9,7 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::SOON;
 
@@ -55,7 +55,11 @@ impl Redis {
 
     /// Sends commands, and checks that each gets the expected answer.
     pub(super) async fn talk(&mut self, rows: &[(&str, &str)]) {
-        let began = SystemClock.now();
+        self.talk_since(SystemClock.now(), rows).await;
+    }
+
+    /// Talks like [`Self::talk`], about times to live that may have been set as early as `began`.
+    pub(super) async fn talk_since(&mut self, began: Instant, rows: &[(&str, &str)]) {
         for (line, expected) in rows {
             let answer = self.ask(line).await;
             if line.starts_with("ttl ")

@@ -1,6 +1,7 @@
 //! Commands that need only a small part of a large collection.
 
 use annulus_node::config::EngineKind;
+use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::client::{Redis, command, sorted};
 use super::{client, ring};
@@ -19,9 +20,10 @@ async fn fill(redis: &mut Redis, adding: &str) {
 /// Checks the answers to commands, and that none causes more than `most` of an operation.
 async fn talk_within(ring: &Cluster, (operation, most): (&str, u64), rows: &[(&str, &str)]) {
     let mut redis = client(ring, 0).await;
+    let began = SystemClock.now();
     for row in rows {
         let before = done(ring, operation).await;
-        redis.talk(&[*row]).await;
+        redis.talk_since(began, &[*row]).await;
         let caused = done(ring, operation).await - before;
         assert!(caused <= most, "{}: {caused} times {operation}", row.0);
     }

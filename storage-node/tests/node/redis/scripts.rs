@@ -1,14 +1,17 @@
 //! Clients' scripts: what they see of their own changes, that these are made together or not at all, and the locks of
 //! client libraries.
 
+use std::time::Duration;
+
 use annulus_node::config::EngineKind;
+use annulus_replica::clock::{Clock as _, SystemClock};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::client::{Redis, command};
 use super::{client, ring};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until};
 
 /// Runs a script on these keys with these arguments.
 async fn eval(redis: &mut Redis, script: &str, keys: &[&str], arguments: &[&str]) -> String {
@@ -101,6 +104,43 @@ const LINES: &[&str] = &[
     "rename {t}a {t}b",
 ];
 
+/// Sends the lines by themselves and in a script, each way to keys of its own, and then reads these keys. Returns the
+/// first difference between the answers.
+async fn difference(redis: &mut Redis, name: &str, lines: &[&str]) -> Option<String> {
+    let plain = format!("{{plain-{name}}}");
+    let mut expected = Vec::new();
+    for line in lines {
+        expected.push(redis.ask(&line.replace("{t}", &plain)).await);
+    }
+    let expected = format!("[{}]", expected.join(" "));
+    let within = format!("{{script-{name}}}");
+    let text = lines.join("\n").replace("{t}", &within);
+    let key = format!("{within}a");
+    let answers = eval(redis, SAY_ALL, &[&key], &[&text]).await;
+    if answers != expected {
+        return Some(format!("{answers} instead of {expected} for {text}"));
+    }
+    for line in [
+        "get {t}a",
+        "get {t}b",
+        "lrange {t}l 0 -1",
+        "hgetall {t}h",
+        "smembers {t}s",
+        "zrange {t}z 0 -1",
+        "ttl {t}b",
+        "ttl {t}l",
+    ] {
+        let answer = redis.ask(&line.replace("{t}", &within)).await;
+        let expected = redis.ask(&line.replace("{t}", &plain)).await;
+        if answer != expected {
+            return Some(format!(
+                "{line}: {answer} instead of {expected} after {text}"
+            ));
+        }
+    }
+    None
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_do_the_same_in_a_script() {
     let ring = ring().await;
@@ -111,33 +151,20 @@ async fn commands_do_the_same_in_a_script() {
         let lines: Vec<&str> = (0..count)
             .filter_map(|_| LINES.choose(&mut rng).copied())
             .collect();
-        let plain = format!("{{plain-{seed}}}");
-        let mut expected = Vec::new();
-        for line in &lines {
-            expected.push(redis.ask(&line.replace("{t}", &plain)).await);
-        }
-        let within = format!("{{script-{seed}}}");
-        let text = lines.join("\n").replace("{t}", &within);
-        let key = format!("{within}a");
-        let answers = eval(&mut redis, SAY_ALL, &[&key], &[&text]).await;
-        assert_eq!(answers, format!("[{}]", expected.join(" ")), "{text}");
-        for line in [
-            "get {t}a",
-            "get {t}b",
-            "lrange {t}l 0 -1",
-            "hgetall {t}h",
-            "smembers {t}s",
-            "zrange {t}z 0 -1",
-            "ttl {t}b",
-            "ttl {t}l",
-        ] {
-            let (plain, within) = (line.replace("{t}", &plain), line.replace("{t}", &within));
-            assert_eq!(
-                redis.ask(&within).await,
-                redis.ask(&plain).await,
-                "{line} after {text}"
-            );
-        }
+        let mut tries = 0;
+        until(async || {
+            tries += 1;
+            let began = SystemClock.now();
+            let found = difference(&mut redis, &format!("{seed}-{tries}"), &lines).await;
+            let Some(found) = found else {
+                return true;
+            };
+            // A time to live is shown a second shorter after half a second, so a slow try is repeated with new keys.
+            assert!(began.elapsed() > Duration::from_millis(400), "{found}");
+            println!("{found}");
+            false
+        })
+        .await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Several commands at once: transactions and watched keys.
 
 use annulus_node::config::EngineKind;
+use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::client::{Redis, command};
 use super::{client, ring};
@@ -24,10 +25,19 @@ pub(super) async fn transact(redis: &mut Redis, lines: &[&str]) -> String {
 async fn a_transaction_is_done_as_a_whole() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
     let mut redis = client(&ring, 1).await;
+    let began = SystemClock.now();
+    let made = transact(&mut redis, &["set a 0 nx", "incr a", "expire a 60"]).await;
+    assert_eq!(made, "[OK 1 1]");
+    let kept = transact(&mut redis, &["set a 0 nx", "incr a", "ping"]).await;
+    assert_eq!(kept, "[nil 2 PONG]");
+    let read = transact(&mut redis, &["get a", "incrby a 5", "ttl a"]).await;
+    // The time to live runs down meanwhile, and is rounded to whole seconds.
+    let mut gone = 0..=(began.elapsed().as_millis() + 500) / 1_000;
+    assert!(
+        gone.any(|gone| read == format!("[2 7 {}]", 60 - gone)),
+        "{read}"
+    );
     let rows: &[(&[&str], &str)] = &[
-        (&["set a 0 nx", "incr a", "expire a 60"], "[OK 1 1]"),
-        (&["set a 0 nx", "incr a", "ping"], "[nil 2 PONG]"),
-        (&["get a", "incrby a 5", "ttl a"], "[2 7 60]"),
         (
             &["hset {t}h f v", "sadd {t}s x y", "del {t}h", "scard {t}s"],
             "[1 2 1 2]",

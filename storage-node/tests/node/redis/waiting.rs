@@ -156,7 +156,10 @@ async fn who_hangs_up_behind_the_pop_of_another_takes_nothing() {
     let address = trio.addresses(0).redis;
     let mut redis = Redis::connect(address).await;
     for key in 0..30 {
-        assert_eq!(redis.ask(&format!("zadd {key} 1 a 2 b")).await, "2");
+        // A write fails if the disks take more than a second.
+        let add = format!("zadd {key} 1 a 2 b");
+        until(async || !redis.ask(&add).await.starts_with('!')).await;
+        assert_eq!(redis.ask(&format!("zrange {key} 0 -1")).await, "[a b]");
     }
     // This port lists the keys whose changes its node makes.
     let mut owner = Redis::connect(trio.addresses(1).redis_cluster).await;
