@@ -103,9 +103,14 @@ pub(crate) struct PartitionList {
 }
 
 impl PartitionList {
+    /// Returns the folder with the lists of a backup.
+    pub(crate) fn folder(backup: &str) -> String {
+        format!("{BACKUPS}/{backup}/partitions")
+    }
+
     /// Returns the path of the list in a backup.
     pub(crate) fn path(backup: &str, partition: usize) -> String {
-        format!("{BACKUPS}/{backup}/partitions/{partition}.json")
+        format!("{}/{partition}.json", Self::folder(backup))
     }
 
     /// Returns the partition's objects in order.

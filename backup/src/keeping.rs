@@ -70,7 +70,7 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
         );
     }
     for id in &catalogue.unfinished {
-        let lists = store.files(&folder_of_lists(id)).await?;
+        let lists = store.files(&PartitionList::folder(id)).await?;
         if lists.iter().any(|list| list.age < SETTLED) && !Mistake::PurgedBesideBackup.is_made() {
             // If each night's first attempt fails, this happens every time, so people have to learn of it.
             if catalogue.backups.iter().any(|later| later.id > *id) {
@@ -124,15 +124,11 @@ async fn has_another(store: &Store, seen: &Catalogue) -> anyhow::Result<bool> {
 }
 
 async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
-    let folder = folder_of_lists(id);
+    let folder = PartitionList::folder(id);
     for list in store.files(&folder).await? {
         store.delete(&format!("{folder}/{}", list.name)).await?;
     }
     Ok(())
-}
-
-pub(crate) fn folder_of_lists(id: &str) -> String {
-    format!("{BACKUPS}/{id}/partitions")
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use crate::catalogue::Catalogue;
 use crate::clock::{self, LAST_DATE_MS, text_of_ms};
 use crate::format::{Manifest, OBJECTS, ObjectName, PartitionList};
-use crate::keeping::folder_of_lists;
 use crate::mistake::Mistake;
 use crate::nodes::{Nodes, PATIENCE, PAUSE};
 use crate::partition::{Copying, Finds};
@@ -167,7 +166,7 @@ async fn check_there(store: &Store, objects: &HashMap<ObjectName, u64>) -> anyho
 /// Fails if any of a backup's lists is not in the store any more: a person, or after a day another backup, may have
 /// taken this one for a failed attempt.
 async fn check_lists(store: &Store, manifest: &Manifest) -> anyhow::Result<()> {
-    let folder = folder_of_lists(&manifest.id);
+    let folder = PartitionList::folder(&manifest.id);
     let files = store.files(&folder).await?.into_iter();
     let there: HashSet<String> = files.map(|it| format!("{folder}/{}", it.name)).collect();
     for partition in 0..manifest.lists.len() {
