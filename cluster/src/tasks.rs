@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::task::JoinError;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -44,13 +45,33 @@ impl Tasks {
     }
 }
 
-/// Runs work on files on a thread that may block.
+/// Runs work on files on a thread that may block. If the runtime is ending and does not run it, this never returns.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[expect(
         clippy::disallowed_methods,
         reason = "file work blocks; simulations keep no file"
     )]
     let work = tokio::task::spawn_blocking(work);
-    work.await
-        .expect("file work does not panic and is not cancelled while the runtime runs")
+    match work.await.map_err(JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_cancelled)) => std::future::pending().await, // the caller is about to be dropped, too
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn file_work_that_comes_too_late_for_the_runtime_is_no_panic() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        let runtime = runtime.unwrap();
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        let _inside = handle.enter();
+        assert_eq!(blocking(|| ()).now_or_never(), None);
+    }
 }
