@@ -168,6 +168,7 @@ mod tests {
             write_quorum: Quorum::exactly(2),
             read_quorum: Quorum::exactly(2),
             request_id,
+            first_tried_ms: None,
             sloppy: false,
         }
     }

@@ -302,6 +302,7 @@ impl OwnWrite {
                 client: 0,
                 sequence: 0,
             },
+            first_tried_ms: None,
             sloppy: false,
         };
         Self {

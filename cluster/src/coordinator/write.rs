@@ -2,9 +2,8 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
-use annulus_causality::{Dot, RequestId, VersionVector};
+use annulus_causality::{Dot, KeyState, RequestId, VersionVector};
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, KeyspaceName, RequestError};
 use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
@@ -61,11 +60,18 @@ impl Coordinator {
             return Box::pin(self.write_agreed(request)).await;
         }
         check_unconditional(keyspace, request.condition.as_ref())?;
-        let (key, tried) = (
-            (&keyspace.name, &request.key),
-            (request.request_id, request.tried_for),
-        );
-        let first_try = self.check_known(key, tried, deadline).await?;
+        // The first try is dated before anything is waited for: `tried_for` ends at the request's arrival.
+        let date = |tried_for| {
+            let now_ms = self.0.clock.wall_ms();
+            now_ms.saturating_sub(milliseconds(tried_for))
+        };
+        let first_tried_ms = request.request_id.and(request.tried_for).map(date);
+        let mut first_try = None;
+        if let Some((id, since_ms)) = request.request_id.zip(first_tried_ms) {
+            let key = (&keyspace.name, &request.key);
+            let found = Box::pin(self.look_back(key, None, deadline)).await?;
+            first_try = find_first_try(&found.state, id, Some(since_ms))?;
+        }
         let waits = self.waits_for_sites(
             keyspace,
             (request.write, request.sloppy),
@@ -81,6 +87,7 @@ impl Coordinator {
             context: with_first_try(request.context, first_try, keyspace),
             ttl: request.ttl,
             request_id: request.request_id.unwrap_or_else(|| self.draw_request_id()),
+            first_tried_ms,
             sloppy: request.sloppy,
         };
         let key = (keyspace, &write.key);
@@ -110,27 +117,6 @@ impl Coordinator {
             .await
     }
 
-    /// Refuses a retry if the key may have forgotten the first try. It would be taken for a new write, and replace
-    /// newer ones. Otherwise returns the event of the first try, if there is one.
-    async fn check_known(
-        &self,
-        (keyspace, key): (&KeyspaceName, &Key),
-        tried: (Option<RequestId>, Option<Duration>),
-        deadline: Instant,
-    ) -> Result<Option<Dot>, RequestError> {
-        let (Some(id), Some(tried_for)) = tried else {
-            return Ok(None);
-        };
-        let found = Box::pin(self.look_back((keyspace, key), None, deadline)).await?;
-        let since_ms = found.now_ms.saturating_sub(milliseconds(tried_for));
-        if !found.state.may_have_forgotten(id, since_ms) {
-            return Ok(found.state.known_request(id));
-        }
-        let message = "the key was written so often since the first try of this request, or so much later, that nobody \
-                       knows whether that one was made; read the key, and decide again";
-        Err(RequestError::unknown(ErrorCode::Conflict, message))
-    }
-
     /// Returns the write as the next owner is to get it. `is_again`: another owner may have made it already.
     async fn next_try<'a>(
         &self,
@@ -155,7 +141,8 @@ impl Coordinator {
             Err(_) if needs_no_quorum(write, owners) => return Ok(Cow::Borrowed(write)),
             found => found?,
         };
-        let first_try = found.state.known_request(write.request_id);
+        // The key may have forgotten a client's first try while the answer was waited for.
+        let first_try = find_first_try(&found.state, write.request_id, write.first_tried_ms)?;
         // This many owners are asked for what the next one lacks. For a delete, they also say whether the key existed.
         let read_quorum = if write.value.is_some() {
             write.read_quorum.min(write.write_quorum)
@@ -194,6 +181,23 @@ impl Coordinator {
             sequence: randomness.u64(),
         }
     }
+}
+
+/// Returns the event of a request's first try, if there is one. `since_ms`: as [`QuorumWrite::first_tried_ms`].
+///
+/// Refuses a client's retry if the key may have forgotten the first try. It would be taken for a new write, and replace
+/// newer ones.
+fn find_first_try(
+    state: &KeyState,
+    id: RequestId,
+    since_ms: Option<u64>,
+) -> Result<Option<Dot>, RequestError> {
+    if !since_ms.is_some_and(|since_ms| state.may_have_forgotten(id, since_ms)) {
+        return Ok(state.known_request(id));
+    }
+    let message = "the key was written so often since the first try of this request, or so much later, that nobody \
+                   knows whether that one was made; read the key, and decide again";
+    Err(RequestError::unknown(ErrorCode::Conflict, message))
 }
 
 /// Adds the event of a write's first try to the context of the next one, where the last writer wins.

@@ -25,6 +25,9 @@ pub struct QuorumWrite {
     pub read_quorum: Quorum,
     /// The client's identifier of the write, which is the same for retries.
     pub request_id: RequestId,
+    /// Wall time of the client's first try, in milliseconds since 1970; `None` if this is no retry. It is not sent to
+    /// other nodes.
+    pub first_tried_ms: Option<u64>,
     /// Whether fallback nodes may stand in for owners that are down (a sloppy quorum).
     pub sloppy: bool,
 }

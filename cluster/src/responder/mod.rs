@@ -417,6 +417,7 @@ impl Responder {
                 client: write.request_client,
                 sequence: write.request_sequence,
             },
+            first_tried_ms: None,
             sloppy: write.sloppy,
         };
         let answer = self.0.coordinator.write_for_peer(write, deadline).await?;

@@ -1,10 +1,14 @@
+use std::time::Duration;
+
 use annulus_causality::VersionVector;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_ring::{NodeIndex, Placement, PlacementDocument, ReplicationFactor};
 use bytes::Bytes;
+use futures::future::join;
+use tokio::time::sleep;
 
-use super::ask::careful;
+use super::ask::{careful, put_of};
 use super::cluster::{Ask, Cluster, Fault};
 use crate::coordinator::Written;
 use crate::coordinator::forwarding::Forwardable as _;
@@ -294,6 +298,7 @@ fn first_write(ask: &Ask, read_quorum: usize) -> QuorumWrite {
         write_quorum: Quorum::exactly(2),
         read_quorum: Quorum::exactly(read_quorum),
         request_id: ask.clone().id(1).request_id.unwrap(),
+        first_tried_ms: None,
         sloppy: false,
     }
 }
@@ -377,6 +382,61 @@ async fn a_retry_that_comes_too_late_to_be_known_changes_nothing() {
     assert_eq!(late.outcome, Outcome::Unknown);
     node.delete(&retry).await.unwrap_err();
     assert_eq!(node.values(&ask).await, ["newest"]);
+}
+
+#[tokio::test]
+async fn a_retry_that_is_no_longer_known_changes_nothing_however_slow_the_owners_are() {
+    /// More than the clocks of two nodes may differ.
+    const DELAY: Duration = Duration::from_millis(600);
+    let cluster = Cluster::start(3).await;
+    let (node, ask) = (&cluster.nodes[0], Ask::key("k").lww().within_ms(20_000));
+    let (everywhere, began) = (ask.clone().w("all"), SystemClock.now());
+    node.put(&everywhere.clone().id(1), "old").await.unwrap();
+    for sequence in 2..10 {
+        let newer = everywhere.clone().id(sequence);
+        node.put(&newer, "new").await.unwrap();
+    }
+    cluster.fail(1, Fault::Holds);
+    cluster.fail(2, Fault::Holds);
+    let mut retry = put_of(&ask.clone().id(1), "old");
+    let tried_for = SystemClock.now() - began;
+    retry.tried_for = Some(tried_for);
+    let release = async {
+        sleep(tried_for + DELAY).await;
+        cluster.heal();
+    };
+    let (late, ()) = join(node.coordinator.write(retry), release).await;
+    assert_eq!(node.values(&ask).await, ["new"]);
+    assert_eq!(
+        verdict(&late.unwrap_err()),
+        (ErrorCode::Conflict, Outcome::Unknown)
+    );
+}
+
+#[tokio::test]
+async fn a_retry_that_is_forgotten_while_an_answer_is_lost_changes_nothing() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("k").lww().w("all").within_ms(60_000);
+    let (owners, _) = cluster.owners(&ask);
+    let (first, asked) = (&cluster.nodes[owners[0]], &cluster.nodes[owners[1]]);
+    first.put(&ask.clone().id(1), "old").await.unwrap();
+    cluster.fail(owners[0], Fault::LosesReplies);
+    let again = ask.clone().w("quorum").id(1).again();
+    let mut retry = Box::pin(asked.put(&again, "old"));
+    while asked.coordinator.0.metrics.forwarded_writes.get() == 0 {
+        assert!(futures::poll!(&mut retry).is_pending());
+        sleep(Duration::from_millis(1)).await;
+    }
+    for sequence in 2..10 {
+        first.put(&ask.clone().id(sequence), "new").await.unwrap();
+    }
+    let late = retry.await;
+    cluster.heal();
+    assert_eq!(asked.values(&ask).await, ["new"]);
+    assert_eq!(
+        verdict(&late.unwrap_err()),
+        (ErrorCode::Conflict, Outcome::Unknown)
+    );
 }
 
 #[tokio::test]
