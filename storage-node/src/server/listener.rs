@@ -255,7 +255,8 @@ impl Server {
         let gathers = is_plain && self.protocol == Protocol::Grpc;
         let socket = TokioIo::new(Socket::new(stream, patience.clone(), gathers));
         let identity = caller.as_ref().map(|caller| caller.identity.clone());
-        let answering = Answering::new(self.served.clone(), patience.clone(), identity, origin);
+        let served = self.served.for_connection();
+        let answering = Answering::new(served, patience.clone(), identity, origin);
         let mut connection = pin!(self.http.serve_connection(socket, answering));
         // The stream of another node would never end by itself.
         let of_nodes = (self.protocol == Protocol::Peer).then_some(LAST_WORDS);

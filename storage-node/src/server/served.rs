@@ -22,13 +22,22 @@ use super::request_bytes::RequestBytes;
 const KEY_VALUE: &str = "/annulus.kv.v1.KeyValue/";
 
 /// Starts of the paths of the gRPC services that are open to everyone.
-const OPEN: [&str; 2] = ["/grpc.health.", REFLECTION];
+const OPEN: [&str; 2] = [HEALTH, REFLECTION];
+
+/// Start of the paths of gRPC health checks.
+const HEALTH: &str = "/grpc.health.";
 
 /// Start of the paths of gRPC reflection in all its versions.
 pub(super) const REFLECTION: &str = "/grpc.reflection.";
 
 /// Most streams of reflection at a port. Each may hold some hundred KiB of answers.
 const MAX_REFLECTIONS: usize = 64;
+
+/// Most calls about health that one connection has at a time.
+///
+/// Anybody may keep such a call open for good. With a limit for the whole port, a stranger could take all places, and
+/// clients that watch the health would take the node for down.
+const MAX_HEALTH_CALLS: usize = 8;
 
 /// Most bytes of calls to each of these services in memory. Theirs are small.
 const OPEN_BYTES: usize = 1 << 20;
@@ -42,6 +51,8 @@ pub(crate) struct Served {
     clients: Option<Arc<OfClients>>,
     callers: Option<Arc<Callers>>,
     reflections: AnswerPlaces,
+    /// Places for the calls about health of one connection.
+    health_calls: AnswerPlaces,
 }
 
 struct OfClients {
@@ -86,6 +97,7 @@ impl From<Router> for Served {
             clients: None,
             callers: None,
             reflections: AnswerPlaces::new(MAX_REFLECTIONS),
+            health_calls: AnswerPlaces::new(MAX_HEALTH_CALLS),
         }
     }
 }
@@ -107,6 +119,14 @@ impl Served {
             key_value: Some(key_value),
             callers: Some(Arc::new(Callers { edge, open })),
             ..self
+        }
+    }
+
+    /// Returns this service for a new connection, which has some limits of its own.
+    pub(super) fn for_connection(&self) -> Self {
+        Self {
+            health_calls: AnswerPlaces::new(MAX_HEALTH_CALLS),
+            ..self.clone()
         }
     }
 
@@ -144,6 +164,9 @@ impl Served {
         };
         if request.uri().path().starts_with(REFLECTION) {
             return Box::pin(self.reflections.answer(request, routed)).await;
+        }
+        if request.uri().path().starts_with(HEALTH) {
+            return Box::pin(self.health_calls.answer(request, routed)).await;
         }
         routed(request).await
     }

@@ -15,6 +15,10 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
+use tonic::Code;
+use tonic::transport::Channel;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
 use crate::cluster::{Cluster, SOON};
 use crate::process::Process;
@@ -358,6 +362,25 @@ async fn strangers_leave_only_so_many_answers_untaken_and_keep_no_probe_out() {
         assert!(streams.len() <= 64, "no end");
     }
     assert_eq!(streams.len(), 64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_has_only_so_many_calls_about_health_and_keeps_no_other_out() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let node = Channel::from_shared(format!("http://{}", ring.addresses(0).grpc)).unwrap();
+    let mut stranger = HealthClient::new(node.connect().await.unwrap());
+    let mut streams = Vec::new();
+    let refusal = loop {
+        match stranger.watch(HealthCheckRequest::default()).await {
+            Ok(stream) => streams.push(stream),
+            Err(refusal) => break refusal,
+        }
+        assert!(streams.len() <= 8, "no end");
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    assert_eq!(streams.len(), 8);
+    let mut other = HealthClient::new(node.connect().await.unwrap());
+    other.watch(HealthCheckRequest::default()).await.unwrap();
 }
 
 /// A short update can have a long answer: the values that its steps came upon.
