@@ -148,11 +148,17 @@ impl Door {
         }
     }
 
-    /// Resolves once no trusted authority stands for the caller's certificate any more. Those of clients don't matter:
-    /// these may connect without one, and each request of a user is judged by the certificate's mark.
+    /// Resolves once no trusted authority stands for the caller's certificate any more.
+    ///
+    /// This holds for clients, too: a node's certificate counts as a login, and has no mark by which it could be revoked.
     pub(crate) async fn disowns(&self, caller: Option<&Caller>) {
         match (self, caller) {
-            (Self::Nodes(certificates) | Self::Anybody(certificates), Some(caller)) => {
+            (
+                Self::Nodes(certificates)
+                | Self::Anybody(certificates)
+                | Self::Clients(Some(certificates), _),
+                Some(caller),
+            ) => {
                 let disowns = |held: &Arc<Held>| !held.credentials.trusts(caller);
                 certificates.until(disowns).await;
             }
@@ -160,7 +166,9 @@ impl Door {
                 let disowns = |held: &Arc<BetweenSites>| !held.credentials.trusts(caller);
                 certificates.until(disowns).await;
             }
-            (Self::Open | Self::Clients(..), _) | (_, None) => std::future::pending::<()>().await,
+            (Self::Open | Self::Clients(None, _), _) | (_, None) => {
+                std::future::pending::<()>().await;
+            }
         }
     }
 

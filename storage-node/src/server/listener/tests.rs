@@ -358,16 +358,27 @@ fn write(directory: &Path, pem: &Pem) {
 
 #[tokio::test]
 async fn a_connection_ends_once_the_authority_behind_its_caller_is_not_trusted() {
+    ends_with_the_authority(Door::Anybody, "annulus://c/operator").await;
+}
+
+#[tokio::test]
+async fn a_nodes_certificate_counts_at_a_port_for_clients_only_as_long_as_its_authority() {
+    let for_clients = |certificates| Door::Clients(Some(certificates), None);
+    ends_with_the_authority(for_clients, "annulus://c/node/b").await;
+}
+
+/// Checks that a caller with this identity loses its connection once its authority is not trusted, and no sooner.
+async fn ends_with_the_authority(door: fn(Certificates) -> Door, caller: &str) {
     let [(old, of_old), (new, of_new)] = [(); 2].map(|()| Authority::make("test", ALWAYS).unwrap());
     let both = format!("{}{}", of_old.certificate, of_new.certificate);
     let (directory, node) = (tempfile::tempdir().unwrap(), "annulus://c/node/a");
     write(directory.path(), &issue(&new, node, &both));
     let certificates = Certificates::open(directory.path()).await.unwrap();
-    let door = Door::Anybody(certificates.clone());
+    let door = door(certificates.clone());
     let router = Router::new().route("/", get(async || "here"));
     let served = serve_behind(door, Protocol::Http, router, Limits::default()).await;
     let connect = async |authority: &Authority| {
-        let shown = Credentials::read(&issue(authority, "annulus://c/operator", &both)).unwrap();
+        let shown = Credentials::read(&issue(authority, caller, &both)).unwrap();
         let target = Target {
             address: served.address.to_string(),
             host: None,

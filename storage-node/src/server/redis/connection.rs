@@ -71,9 +71,12 @@ pub(super) async fn enter(
             biased;
             () = drain.cancelled() => {}
             () = way_in.closes_to_plain(), if is_plain => {}
+            () = way_in.disowns(caller.as_ref()) => {}
         }
     };
-    let login = caller.and_then(|caller| Login::certified(&caller.identity));
+    let login = caller
+        .as_ref()
+        .and_then(|it| Login::certified(&it.identity));
     let session = Session::new(door, stream.peer(), login);
     serve(stream, session, ending).await;
 }

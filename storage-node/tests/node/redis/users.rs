@@ -7,7 +7,7 @@ use annulus_tls::Authority;
 
 use super::client::Redis;
 use crate::access::guarded;
-use crate::encrypted::{ALWAYS, dialer, operator};
+use crate::encrypted::{ALWAYS, dialer, issue, operator, write};
 
 /// Returns a user with the password `secret`.
 fn user(name: &str, (read, write): (bool, bool)) -> User {
@@ -198,4 +198,22 @@ async fn whose_login_ends_in_a_transaction_can_leave_it_and_log_in_again() {
         assert_eq!(redis.ask("auth new secret").await, "OK", "{end}");
         assert_eq!(redis.ask("get a").await, "nil", "{end}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nodes_certificate_counts_only_as_long_as_its_authority() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    operator.install_access(access(Vec::new())).await.unwrap();
+    let leaked = dialer(&authority, &kept.certificate, "annulus://c/node/node-1");
+    let mut redis = Redis::connect_by(&leaked, addresses.redis).await;
+    assert_eq!(redis.ask("ping").await, "PONG");
+
+    let (next, of_next) = Authority::make("next", ALWAYS).unwrap();
+    let own = issue(&next, "annulus://c/node/node-0");
+    write(dir.path(), &own, &of_next.certificate);
+    assert!(redis.is_closed().await);
 }
