@@ -89,6 +89,22 @@ pub(crate) struct Stop {
     pub(crate) abort: CancellationToken,
 }
 
+/// Writes to the audit log which connections one port refuses. Clones share the same count.
+#[derive(Debug, Clone)]
+pub(crate) struct RefusalLog {
+    port: &'static str,
+    refusals: Refusals,
+}
+
+impl RefusalLog {
+    /// Counts a connection that was refused for this reason, and logs it if a line is due.
+    pub(crate) fn tell(&self, last: &std::io::Error) {
+        if let Some(refused) = self.refusals.count(Instant::now()) {
+            tracing::warn!(target: "audit", port = self.port, refused, %last, "connections were refused");
+        }
+    }
+}
+
 /// A bound socket, with its protocol and the rules for who may connect.
 #[derive(Debug)]
 pub(crate) struct Listener {
@@ -125,6 +141,14 @@ impl Listener {
         self.door.clone()
     }
 
+    /// Returns a new log for the connections that this port refuses.
+    pub(crate) fn refusal_log(&self) -> RefusalLog {
+        RefusalLog {
+            port: self.name,
+            refusals: Refusals::default(),
+        }
+    }
+
     /// Returns the address that was bound.
     pub(crate) fn address(&self) -> std::io::Result<SocketAddr> {
         self.socket.address()
@@ -143,8 +167,7 @@ impl Listener {
             http: http_builder(self.protocol, &limits),
             served: served.into(),
             protocol: self.protocol,
-            name: self.name,
-            refusals: Refusals::default(),
+            refusals: self.refusal_log(),
             door: self.door.clone(),
             waits,
             drain: stop.drain.clone(),
@@ -221,9 +244,7 @@ impl Listener {
 }
 
 struct Server {
-    /// Name of the port, for the log.
-    name: &'static str,
-    refusals: Refusals,
+    refusals: RefusalLog,
     http: auto::Builder<TokioExecutor>,
     served: Served,
     protocol: Protocol,
@@ -240,12 +261,7 @@ impl Server {
             Entry::Plain(stream) if self.protocol == Protocol::Http => {
                 return tell(stream, self.waits, &not_encrypted()).await;
             }
-            Entry::Refused(last) => {
-                if let Some(refused) = self.refusals.count(Instant::now()) {
-                    tracing::warn!(target: "audit", port = self.name, refused, %last, "connections were refused");
-                }
-                return;
-            }
+            Entry::Refused(why) => return self.refusals.tell(&why),
             Entry::Plain(_) | Entry::Over => return,
         };
         let is_plain = matches!(stream, Connection::System(_));

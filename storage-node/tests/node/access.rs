@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
-use crate::cluster::{Cluster, SOON};
+use crate::cluster::{Cluster, SOON, until};
 use crate::encrypted::{ALWAYS, believe, dial, dialer, issue, operator, write};
 
 /// HTTP credentials of the user `cart` with the password `secret`.
@@ -380,6 +380,11 @@ async fn who_did_what_is_told_in_the_log() {
     created.unwrap();
     let over_http = believe(&kept.certificate, addresses.http).await.unwrap();
     assert_eq!(status(&over_http, "GET", "/kv/x", LOGIN).await, 403);
+    let (_, unknown) = Authority::make("other", ALWAYS).unwrap();
+    let handshake = believe(&unknown.certificate, addresses.redis).await;
+    assert!(handshake.is_err());
+    let refused = r#"connections were refused port="redis""#;
+    until(async || std::fs::read_to_string(&log).unwrap().contains(refused)).await;
 
     let told = std::fs::read_to_string(log).unwrap();
     for line in [

@@ -56,6 +56,7 @@ const FAREWELL: Duration = Duration::from_secs(1);
 pub(super) async fn enter(
     stream: Connection,
     way_in: listener::Door,
+    refusals: listener::RefusalLog,
     door: Arc<Door>,
     drain: CancellationToken,
 ) {
@@ -63,7 +64,8 @@ pub(super) async fn enter(
     let (stream, caller) = match way_in.let_in(stream, idle, &drain).await {
         Entry::Open(stream, caller) => (stream, caller),
         Entry::Plain(stream) => return refuse(stream, "this port speaks TLS").await,
-        Entry::Refused(_) | Entry::Over => return,
+        Entry::Refused(why) => return refusals.tell(&why),
+        Entry::Over => return,
     };
     let is_plain = matches!(stream, Connection::System(_));
     let ending = async {

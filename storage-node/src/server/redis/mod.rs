@@ -134,8 +134,10 @@ impl Door {
     /// Serves a port until `stop.drain`, and returns once every connection has ended.
     pub(crate) async fn serve(self, listener: Listener, metrics: RequestMetrics, stop: Stop) {
         let (door, way_in, drain) = (Arc::new(self), listener.door(), stop.drain.clone());
+        let refusals = listener.refusal_log();
         let serve = |stream: Connection| {
-            connection::enter(stream, way_in.clone(), door.clone(), drain.clone())
+            let (way_in, refusals) = (way_in.clone(), refusals.clone());
+            connection::enter(stream, way_in, refusals, door.clone(), drain.clone())
         };
         let too_many = "max number of clients reached";
         let refuse = |stream: Connection| Some(connection::refuse(stream, too_many));
