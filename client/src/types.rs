@@ -124,7 +124,7 @@ impl Types {
         })
     }
 
-    /// Sets the key to a string or number, whatever it held before.
+    /// Sets the key to a string or number, whatever it held before. It gets the keyspace's default time to live.
     pub async fn set(&self, key: &Key, value: impl Into<Value>) -> Result<(), ClientError> {
         let set = SetValue {
             value: Some(write(value.into())),

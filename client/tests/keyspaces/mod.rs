@@ -1,6 +1,9 @@
 //! The part of `dev_ring` that makes keyspaces, and uses those with typed values.
 
-use annulus_client::{Client, ClientOptions, End, Key, TypesOptions};
+use annulus_client::{Client, ClientOptions, End, Key, KeyspaceName, TypesOptions};
+use annulus_proto::kv::v1::ReadRequest;
+use annulus_proto::kv::v1::types_client::TypesClient;
+use tonic::transport::Endpoint;
 
 use crate::dev_process::{DevRing, PATIENCE, eventually};
 
@@ -93,4 +96,38 @@ async fn values_with_types_are_read_and_deleted_like_others() {
     let deleted = run("delete --prefix j --yes -o json").ok().json();
     assert_eq!(deleted["deleted"], 1);
     assert_eq!([run("get jobs").code, run("get tags").code], [3, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_is_set_does_not_end_when_the_former_one_would_have() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let keyspace = |args: &str| {
+        let args: Vec<_> = ["keyspace"].into_iter().chain(args.split(' ')).collect();
+        ring.annulus(1, &args)
+    };
+    keyspace("create states --conflict types --default-ttl 1h").ok();
+    let options = ClientOptions {
+        timeout: PATIENCE,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect([ring.endpoint(1)], options).await.unwrap();
+    let types = client.types(TypesOptions {
+        keyspace: KeyspaceName::new("states").unwrap(),
+        ..TypesOptions::default()
+    });
+    let key = Key::new("k").unwrap();
+    types.set(&key, "old").await.unwrap();
+    keyspace("set states --default-ttl 10h").ok();
+    types.set(&key, "new").await.unwrap();
+
+    let node = Endpoint::from_shared(format!("http://{}", ring.endpoint(1))).unwrap();
+    let mut reader = TypesClient::new(node.connect_lazy());
+    let request = ReadRequest {
+        keyspace: "states".to_owned(),
+        key: key.to_bytes(),
+        ..ReadRequest::default()
+    };
+    let found = reader.read(request).await.unwrap().into_inner();
+    assert!(found.ends_in_ms > Some(9 * 3_600_000), "{found:?}");
 }

@@ -9,14 +9,16 @@ use annulus_proto::model::{Consistency, FieldRefused, Key, RequestError};
 use annulus_proto::write_status;
 use annulus_replica::types::wire::{read_keyspace, read_update, write_answers, write_scalar};
 use annulus_replica::types::{
-    Content, CountMembers, Head, Member, Precision, ReadMembers, ReadValue, Updated,
+    Change, Content, CountMembers, Expiry, Head, Member, Precision, ReadMembers, ReadValue, Updated,
 };
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
 use crate::server::answer_bytes::AnswerRoom;
-use crate::server::client_edge::{ClientEdge, MOST_NAMES, not_found, page_limit, update_refused};
+use crate::server::client_edge::{
+    ClientEdge, MOST_NAMES, not_found, page_limit, update_refused, usual_expiry,
+};
 
 /// The service for reads and updates of typed values. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -82,6 +84,12 @@ async fn update(
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let mut update = read_update(keyspace.name.clone(), message, deadline)?;
     update.short_pops = true; // elements are lost if the client refuses the answer as too long
+    // A value that is set does not inherit the end of the one that it replaces, as over HTTP and Redis.
+    for step in &mut update.steps {
+        if matches!(step.change, Change::Set { .. }) && step.expiry == Expiry::Keep {
+            step.expiry = usual_expiry(&keyspace);
+        }
+    }
     let updating = edge.update_with_room(admitted, &keyspace, update, true);
     let (updated, room) = updating.await?;
     match updated {
