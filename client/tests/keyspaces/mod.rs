@@ -71,8 +71,13 @@ async fn values_with_types_are_read_and_deleted_like_others() {
     let key = |name: &'static str| Key::new(name).unwrap();
     types.add(&key("hits"), 7).await.unwrap();
     types.insert(&key("tags"), ["a"]).await.unwrap();
-    let fields = [("name", "Ada")];
-    types.set_fields(&key("user"), fields).await.unwrap();
+    let (ada, fields) = (key("user"), [("name", "Ada")]);
+    types.set_fields(&ada, fields).await.unwrap();
+    assert_eq!(types.add_to_field(&ada, "visits", 5).await.unwrap(), 5);
+    assert_eq!(types.add_to_field(&ada, "visits", -2).await.unwrap(), 3);
+    assert!(types.add_to_field(&ada, "name", 1).await.is_err());
+    let removed = types.remove_fields(&ada, ["visits", "absent"]).await;
+    assert_eq!(removed.unwrap(), 1);
     let jobs: Vec<_> = (0..1_200).map(|job| job.to_string()).collect(); // more than a page
     let queue = key("jobs");
     types.push(&queue, End::Right, jobs.clone()).await.unwrap();
