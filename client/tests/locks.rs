@@ -192,3 +192,21 @@ fn no_common_signal_leaves_the_command_running_without_its_lock() {
         assert_eq!(code, Some(128 + signal as i32));
     }
 }
+
+#[test]
+fn a_command_that_is_stopped_ends_when_its_holder_is_told_to() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let mut holder = Contender::start(&ring, 1, dir.path());
+    eventually("it leads", || holder.leading().is_some());
+    let command = holder.leading().unwrap().command;
+    // A terminal does the same to a process of another group that asks for a password.
+    kill(command, Signal::SIGSTOP).unwrap();
+    eventually("the command stands still", || {
+        let status = std::fs::read_to_string(format!("/proc/{command}/status")).unwrap();
+        status.contains("State:\tT")
+    });
+    holder.signal(Signal::SIGTERM);
+    eventually("the command ends", || !is_alive(command));
+    assert_eq!(holder.annulus.wait().unwrap().code(), Some(143));
+}

@@ -220,6 +220,8 @@ impl Running {
         if self.group.is_some() || !matches!(signal, Signal::SIGINT | Signal::SIGQUIT) {
             self.signal(signal);
         }
+        // A stopped command takes no signal until it goes on. It is stopped if it reads the terminal from its own group.
+        self.signal(Signal::SIGCONT);
     }
 
     /// Signals the command, or its whole process group if it leads one. Call only before [`Self::ended`] has returned:
@@ -247,7 +249,9 @@ impl Running {
             LockLost::Taken => soon,
             LockLost::NotRenewed(_) | LockLost::StoodStill => lock.until().min(soon),
         };
-        self.pass_on(Signal::SIGTERM);
+        // A stopped command is not woken here: it must not go on without the lock.
+        self.was_told = true;
+        self.signal(Signal::SIGTERM);
         if timeout_at(until, self.ended()).await.is_err() {
             self.signal(Signal::SIGKILL);
             self.child.wait().await.context("wait for the command")?;
