@@ -44,3 +44,19 @@ async fn a_failed_delete_of_many_keys_does_not_say_that_the_others_are_left() {
     assert!(said.contains("maybe more"), "{said}");
     assert!(!said.contains("nothing happened"), "{said}");
 }
+
+#[tokio::test]
+async fn a_sloppy_put_replaces_what_it_has_read_unless_owners_are_missing() {
+    let codes = [
+        (ErrorCode::Overloaded, 1),
+        (ErrorCode::QuorumUnavailable, 0),
+    ];
+    for (code, exit) in codes {
+        let all_attempts = (0..8).map(|_| rejected(code));
+        let running = Node::start(std::iter::once(Reply::Succeed).chain(all_attempts)).await;
+        let ended = annulus(&running, &["put", "k", "v", "--sloppy", "--timeout", "60"]).await;
+        let is_blind = running.node.puts.lock().last().unwrap().context.is_empty();
+        assert_eq!(is_blind, code == ErrorCode::QuorumUnavailable, "{code}");
+        assert_eq!(ended.status.code(), Some(exit), "{ended:?}");
+    }
+}

@@ -170,7 +170,7 @@ async fn write(
     };
     match client.update(key, &options, merge).await {
         // If too few owners can be read, a sloppy write goes ahead without reading.
-        Err(error) if command.sloppy && error.outcome == Outcome::Rejected => {
+        Err(error) if command.sloppy && lacks_owners(&error) => {
             let writing = client.put(key, value, &without_reading).await?;
             Ok((writing, 0))
         }
@@ -193,6 +193,16 @@ async fn write(
         }
         result => Ok((result?, replaced)),
     }
+}
+
+/// Returns whether a request had no effect because too few owners took part, or not in time.
+fn lacks_owners(error: &ClientError) -> bool {
+    let codes = [
+        ErrorCode::QuorumUnavailable,
+        ErrorCode::Unavailable,
+        ErrorCode::Timeout,
+    ];
+    error.outcome == Outcome::Rejected && codes.contains(&error.code)
 }
 
 fn read_value(argument: &str) -> anyhow::Result<Vec<u8>> {
