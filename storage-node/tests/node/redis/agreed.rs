@@ -120,3 +120,20 @@ async fn all_ways_in_see_the_same_values() {
     let added = ring.send(1, "POST", "/v1/keyspaces/locks/types/n", add);
     assert_eq!(added.await.body["value"], 9);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_stored_from_itself_keeps_what_was_set_meanwhile() {
+    let ring = ring().await;
+    let (mut one, mut other) = (client(&ring, 0).await, client(&ring, 0).await);
+    assert_eq!(one.ask("select 1").await, "OK");
+    assert_eq!(other.ask("select 1").await, "OK");
+    for _ in 0..20 {
+        assert_eq!(at_last(&mut one, "set bits @").await, "OK");
+        let (length, set) = tokio::join!(
+            at_last(&mut one, "bitop or bits bits none"),
+            at_last(&mut other, "set bits A")
+        );
+        assert_eq!([length, set], ["1", "OK"]);
+        assert_eq!(at_last(&mut one, "get bits").await, "A");
+    }
+}

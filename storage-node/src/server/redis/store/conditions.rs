@@ -49,12 +49,12 @@ impl Store {
     }
 
     /// Returns a step that refuses an update if the key has changed since now. `None` in transactions and scripts, which have
-    /// such steps for all that they read, and where each key changes by itself.
+    /// such steps for all that they read.
     pub(in crate::server::redis) async fn unchanged(
         &self,
         key: &Key,
     ) -> Result<Option<Step>, Failure> {
-        if self.is_in_transaction() || !self.has_slots() {
+        if self.is_in_transaction() {
             return Ok(None);
         }
         self.look_closely();
