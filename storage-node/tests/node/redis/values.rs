@@ -451,7 +451,17 @@ async fn new_values_expire_when_their_keyspace_says_so() {
         .talk(&[("getset d 1", "nil"), ("sadd e x", "1")])
         .await;
     redis.talk(&[("bitop not f a", "1"), ("incr g", "1")]).await;
-    for key in ["a", "b", "c", "d", "e", "f", "g"] {
+    redis
+        .talk(&[
+            ("select 0", "OK"),
+            ("set h 1", "OK"),
+            ("sadd i x", "1"),
+            ("copy h h db 1", "1"),
+            ("copy i i db 1", "1"),
+            ("select 1", "OK"),
+        ])
+        .await;
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i"] {
         let left: i64 = redis.ask(&format!("ttl {key}")).await.parse().unwrap();
         assert!((900..=1_000).contains(&left), "{key}: {left}");
     }

@@ -144,7 +144,7 @@ struct Value {
     /// Whether these include that its members are still as they were read.
     is_held: bool,
     parts: Vec<Part>,
-    expires_at_ms: Option<u64>,
+    expiry: Expiry,
 }
 
 struct Part {
@@ -217,7 +217,7 @@ async fn read(
         conditions,
         is_held: holds,
         parts,
-        expires_at_ms,
+        expiry: expires_at_ms.map_or(Expiry::Never, Expiry::At),
     }))
 }
 
@@ -290,7 +290,6 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
         } else {
             opening.clone()
         };
-        let expiry = value.expires_at_ms.map_or(Expiry::Never, Expiry::At);
         let is_held = value.is_held && at == 0 || store.is_in_transaction();
         if let Some(from) = from.filter(|from| !is_held && store.are_together([to, from]))
             && let Some((removed, put)) = part.move_in_one_step()
@@ -303,7 +302,7 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
             has_begun |= store.update(steps).await?.is_some();
             continue;
         }
-        steps.push(step(to, part.made, expiry));
+        steps.push(step(to, part.made, value.expiry));
         let mut removed = Vec::new();
         if let Some(from) = from {
             let changes = part.removed.into_iter();
@@ -412,9 +411,13 @@ pub(crate) async fn copy(call: &Call) -> Answered {
     } else {
         Only::Absent
     };
-    let Some(value) = read(&call.store, &from, (&to, only), false).await? else {
+    let Some(mut value) = read(&call.store, &from, (&to, only), false).await? else {
         return Ok(Reply::flag(false));
     };
+    // In another keyspace it is a new value, for which nobody has set a time to live.
+    if value.expiry == Expiry::Never && !target.is_same_keyspace(&call.store) {
+        value.expiry = target.usual_expiry();
+    }
     if !may_replace && target.head(&to).await?.is_some() {
         return Ok(Reply::flag(false));
     }
