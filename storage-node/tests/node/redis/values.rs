@@ -486,3 +486,16 @@ async fn ranges_that_need_no_elements_still_need_a_list() {
         assert!(answer.starts_with("!WRONGTYPE"), "{line}: {answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_whose_weighted_scores_are_zero_are_ordered_by_name() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis
+        .talk(&[
+            ("zadd likes 0 a", "1"),
+            ("zadd dislikes 0 b", "1"),
+            ("zunion 2 likes dislikes weights 1 -1", "[a b]"),
+        ])
+        .await;
+}

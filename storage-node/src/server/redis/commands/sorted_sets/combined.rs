@@ -108,7 +108,8 @@ async fn read(store: &Store, key: &Key) -> Result<Scores, Failure> {
 fn combine(combined: Combined, asked: &Asked, sets: Vec<Scores>) -> Scores {
     let weighted = |(at, set): (usize, Scores)| -> Scores {
         let weigh = |(name, score): (Bytes, f64)| {
-            let score = score * asked.weights[at];
+            // Adding 0 turns -0 into 0, which would otherwise be sorted after it.
+            let score = score * asked.weights[at] + 0.0;
             (name, if score.is_nan() { 0.0 } else { score })
         };
         set.into_iter().map(weigh).collect()
