@@ -423,3 +423,40 @@ async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
     .ok();
     assert_eq!(ring.annulus(2, &["get", "k"]).ok().stdout.trim(), "v");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_more_values_than_can_be_written_is_named_and_stops_no_other() {
+    let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = [&dirs[2], &dirs[3]].map(|dir| dir.path().to_str().unwrap());
+    let start = |at: usize| DevRing::start(dirs[at].path(), 1, &["--partitions", "8"]);
+    let rings = [0, 1].map(start);
+    let options = PutOptions::default();
+    for (side, ring) in rings.iter().enumerate() {
+        let client = connect(ring).await;
+        for number in 0..40 {
+            let value = format!("{side} {number}");
+            client.put(&key(1), value, &options).await.unwrap();
+        }
+    }
+    // Merging the two gives the key 80 values, as the end of a split of the network does.
+    let [other, ring] = &rings;
+    let made = other.annulus(1, &["backup", "create", first, "-o", "json"]);
+    let id = made.ok().json()["id"].as_str().unwrap().to_lowercase();
+    let mark = format!("restoring-{id}");
+    ring.annulus(1, &["keyspace", "create", &mark]).ok();
+    let merge = ["backup", "restore", first, "--continue"];
+    ring.annulus(1, &merge).ok();
+    ring.annulus(1, &["put", "sound", "v"]).ok();
+    ring.annulus(1, &["backup", "create", second]).ok();
+
+    ring.annulus(1, &["keyspace", "create", "copy"]).ok();
+    let restore = ["backup", "restore", second, "--keyspace=kv", "--as=copy"];
+    let restore = |more: &[&str]| ring.annulus(1, &[&restore[..], &["-o", "json"], more].concat());
+    let (gentle, firm) = (restore(&[]), restore(&["--overwrite"]));
+    for (answer, sound) in [(gentle, "written"), (firm, "same")] {
+        assert_eq!(answer.code, 1, "{answer:?}");
+        assert!(answer.stderr.contains("key-1"), "{answer:?}");
+        let counts = answer.json();
+        assert!(counts["partial"] == 1 && counts[sound] == 1, "{counts}");
+    }
+}

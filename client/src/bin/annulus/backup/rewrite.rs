@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::{keyspaces, report};
 use crate::clock;
 use crate::exit::{Exit, UsageError};
-use crate::output::{self, Format};
+use crate::output::{self, Format, say};
 use crate::text;
 
 /// Number of concurrent writes for each object that is read.
@@ -51,6 +51,7 @@ struct Tally {
     same: AtomicU64,
     kept: AtomicU64,
     cut: AtomicU64,
+    partial: AtomicU64,
 }
 
 #[derive(Serialize)]
@@ -64,6 +65,8 @@ struct Answer {
     /// Number of written keys that had several concurrent values in the backup, of which only the last one was
     /// restored.
     cut: u64,
+    /// Number of keys that lack some of their values, because these exceed the limits for concurrent values.
+    partial: u64,
     damaged: Vec<Damage>,
 }
 
@@ -111,6 +114,7 @@ pub(super) async fn run(
         same,
         kept,
         cut,
+        partial,
     } = writing.tally;
     let answer = Answer {
         keyspace: writing.target.to_string(),
@@ -118,6 +122,7 @@ pub(super) async fn run(
         same: same.into_inner(),
         kept: kept.into_inner(),
         cut: cut.into_inner(),
+        partial: partial.into_inner(),
         damaged,
     };
     output::print_done(format, &answer, |answer| {
@@ -138,9 +143,17 @@ pub(super) async fn run(
                 "{kept} have other values now (--overwrite replaces them)"
             ));
         }
+        if answer.partial > 0 {
+            said.push(format!("{} lack some values", count(answer.partial)));
+        }
         said.join(", ")
     });
-    Ok(report(&answer.damaged, "are damaged and were not restored"))
+    let exit = report(&answer.damaged, "are damaged and were not restored");
+    Ok(if answer.partial > 0 {
+        Exit::Failed
+    } else {
+        exit
+    })
 }
 
 /// Returns the backup's keyspace of this name, if its values can be written as new writes.
@@ -211,7 +224,8 @@ impl Writing<'_> {
         }
         values.sort_unstable_by_key(|value| value.stamp);
         let before_last = values.len() - 1;
-        let is_cut = before_last > 0 && (self.rules.is_lww() || self.rules.is_strong());
+        let keeps_one = self.rules.is_lww() || self.rules.is_strong();
+        let is_cut = before_last > 0 && keeps_one;
         if is_cut {
             values.drain(..before_last);
         }
@@ -231,6 +245,15 @@ impl Writing<'_> {
             &self.tally.kept
         } else {
             match self.write(&key, found, &values, now_ms).await {
+                // Merged copies can have more concurrent values than writes may add.
+                Err(error) if error.code == ErrorCode::Conflict && !keeps_one => {
+                    let count = values.len();
+                    say(format_args!(
+                        "error: key {key} lacks some of its {count} values, which are too many or too large to be \
+                         written side by side: restore the whole backup into a new cluster to read them all"
+                    ));
+                    &self.tally.partial
+                }
                 // Another client wrote the key in the meantime, and the conflict showed it.
                 Err(error) if error.code == ErrorCode::Conflict && !self.overwrite => {
                     &self.tally.kept
