@@ -6,11 +6,13 @@
 
 mod dev_process;
 mod relayed_node;
+mod reporting_nodes;
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use annulus_proto::cluster::v1::State;
 use dev_process::{Answer, DevRing, annulus};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -180,6 +182,28 @@ fn a_benchmark_can_be_interrupted_while_it_deletes_its_keys() {
     let hint = lines.next().unwrap();
     assert!(hint.contains("annulus delete --prefix bench-"), "{hint}");
     assert!(bench.wait().unwrap().success());
+}
+
+#[test]
+fn nodes_whose_disks_hang_do_not_count_although_they_answer() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let status = |hung: &'static [&'static str]| {
+        let endpoint = runtime.block_on(reporting_nodes::start(hung, State::default()));
+        let mut answer = None;
+        // On a machine that stalls, a node may not answer in time.
+        dev_process::eventually("all nodes answer", || {
+            let said = annulus(&endpoint, &["status"]);
+            let is_whole = said.stdout.matches(" serving ").count() == 3;
+            answer = Some(said);
+            is_whole
+        });
+        answer.unwrap()
+    };
+    let one = status(&["node-3"]).ok();
+    assert!(one.stdout.contains("degraded: "), "{one:?}");
+    assert!(one.stdout.contains("disk does not answer"), "{one:?}");
+    let two = status(&["node-2", "node-3"]);
+    assert_eq!(two.code, 4, "{two:?}");
 }
 
 /// Returns what bash suggests for the last of these words.

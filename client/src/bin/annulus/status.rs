@@ -225,6 +225,9 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
     let mut seen = seen(&placement, &asked, &answers);
     for node in &mut nodes {
         node.seen = seen.remove(node.id.as_str()).unwrap_or_default();
+        if node.seen.disk_hangs && node.report.is_some() {
+            node.problem = Some("disk does not answer".to_owned());
+        }
     }
     // A node of an earlier version does not have this call.
     let state = client.state().await.unwrap_or_default();
@@ -268,11 +271,12 @@ async fn standing<'a>(
     };
     let peers = status.iter().flat_map(|status| &status.peers);
     let missed = peers.filter(|peer| !peer.connected);
+    let is_serving = status.is_some_and(|status| status.phase() == NodePhase::Serving);
     NodeHealth {
         disconnected: missed.filter_map(|it| it.node_id.parse().ok()).collect(),
         id: node.id,
         name: &node.name,
-        serves: status.is_some_and(|status| status.phase() == NodePhase::Serving),
+        serves: is_serving && !shown.seen.disk_hangs,
         unsound,
         writes: status.map_or(Writes::Refuses, writes),
         is_well: shown.problem.is_none(),

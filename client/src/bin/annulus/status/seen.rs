@@ -19,6 +19,9 @@ pub(super) struct Seen {
     pub(super) by_asked: Option<&'static str>,
     /// Nodes that do not believe this node to be alive.
     doubters: Vec<Doubter>,
+    /// Whether it has told a node that is connected to it that its disk hangs. Its own status does not say so.
+    #[serde(skip)]
+    pub(super) disk_hangs: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,6 +56,8 @@ pub(super) fn seen<'a>(
             Liveness::Down => ("down", &mut seen.down),
         };
         *count += 1;
+        // What a node without a connection has heard may be long over.
+        seen.disk_hangs |= peer.connected && peer.disk == "hung";
         if asked == observer.addresses.grpc {
             seen.by_asked = Some(liveness);
         }
