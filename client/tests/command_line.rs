@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use annulus_proto::cluster::v1::State;
+use annulus_proto::cluster::v1::{Problem, State};
 use dev_process::{Answer, DevRing, annulus};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -204,6 +204,26 @@ fn nodes_whose_disks_hang_do_not_count_although_they_answer() {
     assert!(one.stdout.contains("disk does not answer"), "{one:?}");
     let two = status(&["node-2", "node-3"]);
     assert_eq!(two.code, 4, "{two:?}");
+}
+
+#[test]
+fn a_site_that_is_joining_is_not_available() {
+    let joining = State {
+        problems: vec![Problem {
+            id: "AnnulusSiteJoining".to_owned(),
+            severity: "warning".to_owned(),
+            title: "this site is joining".to_owned(),
+            ..Problem::default()
+        }],
+        ..State::default()
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(reporting_nodes::start(&[], joining));
+    // On a machine that stalls, a node may not answer in time.
+    dev_process::eventually("the status says that keys are refused", || {
+        let status = annulus(&endpoint, &["status"]);
+        status.code == 4 && status.stdout.contains("unavailable: this site is joining")
+    });
 }
 
 /// Returns what bash suggests for the last of these words.

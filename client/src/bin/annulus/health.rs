@@ -182,6 +182,21 @@ impl Health {
         }
     }
 
+    /// Adds what the status of nodes does not show: a site that is joining others refuses the keys that it shares.
+    pub(crate) fn unless_joining(self, believed: &ClusterState) -> Self {
+        let mut problems = believed.problems.iter();
+        match problems.find(|problem| problem.id == "AnnulusSiteJoining") {
+            Some(joining) if self.state != State::Unavailable => Self {
+                state: State::Unavailable,
+                summary: format!(
+                    "{}: shared keyspaces can't be read or written",
+                    joining.title
+                ),
+            },
+            _ => self,
+        }
+    }
+
     /// Returns the exit code: a cluster that can't serve counts as a failure, for scripts.
     pub(crate) fn exit(&self) -> Exit {
         match self.state {

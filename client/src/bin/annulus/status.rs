@@ -240,7 +240,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
     };
     Ok(Status {
         cluster_id: placement.cluster_id().to_string(),
-        health,
+        health: health.unless_joining(&state),
         problems: state.problems.into_iter().map(Problem::from).collect(),
         ring: RingStatus {
             epoch: placement.epoch().0,

@@ -15,6 +15,9 @@ use super::kinds::Kind;
 /// Most nodes that a text names; of further ones, it only gives the number.
 const NAMED: usize = 3;
 
+/// Name of the problem that this site is joining others. It refuses all keys of shared keyspaces meanwhile.
+const JOINING: &str = "AnnulusSiteJoining";
+
 /// State of the cluster in one word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(into = "&'static str")]
@@ -105,6 +108,7 @@ pub(super) fn verdict(refusing: Option<u32>, problems: &[Problem]) -> Verdict {
     match refusing {
         None => Verdict::Founding,
         Some(1..) => Verdict::Unavailable,
+        Some(_) if problems.iter().any(|one| one.id == JOINING) => Verdict::Unavailable,
         Some(_) if problems.iter().any(|one| one.severity < Severity::Notice) => Verdict::Degraded,
         Some(_) => Verdict::Healthy,
     }
@@ -274,7 +278,7 @@ impl Situation<'_> {
             "this site is joining",
             format!("So far: {}. ", self.joining?),
         );
-        Some(self.problem("AnnulusSiteJoining", title.to_owned(), &facts, &[]))
+        Some(self.problem(JOINING, title.to_owned(), &facts, &[]))
     }
 
     /// Returns the problem that other sites don't get this node's writes, if there are any.
