@@ -166,3 +166,21 @@ async fn a_machine_that_was_paused_takes_part_again_soon() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_on_which_no_majority_agrees_is_a_problem_of_the_cluster() {
+    let (mut trio, _clocks) = start().await;
+    // The first node starts again and hears only the second: one clock stands against one.
+    trio.signal(2, Signal::SIGSTOP);
+    restart_with_clock(&mut trio, 0, Off::wall(60_000)).await;
+    let url = format!("http://{}/v1/cluster", trio.addresses(0).http);
+    until(async || {
+        let Ok(answer) = trio.http.get(&url).send().await else {
+            return false;
+        };
+        let cluster: Value = answer.json().await.unwrap_or_default();
+        let problems = cluster["problems"].to_string();
+        problems.contains("no majority agrees")
+    })
+    .await;
+}

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::RequestError;
-use annulus_replica::clock::{Clock as _, milliseconds};
+use annulus_replica::clock::{Clock as _, ClockDoubt, milliseconds};
 use annulus_replica::storage::free_space::disk_space;
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use futures::Stream;
@@ -222,7 +222,10 @@ impl Overview {
         let sources = self.0.status.sources();
         let counted = sources.replica.count_keys(COUNTED_WITHIN).await;
         let disk = disk_space(&sources.data_dir).ok();
-        let clock_problem = self.0.status.clock_problem();
+        // A dispute leaves the node ready, because no other one is better off. It takes no writes all the same.
+        let is_dispute = |doubt: &ClockDoubt| matches!(doubt, ClockDoubt::Disputed { .. });
+        let dispute = sources.clock.doubt().filter(is_dispute);
+        let clock_problem = dispute.or_else(|| self.0.status.clock_problem());
         let lag = sources.anti_entropy.lag();
         let compared_ms = sources
             .clock
