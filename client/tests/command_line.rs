@@ -62,6 +62,14 @@ fn an_output_that_takes_nothing_changes_no_result() {
 }
 
 #[test]
+fn no_owners_are_named_for_a_keyspace_that_does_not_exist() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let answer = ring.annulus(1, &["ring", "--key", "k", "--keyspace", "nosuch"]);
+    assert_eq!((answer.code, answer.stdout.as_str()), (3, ""), "{answer:?}");
+}
+
+#[test]
 fn a_value_is_read_changed_and_written_back() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);

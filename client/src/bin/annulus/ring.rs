@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::args::Connection;
 use crate::exit::Exit;
-use crate::output::{self, Format};
+use crate::output::{self, Format, say};
 use crate::ring::shares::{Share, node_shares, zone_shares};
 use crate::text;
 
@@ -79,7 +79,13 @@ pub(crate) async fn run(
             return plan::run(&placement, format, &command).await;
         }
         (None, Some(key)) => {
-            let keyspace = stored_name(&client, &command.keyspace).await?;
+            let Some(keyspace) = stored_name(&client, &command.keyspace).await? else {
+                say(format_args!(
+                    "error: keyspace {} does not exist, or this user may not read it",
+                    command.keyspace
+                ));
+                return Ok(Exit::NotFound);
+            };
             let located = locate(&placement, &keyspace, &key);
             output::print(format, &located, key_table)?;
         }
@@ -90,13 +96,16 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Returns the keyspace's internal name, which determines where its keys are.
-async fn stored_name(client: &Client, keyspace: &KeyspaceName) -> anyhow::Result<KeyspaceName> {
+/// Returns the keyspace's internal name, which determines where its keys are; `None` if the node does not list it.
+async fn stored_name(
+    client: &Client,
+    keyspace: &KeyspaceName,
+) -> anyhow::Result<Option<KeyspaceName>> {
     let all = client.keyspaces().await?;
     let held = all.iter().find(|held| held.name == keyspace.given());
     let rules = held.and_then(|held| held.rules.as_ref());
     let has_types = rules.is_some_and(|rules| rules.conflict.as_deref() == Some("types"));
-    Ok(keyspace.stored(None, has_types))
+    Ok(held.map(|_| keyspace.stored(None, has_types)))
 }
 
 fn describe(placement: &Placement) -> Answer {
