@@ -121,6 +121,14 @@ fn get_json(url: &str) -> serde_json::Value {
 }
 
 #[test]
+fn options_that_a_benchmark_refuses_are_wrong_usage() {
+    for wrong in ["--duration=2h", "--value-size=17MiB", "--add"] {
+        let answer = annulus("127.0.0.1:1", &["bench", wrong]);
+        assert_eq!(answer.code, 2, "{wrong}: {answer:?}");
+    }
+}
+
+#[test]
 fn a_wrong_endpoint_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 1, &[]);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use annulus_client::{
     Client, Consistency, DeleteOptions, KeyspaceName, RetryPolicy, Routing, TypesOptions,
 };
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use clap::ValueEnum;
 use futures::StreamExt;
 use futures::stream;
@@ -27,7 +27,7 @@ use crate::bench::report::{Report, Run};
 use crate::bench::server_cpu::ServerCpu;
 use crate::bench::worker::{Job, Schedule, Tally, Worker};
 use crate::delete::delete_many;
-use crate::exit::Exit;
+use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
 use crate::signals::Signals;
 use crate::{clock, text};
@@ -165,6 +165,21 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
+    /// Refuses options that are out of bounds, or that don't go together.
+    fn check(&self) -> Result<(), String> {
+        if self.duration > MAX_DURATION || self.warmup > MAX_DURATION {
+            return Err("a run lasts an hour at most".to_owned());
+        }
+        if self.value_size > MAX_VALUE_BYTES {
+            let most = text::show_bytes(MAX_VALUE_BYTES as u64);
+            return Err(format!("a value is {most} at most"));
+        }
+        if self.add && self.reads() {
+            return Err("--add measures writes alone: give --mix put as well".to_owned());
+        }
+        Ok(())
+    }
+
     fn reads(&self) -> bool {
         self.mix.iter().any(|mix| *mix != Mix::Put)
     }
@@ -212,18 +227,7 @@ pub(crate) async fn run(
     format: Format,
     command: Bench,
 ) -> anyhow::Result<Exit> {
-    if command.duration > MAX_DURATION || command.warmup > MAX_DURATION {
-        bail!("a run lasts an hour at most");
-    }
-    if command.value_size > MAX_VALUE_BYTES {
-        bail!(
-            "a value is {} at most",
-            text::show_bytes(MAX_VALUE_BYTES as u64)
-        );
-    }
-    if command.add && command.reads() {
-        bail!("--add measures writes alone: give --mix put as well");
-    }
+    command.check().map_err(UsageError)?;
     let client = connect(connection, &command).await?;
     let ring = client.ring().await?;
     let cpu = ServerCpu::new(&ring)?;
