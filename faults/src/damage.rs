@@ -164,11 +164,12 @@ pub(crate) async fn look(ring: &Ring, damaged: &Damaged, tally: &Mutex<DamageTal
 }
 
 async fn compare(ring: &Ring, damaged: &Damaged, tally: &Mutex<DamageTally>) {
-    let vnodes = admin::vnodes(&ring.site.addresses(damaged.node).admin).await;
     let keys: Vec<KeyName> = damaged.before.iter().map(|(key, _)| key.clone()).collect();
     let Ok(copies) = copies::read(&ring.placement, ring.id(damaged.node), &keys).await else {
         return; // it does not run, or ended meanwhile
     };
+    // Ids never come back: a vnode that still has its former one had it during the reads.
+    let vnodes = admin::vnodes(&ring.site.addresses(damaged.node).admin).await;
     for ((key, before), copy) in damaged.before.iter().zip(copies) {
         let partition = copies::partition(&ring.placement, key);
         match copy {

@@ -90,6 +90,22 @@ async fn a_restored_disk_brings_back_no_deleted_key_and_hides_no_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_lists_its_copies_with_their_keys_before_it_vouches_for_its_disk() {
+    let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |_| {}).await;
+    for key in 0..20 {
+        let path = format!("/kv/{key}?w=all");
+        assert_eq!(ring.put_kv(0, &path, "v", &Value::Null).await.status, 201);
+    }
+    for node in 0..3 {
+        ring.stop(node).await;
+    }
+    ring.start_again(VICTIM).await.unwrap(); // nobody is there whom it could ask
+    let listed = vnodes(&ring).await;
+    let keys: u32 = listed.iter().map(|vnode| vnode.tree_keys).sum();
+    assert_eq!((listed.len(), keys), (16, 20));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_lost_that_is_acknowledged_after_a_disk_was_restored() {
     const KEYS: usize = 40;
     let mut trio = Trio::start().await;

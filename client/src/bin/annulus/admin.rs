@@ -7,6 +7,7 @@ use annulus_client::{Login, Tls};
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::{
     GetStatusRequest, GetStatusResponse, HotKey, ListHotKeysRequest, ListVnodesRequest, NodePhase,
+    Vnode,
 };
 use annulus_ring::{Node, PartitionId, Placement};
 use annulus_tls::{Dialer, Target};
@@ -124,14 +125,17 @@ async fn hot_keys_at(address: &str, caller: &Caller) -> Result<Vec<HotKey>, Stri
     Ok(answer.hot_keys)
 }
 
+/// Returns a node's vnodes, or why it did not list them.
+pub(crate) async fn vnodes(address: &str) -> Result<Vec<Vnode>, String> {
+    let mut client = client(address).map_err(|error| format!("{error:#}"))?;
+    let answer = answer_to(client.list_vnodes(ListVnodesRequest {})).await?;
+    Ok(answer.vnodes)
+}
+
 /// Returns the partitions whose copies on this node do not answer reads.
 pub(crate) async fn unsound(address: &str) -> BTreeSet<PartitionId> {
-    let Ok(mut client) = client(address) else {
-        return BTreeSet::new();
-    };
-    let answer = answer_to(client.list_vnodes(ListVnodesRequest {})).await;
     // Without an answer, it went away since: the next look shows that.
-    let vnodes = answer.unwrap_or_default().vnodes;
+    let vnodes = vnodes(address).await.unwrap_or_default();
     let silent = vnodes.iter().filter(|vnode| !vnode.serving);
     let ids = silent.filter_map(|vnode| u16::try_from(vnode.partition).ok());
     ids.map(PartitionId).collect()

@@ -44,6 +44,12 @@ impl Replica {
         Ok(self.root_block(partition).await?.total())
     }
 
+    /// Returns the number of keys that a vnode has records of, deleted ones included, also while it does not serve.
+    pub async fn stored_keys(&self, partition: PartitionId) -> Result<u32, ReplicaError> {
+        let root = self.read_root(self.shared.vnode(partition)?).await?;
+        Ok(root.total().keys)
+    }
+
     /// Returns the number of keys that have a value, over all vnodes that this node owns, and whether it is exact:
     /// for some time after a start it may include tombstones. It is cheap, because the hash trees count keys. After a
     /// start their roots must be read first; `None`: that took longer than `within`.
@@ -180,16 +186,16 @@ impl Replica {
     async fn root_block(&self, partition: PartitionId) -> Result<SumBlock, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let since = vnode.readable()?;
-        let root = match vnode.root() {
-            Some(root) => root,
-            None => self.read_root(vnode.clone()).await?,
-        };
+        let root = self.read_root(vnode.clone()).await?;
         // The contents of a vnode that is still being filled must not be compared.
         vnode.still_readable(since)?;
         Ok(root)
     }
 
     async fn read_root(&self, vnode: Arc<Vnode>) -> Result<SumBlock, ReplicaError> {
+        if let Some(root) = vnode.root() {
+            return Ok(root);
+        }
         let (partition, (reply, answer)) = (vnode.partition(), oneshot::channel());
         self.shared
             .enqueue(partition, Operation::ReadRoot { vnode, reply })?;

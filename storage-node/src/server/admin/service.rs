@@ -81,15 +81,12 @@ impl Admin for AdminService {
         let comparisons = self.status.anti_entropy().statuses();
         let mut vnodes = Vec::new();
         for vnode in self.status.replica().vnodes() {
-            let tree = self.status.replica().tree_root(vnode.partition).await;
-            let tree = match tree {
+            let tree = match tree_of(self.status.replica(), vnode.partition).await {
                 Ok(tree) => tree,
-                // The vnode lacks its data, so there is nothing to compare.
-                Err(ReplicaError::Rebuilding { .. } | ReplicaError::Corrupt { .. }) => {
-                    Sum::default()
-                }
+                Err(ReplicaError::Corrupt { .. }) => Sum::default(),
                 // The node gave up this vnode after it was listed.
-                Err(_) => continue,
+                Err(ReplicaError::NotOwner { .. }) => continue,
+                Err(error) => return Err(write_status(&error.into())),
             };
             let own = comparisons
                 .iter()
@@ -229,6 +226,17 @@ fn write_move(report: &MoveReport) -> pb::MoveReport {
         drained: ids(&report.drained),
         cleaned: report.cleaned,
         problem: report.obstacle.clone().unwrap_or_default(),
+    }
+}
+
+/// Returns the sum of a vnode's tree. One that does not serve has no hash to compare, but may have keys.
+async fn tree_of(replica: &Replica, partition: PartitionId) -> Result<Sum, ReplicaError> {
+    match replica.tree_root(partition).await {
+        Err(ReplicaError::Rebuilding { .. } | ReplicaError::Unrecognised { .. }) => {
+            let keys = replica.stored_keys(partition).await?;
+            Ok(Sum { hash: 0, keys })
+        }
+        tree => tree,
     }
 }
 

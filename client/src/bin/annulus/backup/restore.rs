@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 
 use annulus_backup::{Damage, Manifest, Nodes, PATIENCE, PAUSE, Reading, restore, text_of_ms};
 use annulus_client::{Client, KeyspaceName};
-use annulus_proto::admin::v1::{ListVnodesRequest, Vnode};
-use annulus_ring::{Node, NodeIndex, Placement};
-use anyhow::{Context as _, bail, ensure};
+use annulus_proto::admin::v1::Vnode;
+use annulus_ring::{NodeIndex, Placement};
+use anyhow::{Context as _, anyhow, ensure};
 use serde::Serialize;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::checkpoints::{self, InCluster};
 use super::chosen::Chosen;
@@ -198,35 +198,29 @@ async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result
     Ok(vnodes)
 }
 
-/// Returns all vnodes of a node. One that has just started lists none until others vouch for its disk, and would seem
-/// to be empty.
+/// Returns all vnodes of a node. If it has just started, this waits until others have vouched for its disk: before that,
+/// its vnodes don't serve and may get new ids, and earlier programs don't list them.
 async fn vnodes_at(placement: &Placement, index: NodeIndex) -> anyhow::Result<Vec<Vnode>> {
     let (node, owned) = (
         placement.node(index),
         placement.partitions_of(index).count(),
     );
-    let since = clock::now();
+    let (name, address, since) = (&node.name, &node.addresses.admin, clock::now());
+    let is_judged = |vnode: &&Vnode| vnode.serving || vnode.damaged || vnode.rebuilding.is_some();
     loop {
-        let vnodes = listed_by(node).await?;
-        if vnodes.len() >= owned {
+        let vnodes = admin::vnodes(address).await.map_err(|why| {
+            anyhow!(
+                "{name} does not answer at {address} ({why}): all nodes have to, to be restored to"
+            )
+        })?;
+        let judged = vnodes.iter().filter(is_judged).count();
+        if judged >= owned {
             return Ok(vnodes);
         }
         ensure!(
             since.elapsed() < PATIENCE,
-            "{} shows only {} of its {owned} copies: see with `annulus status` why, and run this again",
-            node.name,
-            vnodes.len()
+            "{name} shows only {judged} of its {owned} copies: see with `annulus status` why, and run this again"
         );
         sleep(PAUSE).await;
     }
-}
-
-async fn listed_by(node: &Node) -> anyhow::Result<Vec<Vnode>> {
-    let mut admin = admin::client(&node.addresses.admin)?;
-    let asked = timeout(admin::NODE_TIMEOUT, admin.list_vnodes(ListVnodesRequest {}));
-    let Ok(Ok(answer)) = asked.await else {
-        let (name, address) = (&node.name, &node.addresses.admin);
-        bail!("{name} does not answer at {address}: all nodes have to, to be restored to");
-    };
-    Ok(answer.into_inner().vnodes)
 }
