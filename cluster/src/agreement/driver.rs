@@ -234,10 +234,11 @@ impl Agreement {
                 Attempt::Decided(decided) => {
                     attempts = 0;
                     self.learn(decided).await?;
-                    self.spread(deadline).await;
                     if is_done {
-                        return Ok(()); // whatever others have made of it by now
+                        // It is done, whatever others have made of it by now.
+                        return self.spread_to_most(&base, &ring.members, deadline).await;
                     }
+                    self.spread(deadline).await;
                 }
                 Attempt::Overtaken(by) => {
                     attempts += 1;

@@ -18,7 +18,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::driver::Agreement;
-use super::vote::Ballot;
+use super::vote::{Ballot, is_quorum};
 use crate::membership::Membership;
 
 /// Timeout for one node to send its document.
@@ -27,7 +27,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most nodes that are asked about a keyspace that this node does not know.
 const ASKED_AT_ONCE: usize = 8;
 
-/// Time between two requests of a node that has no document yet.
+/// Time between two requests of a node that has no document yet, or has one that most nodes have yet to be told.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// Time between two checks whether other nodes hold a newer document, and who the voters should be.
@@ -72,6 +72,27 @@ impl Agreement {
     /// Sends the document to all nodes that can be reached. Returns those that answered, and this node.
     pub(super) async fn spread(&self, deadline: Instant) -> BTreeSet<NodeId> {
         self.share_with_all(self.others(), deadline).await
+    }
+
+    /// Sends the document until a quorum of the voters of `base` has it.
+    ///
+    /// Until then, the other nodes would take a change back to the state of `base` for one that changes nothing.
+    pub(super) async fn spread_to_most(
+        &self,
+        base: &Document,
+        members: &BTreeSet<NodeId>,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        let mut told = self.spread(deadline).await;
+        while !is_quorum(&told, base, members) {
+            if self.parts().clock.now() + ASK_EVERY >= deadline {
+                let message = "the change of keyspaces is decided, but most nodes have not been told yet; try again";
+                return Err(RequestError::unknown(ErrorCode::Timeout, message));
+            }
+            sleep(ASK_EVERY).await;
+            told.extend(self.spread(deadline).await);
+        }
+        Ok(())
     }
 
     /// Sends the document to all nodes, and fails if those that may lack it are a majority of some partition's owners.

@@ -119,6 +119,12 @@ impl Cluster {
             .insert(self.nodes[node].id, fault);
     }
 
+    /// From now on a node votes on keyspaces with this agreement, and no other request reaches it.
+    pub fn only_votes(&self, node: usize, agreement: crate::agreement::Agreement) {
+        let id = self.nodes[node].id;
+        self.network.voters.lock().insert(id, agreement);
+    }
+
     /// Returns the number of requests between nodes since the last call, and the bytes of those and of their replies.
     pub fn take_traffic(&self) -> (usize, usize) {
         std::mem::take(&mut *self.network.traffic.lock())

@@ -21,6 +21,11 @@ use crate::agreement::{Agreement, AgreementSettings, VoteStorage};
 
 /// Returns an agreement at the first node, which knows the keyspace `orders`.
 fn agreement_in(cluster: &Cluster, directory: &Path) -> Agreement {
+    agreement_at(cluster, 0, directory)
+}
+
+/// Returns an agreement at a node, which knows the keyspace `orders`.
+fn agreement_at(cluster: &Cluster, node: usize, directory: &Path) -> Agreement {
     let data_dir = DataDir::open(directory, &SystemRandomness).unwrap();
     let settings = AgreementSettings {
         storage: VoteStorage::DataDir(Arc::new(data_dir)),
@@ -30,7 +35,7 @@ fn agreement_in(cluster: &Cluster, directory: &Path) -> Agreement {
     };
     let record = serde_json::json!({"document": first(&["orders"])});
     let record = serde_json::from_str(&record.to_string()).unwrap();
-    Agreement::new(&cluster.nodes[0].parts, settings, record)
+    Agreement::new(&cluster.nodes[node].parts, settings, record)
 }
 
 #[tokio::test]
@@ -74,4 +79,23 @@ async fn those_who_wait_for_a_round_of_asking_ask_themselves_if_it_is_dropped() 
         assert!(caller.now_or_never().is_none(), "it waits for an answer");
         assert_eq!(cluster.stuck(), earlier + 1);
     }
+}
+
+#[tokio::test]
+async fn a_deletion_is_not_acknowledged_while_most_nodes_would_find_the_keyspace_made_already() {
+    let cluster = Cluster::start(3).await;
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let at = |node: usize| agreement_at(&cluster, node, directories[node].path());
+    let (asked, other) = (at(0), at(1));
+    cluster.only_votes(1, other.clone());
+    cluster.only_votes(2, at(2));
+    let name = KeyspaceName::new("orders").unwrap();
+    let delete = Change::Delete {
+        name: name.clone(),
+        manager: String::new(),
+    };
+    let deadline = SystemClock.now() + Duration::from_secs(1);
+    let deleted = asked.change(&delete, deadline).await;
+    assert!(other.listed(&name).is_ok(), "it has not been told");
+    assert!(deleted.is_err(), "only one of three nodes knows of it");
 }

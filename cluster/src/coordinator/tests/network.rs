@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_proto::peer::v1::{Reply, Request, reply, request};
+use annulus_proto::peer::v1::{Reply, Request, VoteKeyspacesReply, reply, request};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_ring::NodeId;
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::hints::until;
 use super::hostile::any_message::AnyMessage;
+use crate::agreement::Agreement;
 use crate::peer::{Call, PeerCallError, Reachability, Transport};
 use crate::responder::Responder;
 
@@ -55,6 +56,8 @@ pub enum Fault {
 pub struct Network {
     pub(super) responders: Mutex<HashMap<NodeId, Responder>>,
     pub(super) faults: Mutex<HashMap<NodeId, Fault>>,
+    /// Nodes that vote on keyspaces, and that no other request reaches.
+    pub(super) voters: Mutex<HashMap<NodeId, Agreement>>,
     /// Generator that changes every reply on its way, if set.
     pub(super) liar: Mutex<Option<AnyMessage>>,
     /// Number of requests that arrived, and the bytes of those and of their replies.
@@ -70,6 +73,15 @@ impl Network {
         call: Call,
         deadline: Instant,
     ) -> Result<reply::Body, PeerCallError> {
+        let voter = self.voters.lock().get(&to).cloned();
+        if let Some(voter) = voter {
+            let request::Body::VoteKeyspaces(asked) = call.body else {
+                let why = "only votes pass";
+                return Err(PeerCallError::NotSent { node: to, why });
+            };
+            let answer = voter.asked(asked).await.ok();
+            return Ok(reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer }));
+        }
         let fault = self.faults.lock().get(&to).copied();
         match fault {
             Some(Fault::Down | Fault::Refuses) => {
