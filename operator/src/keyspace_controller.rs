@@ -190,7 +190,17 @@ pub(crate) fn on_keyspace_error<N: KeyspaceClient>(
     Action::requeue(RETRY_INTERVAL)
 }
 
+/// What has come of asking one node.
+enum Answer {
+    /// The keyspace is as wanted, or was deleted.
+    Done,
+    /// The node knows no keyspace that this object could delete. It may have missed the creation.
+    NothingToDelete,
+}
+
 /// Asks the nodes one after the other, until one gives a definite answer.
+///
+/// A node lists only the keyspaces that it has heard of. So there is nothing to delete only if most nodes say so.
 async fn carry_out<N: KeyspaceClient>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
@@ -201,11 +211,17 @@ async fn carry_out<N: KeyspaceClient>(
         message: "no node of the cluster runs".to_owned(),
         is_final: false,
     };
+    let mut without = 0;
     for address in addresses {
         match carry_out_at(keyspace, cluster, address, nodes).await {
-            Err(failure) if !failure.is_final => last = failure,
-            done => return done,
+            Ok(Answer::Done) => return Ok(()),
+            Ok(Answer::NothingToDelete) => without += 1,
+            Err(failure) if failure.is_final => return Err(failure),
+            Err(failure) => last = failure,
         }
+    }
+    if without > addresses.len() / 2 {
+        return Ok(());
     }
     Err(last)
 }
@@ -215,24 +231,26 @@ async fn carry_out_at<N: KeyspaceClient>(
     cluster: &KVCluster,
     address: &NodeAddress,
     nodes: &N,
-) -> Result<(), KeyspaceFailure> {
+) -> Result<Answer, KeyspaceFailure> {
     let name = name(keyspace);
     let all = nodes.keyspaces(address).await?;
     let held = all.into_iter().find(|held| held.name == name);
     let manager = manager(keyspace, held.as_ref());
     if keyspace.metadata.deletion_timestamp.is_some() {
         // A keyspace that somebody else manages does not belong to this object, and is left alone.
-        return match held.filter(|held| held.managed_by == manager) {
-            Some(_) => nodes.delete(address, &name, &manager).await,
-            None => Ok(()),
-        };
+        if held.is_none_or(|held| held.managed_by != manager) {
+            return Ok(Answer::NothingToDelete);
+        }
+        nodes.delete(address, &name, &manager).await?;
+        return Ok(Answer::Done);
     }
     let wanted = wanted(keyspace, cluster, manager);
     match step(held.as_ref(), &wanted) {
-        wish::Step::None => Ok(()),
-        wish::Step::Create => nodes.create(address, wanted).await,
-        wish::Step::Change => nodes.change(address, wanted).await,
+        wish::Step::None => {}
+        wish::Step::Create => nodes.create(address, wanted).await?,
+        wish::Step::Change => nodes.change(address, wanted).await?,
     }
+    Ok(Answer::Done)
 }
 
 /// Returns the addresses of the cluster's nodes that can be asked. Each run begins with another node.

@@ -44,6 +44,10 @@ impl FakeNode {
 
 impl KeyspaceClient for FakeNode {
     async fn keyspaces(&self, address: &NodeAddress) -> Result<Vec<Keyspace>, KeyspaceFailure> {
+        // This node is cut off from the others, and has heard of no keyspace.
+        if address.at == "10.0.0.8:9603" {
+            return Ok(Vec::new());
+        }
         assert_eq!(address.at, "10.0.0.7:9603");
         Ok(self.keyspaces.lock().clone())
     }
@@ -355,4 +359,31 @@ async fn a_metric_says_whether_it_is_ready_for_as_long_as_it_exists() {
     }
     writer.apply_watcher_event(&watcher::Event::Delete(object()));
     assert!(!metrics.text().contains(series));
+}
+
+#[tokio::test]
+async fn a_node_that_has_missed_the_creation_does_not_end_a_deletion() {
+    // The time decides which node is asked first.
+    for seconds in [30, 31] {
+        let lab = Lab::new();
+        lab.run().await;
+        let mut ring = lab.api.get("kvrings", "orders").unwrap();
+        let mut node = ring["spec"]["nodes"][0].clone();
+        node["name"] = json!("orders-default-1");
+        ring["spec"]["nodes"].as_array_mut().unwrap().push(node);
+        lab.api.put("kvrings", ring);
+        lab.api.put(
+            "pods",
+            json!({
+                "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "orders-default-1"},
+                "status": {"phase": "Running", "podIP": "10.0.0.8"},
+            }),
+        );
+        lab.delete();
+        lab.run().await;
+        pass(seconds);
+        let (finalizers, _) = lab.run().await;
+        assert_eq!(finalizers, json!([]));
+        assert_eq!(*lab.node.keyspaces.lock(), [], "{seconds}");
+    }
 }
