@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EnvFromSource, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
-    SecretEnvSource, Volume, VolumeMount,
+    Affinity, Container, EnvFromSource, PersistentVolumeClaimVolumeSource, PodSpec,
+    PodTemplateSpec, SecretEnvSource, Volume, VolumeMount,
 };
 use kube::api::ObjectMeta;
 use xxhash_rust::xxh3::xxh3_64;
@@ -80,6 +80,9 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
     let pool = cluster.pools.values().find(|pool| pool.nodes > 0);
     let template = pool.and_then(|pool| pool.pod_template.clone());
     let template = template.unwrap_or_default();
+    // Rules about other pods are meant for nodes, and could keep a backup from every machine.
+    let affinity = template.affinity().ok().flatten();
+    let machines = affinity.and_then(|affinity| affinity.node_affinity);
     PodSpec {
         service_account_name: Some(names::service_account(&cluster.name)),
         automount_service_account_token: Some(false),
@@ -91,6 +94,10 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
             ..container(cluster, asked, (image, &place))
         }],
         volumes: claim.map(|(name, _)| vec![volume(name)]),
+        affinity: machines.map(|machines| Affinity {
+            node_affinity: Some(machines),
+            ..Affinity::default()
+        }),
         image_pull_secrets: template.image_pull_secrets,
         node_selector: template.node_selector,
         tolerations: template.tolerations,

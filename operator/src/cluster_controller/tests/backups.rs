@@ -131,3 +131,17 @@ async fn backups_have_the_resources_that_a_quota_asks_for() {
     lab.run().await.unwrap();
     assert_eq!(lab.api.take_log(), Vec::<String>::new());
 }
+
+#[tokio::test]
+async fn backups_keep_to_the_machines_that_an_affinity_allows() {
+    let lab = Lab::new(3);
+    let rule = json!({"key": "kubernetes.io/arch", "operator": "In", "values": ["amd64"]});
+    let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [rule]}]});
+    let machines = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
+    let template = json!({"affinity": {"nodeAffinity": machines, "podAntiAffinity": {}}});
+    lab.edit(|cluster| cluster.spec.pod_template = serde_json::from_value(template).unwrap());
+    ask(&lab, &json!({"to": "s3://backups/orders"}));
+    lab.run().await.unwrap();
+    let (_, pod) = runs(&lab);
+    assert_eq!(pod["spec"]["affinity"], json!({"nodeAffinity": machines}));
+}
