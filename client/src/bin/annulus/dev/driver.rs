@@ -357,11 +357,20 @@ impl Driver {
 
     /// Stores a placement on disk, then sends it to its nodes. No node has it before it is on disk.
     async fn record(&mut self, ring: Placement) -> anyhow::Result<()> {
-        files::write_ring(&self.layout.ring_file(), &ring)?;
+        self.store(&ring)?;
         let members = ring.nodes().iter().map(|node| node.name.clone());
         let members: Vec<String> = members.collect();
         self.ring = Some(ring);
         self.install(&members).await;
+        Ok(())
+    }
+
+    /// Writes a placement to disk, and for clients of an encrypted ring the address of one of its nodes.
+    fn store(&self, ring: &Placement) -> anyhow::Result<()> {
+        files::write_ring(&self.layout.ring_file(), ring)?;
+        if let Some(security) = &self.security {
+            security.tell_clients(&self.layout, Some(ring))?;
+        }
         Ok(())
     }
 
@@ -373,7 +382,7 @@ impl Driver {
         };
         if let Some(ring) = fetch_placement(&address).await {
             let ring = readdressed(ring, &self.layout)?;
-            files::write_ring(&self.layout.ring_file(), &ring)?;
+            self.store(&ring)?;
             self.ring = Some(ring);
         }
         Ok(())

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use annulus_client::{Login, Tls};
 use annulus_proto::admin::v1::{Access, Grant, User};
+use annulus_ring::Placement;
 use annulus_tls::{
     Authority, Clients, Credentials, Dialer, Identity, Issued, Lifetime, Pem, Role, Stage, Subject,
     Terms,
@@ -20,6 +21,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::files;
 use super::layout::{Layout, NodeOrdinal, node_name};
+use super::wanted::Wanted;
 use crate::clock;
 
 /// Name of the certificate authority.
@@ -47,6 +49,7 @@ pub(super) struct Security {
     believed: String,
     operator: Dialer,
     access: Access,
+    password: String,
 }
 
 /// Credentials of a local ring's user, with the authority to trust.
@@ -78,15 +81,32 @@ impl Security {
             key: own.key.into_bytes(),
             authorities: believed.clone().into_bytes(),
         })?;
-        // Written again, because the ring may have other ports than before.
-        let environment = environment(layout, &password);
-        files::replace(&layout.client_file(), environment.as_bytes())?;
-        Ok(Some(Self {
+        let security = Self {
             authority,
             believed,
             operator: own.dialer().clone(),
             access: access(&password),
-        }))
+            password,
+        };
+        // The ring may have other ports than before.
+        let ring = files::read_ring(&layout.ring_file())?;
+        security.tell_clients(layout, ring.as_ref())?;
+        Ok(Some(security))
+    }
+
+    /// Brings `client.env` up to date: it names the first node that the ring has, or that a new ring will have.
+    pub(super) fn tell_clients(
+        &self,
+        layout: &Layout,
+        ring: Option<&Placement>,
+    ) -> anyhow::Result<()> {
+        let first = ring.and_then(|ring| Wanted::of(ring).nodes.first().copied());
+        let text = environment(layout, first.unwrap_or_default(), &self.password);
+        let path = layout.client_file();
+        if files::read_text(&path)?.is_some_and(|had| had == text) {
+            return Ok(());
+        }
+        files::replace(&path, text.as_bytes())
     }
 
     /// Gives a node a new certificate.
@@ -155,8 +175,8 @@ fn read(layout: &Layout, path: &Path) -> anyhow::Result<String> {
 }
 
 /// Returns the content of `client.env`, in a form that shells and readers of such files understand.
-fn environment(layout: &Layout, password: &str) -> String {
-    let endpoint = layout.addresses(0).grpc;
+fn environment(layout: &Layout, node: NodeOrdinal, password: &str) -> String {
+    let endpoint = layout.addresses(node).grpc;
     let believed = layout.authority_file().display().to_string();
     let believed = believed.replace('\'', r"'\''");
     format!(
@@ -217,6 +237,24 @@ mod tests {
         assert!(user_of(&layout).unwrap().is_some());
         let client = fs::read_to_string(layout.client_file()).unwrap();
         assert!(client.contains("127.0.0.1:20100"), "{client}");
+    }
+
+    #[test]
+    fn clients_are_sent_to_a_node_that_the_ring_still_has() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path(), 9600, 4).unwrap();
+        let ring = crate::dev::fixtures::founded(3);
+        let mut ring = annulus_ring::PlacementDocument::from(&ring);
+        for (node, ordinal) in ring.nodes.iter_mut().zip(1..4) {
+            node.name = node_name(ordinal);
+            node.addresses = layout.addresses(ordinal);
+        }
+        ring.fingerprint = None;
+        let without_the_first = annulus_ring::Placement::try_from(ring).unwrap();
+        files::write_ring(&layout.ring_file(), &without_the_first).unwrap();
+        Security::open(&layout, true).unwrap().unwrap();
+        let client = fs::read_to_string(layout.client_file()).unwrap();
+        assert!(client.contains("ENDPOINT=127.0.0.1:9800"), "{client}");
     }
 
     #[test]
