@@ -104,6 +104,8 @@ fn people_need_the_name_of_a_secret(ring: &DevRing, dir: &Path) {
             .args(["--endpoint", &ring.endpoint(3), "--from-secret", secret])
             .args(["get", "greeting"])
             .env("PATH", &path)
+            // The user whom the environment names does not count beside a Secret.
+            .env("ANNULUS_CERTIFICATE", dir.join("another-user.crt"))
             .output()
             .unwrap()
     };

@@ -202,10 +202,11 @@ impl Connection {
         let variable = |name: &str| {
             let ca = self.ca.as_ref().filter(|_| name == "ANNULUS_CA");
             let given = ca.map(|file| file.to_string_lossy().into_owned());
-            // The Secret of a cluster with a certificate of its own names no authority.
+            // A Secret alone says who asks, but that of a cluster with a certificate of its own names no authority.
+            let may_inherit = secret.is_none() || name == "ANNULUS_CA";
             given
                 .or_else(|| secret?.get(name).ok())
-                .or_else(|| std::env::var(name).ok())
+                .or_else(|| std::env::var(name).ok().filter(|_| may_inherit))
         };
         let given = Tls::from_variables(variable).map_err(|error| match &self.ca {
             Some(file) => UsageError(format!("--ca {}: {error}", file.display())),
