@@ -470,6 +470,12 @@ async fn new_values_expire_when_their_keyspace_says_so() {
             ("persist a", "1"),
             ("set a 2 keepttl", "OK"),
             ("ttl a", "-1"),
+            ("persist e", "1"),
+            (
+                "eval return(redis.call('set',KEYS[1],'x','keepttl')) 1 e",
+                "OK",
+            ),
+            ("ttl e", "-1"),
             ("set b 2 ex 5", "OK"),
             ("ttl b", "5"),
         ])

@@ -354,6 +354,10 @@ impl KeyDraft {
         let value = Value::One(scalar, edited);
         match &mut self.now {
             Some(now) => {
+                if now.kind.has_members() && now.expires_at_ms.is_none() {
+                    // It is written as a new key, which would get the keyspace's default.
+                    now.expiry = Expiry::Never;
+                }
                 self.is_new |= now.kind.has_members();
                 (now.kind, now.version, now.value) = (kind, version, value);
             }
