@@ -227,3 +227,20 @@ async fn no_command_fails_for_a_type_that_its_key_does_not_have() {
         assert_eq!(renamed, "OK");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_for_strings_spare_a_set_that_has_taken_the_key() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    assert_eq!(one.ask("sadd s x").await, "1");
+    for line in ["getdel k", "getset k new", "getex k ex 100"].repeat(ROUNDS) {
+        assert_eq!(one.ask("set k old").await, "OK");
+        let (stored, got) = tokio::join!(other.ask("sunionstore k s"), one.ask(line));
+        assert_eq!(stored, "1");
+        assert!(
+            got == "old" || got.starts_with("!WRONGTYPE"),
+            "{line}: {got}"
+        );
+        one.talk(&[("smembers k", "[x]"), ("ttl k", "-1")]).await;
+        std::mem::swap(&mut one, &mut other);
+    }
+}

@@ -10,7 +10,20 @@ use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{Change, Expiry, Only, Scalar, Step, Store};
+use crate::server::redis::store::{Change, Expiry, Only, Scalar, Step, Store, Text};
+
+/// Number of tries in which a command changes only the very string that it has read. Then any value will do, so that
+/// the command also ends on a busy counter.
+const EXACT_TRIES: usize = 2;
+
+/// Returns the condition for changing a string that was read: a collection may have taken its place since.
+fn still(store: &Store, text: &Text, tries: usize) -> Only {
+    if tries < EXACT_TRIES && store.has_slots() && !store.is_in_transaction() {
+        Only::Unchanged(text.version)
+    } else {
+        Only::Present
+    }
+}
 
 fn set_to(value: Bytes, only: Only) -> Change {
     let value = Scalar::Text(value);
@@ -87,12 +100,13 @@ async fn replace(
     (value, only): (Bytes, Only),
     expiry: Expiry,
 ) -> Answered {
-    let until = store.patience();
+    let (until, mut tries) = (store.patience(), 0);
     loop {
         let old = store.text(key).await?;
         // Without a condition it would be made again after a lost answer, and return its own value.
         let condition = match (only, &old) {
-            (Only::Always, Some(_)) => Only::Present,
+            (Only::Always | Only::Present, Some(old)) => still(store, old, tries),
+            (Only::Present, None) if !store.is_in_transaction() => return Ok(Reply::Null),
             (Only::Always, None) => Only::Absent,
             _ => only,
         };
@@ -102,6 +116,10 @@ async fn replace(
             // What was read is the answer only if it is why the write was refused. Otherwise another client came between.
             None if only != Only::Always && old.is_some() == (only == Only::Absent) => {
                 return Ok(Reply::found(old.map(|old| old.bytes)));
+            }
+            None if matches!(condition, Only::Unchanged(_)) => {
+                store.drop_rooms();
+                tries += 1;
             }
             None => store.begin_again(until)?,
         }
@@ -120,16 +138,29 @@ pub(crate) async fn getset(call: &Call) -> Answered {
 }
 
 pub(crate) async fn getdel(call: &Call) -> Answered {
-    let key = call.words.key(1)?;
-    if call.store.text(&key).await?.is_none() {
-        return Ok(Reply::Null);
+    get_and_change(&call.store, Step::delete(call.words.key(1)?)).await
+}
+
+/// Deletes a string or sets its expiry, and returns it. A value of another type is not changed.
+async fn get_and_change(store: &Store, step: Step) -> Answered {
+    let mut tries = 0;
+    loop {
+        let Some(text) = store.text(&step.key).await? else {
+            return Ok(Reply::Null);
+        };
+        // Without a condition it would be made again after a lost answer, and find no value.
+        let only = still(store, &text, tries);
+        let mut steps = Vec::from_iter(store.only_if(&step.key, only));
+        steps.push(step.clone());
+        let answers = store.update(steps).await?;
+        if answers.is_some() || only == Only::Present {
+            // Another client may have written this value since the read.
+            let value = answers.and_then(|answers| answers.into_iter().find_map(|it| it.value));
+            return Ok(Reply::found(value.map(|value| value.to_bytes())));
+        }
+        store.drop_rooms();
+        tries += 1;
     }
-    // Without a condition it would be made again after a lost answer, and find no value.
-    let mut steps = Vec::from_iter(call.store.only_if(&key, Only::Present));
-    steps.push(Step::delete(key));
-    let answers = call.store.update(steps).await?;
-    let value = answers.and_then(|mut answers| answers.pop()?.value);
-    Ok(Reply::found(value.map(|value| value.to_bytes())))
 }
 
 pub(crate) async fn getex(call: &Call) -> Answered {
@@ -142,24 +173,20 @@ pub(crate) async fn getex(call: &Call) -> Answered {
     if !options.is_over() {
         return Err(Failure::SYNTAX);
     }
+    if let Some(expiry) = expiry.filter(|_| !call.store.is_in_transaction()) {
+        let expire = Step {
+            expiry,
+            ..Step::new(key, Change::Expire)
+        };
+        return get_and_change(&call.store, expire).await;
+    }
     let Some(text) = call.store.text(&key).await? else {
         return Ok(Reply::Null);
     };
-    let Some(expiry) = expiry else {
-        return Ok(Reply::Bytes(text.bytes));
-    };
-    let Some(look) = call.store.only_if(&key, Only::Present) else {
+    if let Some(expiry) = expiry {
         call.store.change(&key, Change::Expire, expiry).await?;
-        return Ok(Reply::Bytes(text.bytes));
-    };
-    // The answer is the value that gets the expiry, which another client may have written since the read.
-    let expire = Step {
-        expiry,
-        ..Step::new(key, Change::Expire)
-    };
-    let answers = call.store.update(vec![look, expire]).await?;
-    let value = answers.and_then(|answers| answers.into_iter().next()?.value);
-    Ok(Reply::found(value.map(|value| value.to_bytes())))
+    }
+    Ok(Reply::Bytes(text.bytes))
 }
 
 pub(crate) async fn setnx(call: &Call) -> Answered {
