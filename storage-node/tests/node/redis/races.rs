@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use annulus_node::config::EngineKind;
+use futures::future::join_all;
 
 use super::client;
 use super::client::{Redis, command, sorted};
@@ -226,6 +227,28 @@ async fn no_command_fails_for_a_type_that_its_key_does_not_have() {
         let (renamed, _) = tokio::join!(one.ask("rename {w}a {w}b"), other.ask("set {w}a 1"));
         assert_eq!(renamed, "OK");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pop_of_all_members_ends_though_others_go_on_adding() {
+    let ring = &Cluster::start(3, EngineKind::Rocksdb).await;
+    let is_over = &Cell::new(false);
+    let add = |adder: usize| async move {
+        let (mut redis, mut member) = (client(ring, adder % 3).await, 0_u64);
+        while !is_over.get() {
+            member += 1;
+            redis.ask(&format!("sadd s {adder}:{member}")).await;
+        }
+    };
+    let pop = async {
+        let mut redis = client(ring, 0).await;
+        while sorted(&redis.ask("srandmember s 10").await).len() < 10 {}
+        let popped = redis.ask("spop s 9223372036854775807").await;
+        is_over.set(true);
+        popped
+    };
+    let (popped, _) = tokio::join!(pop, join_all((0..9).map(add)));
+    assert!(sorted(&popped).len() >= 10, "{popped}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

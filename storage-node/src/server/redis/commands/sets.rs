@@ -276,25 +276,34 @@ async fn pop(store: &Store, key: &Key, count: usize) -> Result<Popped, Failure> 
     let until = store.patience();
     let mut popped = Vec::new();
     while popped.len() < count && !store.is_after_transaction() {
-        match take_some(store, key, count - popped.len()).await {
+        let missing = count - popped.len();
+        let was_all = match take_some(store, key, missing).await {
             Ok(None) => break,
-            Ok(Some(taken)) => {
+            Ok(Some((taken, found))) => {
                 popped.extend(taken.iter().map(|name| (Bytes::copy_from_slice(name), 0.0)));
+                found < missing
             }
             // Members that were already removed belong to the client, even if a later request fails.
             Err(_) if !popped.is_empty() => break,
             Err(failure) => return Err(failure),
-        }
+        };
         store.keep_only_popped(&popped);
         if popped.is_empty() {
             store.check_patience(until)?;
+        } else if was_all {
+            break; // newer members stay, or a set that is filled all the time would keep the command going
         }
     }
     Ok(popped)
 }
 
-/// Removes random members. Returns those that no other client removed first; `None` if the set is empty.
-async fn take_some(store: &Store, key: &Key, count: usize) -> Result<Option<Vec<Bytes>>, Failure> {
+/// Removes random members. Returns those that no other client removed first, and how many were found; `None` if the
+/// set is empty.
+async fn take_some(
+    store: &Store,
+    key: &Key,
+    count: usize,
+) -> Result<Option<(Vec<Bytes>, usize)>, Failure> {
     let members = samples::some(store, key, Kind::Set, count).await?;
     if members.is_empty() {
         return Ok(None);
@@ -306,7 +315,8 @@ async fn take_some(store: &Store, key: &Key, count: usize) -> Result<Option<Vec<
     let removed = store.change_members(key, Kind::Set, removals.collect());
     let taken = names.iter().zip(removed.await?);
     let taken = taken.filter(|(_, answer)| answer.existed);
-    Ok(Some(taken.map(|(name, _)| name.clone()).collect()))
+    let taken = taken.map(|(name, _)| name.clone()).collect();
+    Ok(Some((taken, names.len())))
 }
 
 #[cfg(test)]
