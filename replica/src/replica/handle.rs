@@ -156,6 +156,7 @@ impl fmt::Debug for Replica {
 impl Drop for Shared {
     fn drop(&mut self) {
         // Without a call of `stop` this is an unclean end, which the next start detects.
+        self.workers.detach();
         self.queues.iter().for_each(|queue| queue.close());
     }
 }

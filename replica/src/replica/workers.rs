@@ -85,6 +85,15 @@ impl Workers {
         }
     }
 
+    /// Lets threads end without being joined. They must not be about to end, or glibc may crash (its bug 19951).
+    pub(super) fn detach(&self) {
+        match self {
+            Self::Threads(threads) => threads.lock().clear(),
+            #[cfg(feature = "simulation")]
+            Self::Tasks(..) => {}
+        }
+    }
+
     /// Waits for threads to end, and returns whether none of them panicked. Blocks.
     pub(super) fn join(&self) -> bool {
         match self {

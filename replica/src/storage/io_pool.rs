@@ -57,6 +57,8 @@ struct Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
+        // The threads are detached first: glibc may crash on one that ends meanwhile (its bug 19951).
+        self.threads.get_mut().clear();
         self.queue.close();
     }
 }

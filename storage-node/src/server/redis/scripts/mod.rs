@@ -305,10 +305,14 @@ async fn attempt(
 }
 
 /// Runs a script on a new thread with a large stack. Returns where its answer arrives.
+///
+/// The thread does not end before it is detached. If it ended during that call, glibc could read its unmapped stack, and
+/// the node would crash (glibc's bug 19951).
 fn on_own_thread(
     run: impl FnOnce() -> lua::Ended + Send + 'static,
 ) -> Result<oneshot::Receiver<lua::Ended>, Failure> {
     let (answer, answered) = oneshot::channel();
+    let (attached, detached) = oneshot::channel::<()>();
     let thread = std::thread::Builder::new().name("script".to_owned());
     #[expect(
         clippy::disallowed_methods,
@@ -316,9 +320,12 @@ fn on_own_thread(
     )]
     let started = thread.stack_size(STACK_BYTES).spawn(move || {
         let _ = answer.send(run()); // its caller may have left
+        let _ = detached.blocking_recv(); // nothing is sent
     });
+    let started = started.map(drop); // detaches the thread
+    drop(attached);
     let no_thread = Failure::known("TRYAGAIN this node can't start a thread for the script");
-    started.map(|_| answered).map_err(|_| no_thread)
+    started.map(|()| answered).map_err(|_| no_thread)
 }
 
 /// Ends a script that its caller has left.
