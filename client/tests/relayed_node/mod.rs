@@ -43,6 +43,12 @@ pub(crate) async fn start() -> String {
 }
 
 fn placement() -> Placement {
+    placement_with(|_| None)
+}
+
+/// Returns a placement of three nodes that nobody reaches, except at the admin addresses that `admin` has for their
+/// numbers, from 1.
+pub(crate) fn placement_with(admin: impl Fn(u16) -> Option<String>) -> Placement {
     let nodes = (1..=3).map(|number: u16| {
         // Ports that nobody listens on.
         let address = |port: u16| format!("127.0.0.1:{}", 10 * number + port);
@@ -53,7 +59,7 @@ fn placement() -> Placement {
                 grpc: address(0),
                 http: address(1),
                 peer: address(2),
-                admin: address(3),
+                admin: admin(number).unwrap_or_else(|| address(3)),
             },
             zone: Zone::from("z1"),
             capacity: Capacity::ONE,

@@ -8,16 +8,14 @@ use annulus_proto::cluster::v1::{
 };
 use annulus_proto::kv::v1::ring_server::{Ring, RingServer};
 use annulus_proto::kv::v1::{GetRingRequest, GetRingResponse};
-use annulus_ring::{
-    Capacity, HashSeed, Node, NodeAddresses, NodeId, NodeState, PartitionCount, Placement,
-    ReplicationFactor, Zone, found,
-};
+use annulus_ring::{NodeId, Placement};
 use futures::stream::BoxStream;
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
-use uuid::Uuid;
+
+use crate::relayed_node::placement_with;
 
 #[derive(Clone)]
 struct Reporting {
@@ -31,35 +29,16 @@ struct Reporting {
 ///
 /// `hung` names the nodes whose disks hang, and `state` is what each says of the cluster.
 pub(crate) async fn start(hung: &'static [&'static str], state: State) -> String {
-    let (mut listeners, mut nodes) = (Vec::new(), Vec::new());
-    for number in 1..=3_u16 {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        // Ports that nobody listens on.
-        let address = |port: u16| format!("127.0.0.1:{}", 10 * number + port);
-        nodes.push(Node {
-            id: NodeId(Uuid::from_u128(number.into())),
-            name: format!("node-{number}"),
-            addresses: NodeAddresses {
-                grpc: address(0),
-                http: address(1),
-                peer: address(2),
-                admin: listener.local_addr().unwrap().to_string(),
-            },
-            zone: Zone::from("z1"),
-            capacity: Capacity::ONE,
-            state: NodeState::Active,
-        });
-        listeners.push(listener);
+    let mut listeners = Vec::new();
+    for _ in 0..3 {
+        listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
     }
-    let placement = found(
-        Uuid::from_u128(9),
-        HashSeed(7),
-        PartitionCount::new(64).unwrap(),
-        ReplicationFactor::new(3).unwrap(),
-        &nodes,
-    )
-    .unwrap();
-    for (listener, node) in listeners.into_iter().zip(&nodes) {
+    let placement = placement_with(|number| {
+        let listener = &listeners[usize::from(number - 1)];
+        Some(listener.local_addr().unwrap().to_string())
+    });
+    let nodes = placement.nodes();
+    for (listener, node) in listeners.into_iter().zip(nodes) {
         let node = Reporting {
             id: node.id,
             placement: placement.clone(),
