@@ -48,7 +48,8 @@ function useRing(state) {
       () => { if (!stop.signal.aborted) again = setTimeout(fetchRing, 2000); });
     fetchRing();
     return () => { stop.abort(); clearTimeout(again); };
-  }, [epoch]);
+    // A forwarded port may lead to another cluster by now, and a local ring may be founded anew.
+  }, [epoch, state?.cluster_id]);
   return ring;
 }
 

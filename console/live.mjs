@@ -3,6 +3,9 @@
 /** Who hears nothing for so long connects anew; the node gives a sign of life every 10 s. */
 const SILENCE = 25_000;
 
+/** What a page knew before it was hidden may be hours old. Without news for so many milliseconds, it says so. */
+const LATE = 2000;
+
 /** The state with a patch applied. Pure: the parts that did not change are the same objects. */
 export function merge(state, patch) {
   if (patch === null || typeof patch !== 'object' || Array.isArray(patch)) return patch;
@@ -51,6 +54,7 @@ export function watch(onNews) {
   async function run() {
     current?.abort();
     const stop = current = new AbortController();
+    const late = setTimeout(() => state && onNews({ state, ahead, error: 'it has not answered yet' }), LATE);
     let silence;
     const heard = () => {
       clearTimeout(silence);
@@ -71,7 +75,10 @@ export function watch(onNews) {
         const { events, rest } = split(text + value);
         text = rest;
         for (const { type, data } of events) state = type === 'state' ? data : merge(state, data);
-        if (events.length) onNews({ state, ahead, error: null });
+        if (events.length) {
+          clearTimeout(late);
+          onNews({ state, ahead, error: null });
+        }
         pause = 500;
       }
     } catch (error) {
@@ -81,6 +88,7 @@ export function watch(onNews) {
       retry = setTimeout(run, pause);
       pause = Math.min(2 * pause, 10_000);
     } finally {
+      clearTimeout(late);
       clearTimeout(silence);
     }
   }

@@ -3,6 +3,12 @@
 /** Longer values are shown as far as this, in bytes. */
 const SHOWN = 64 << 10;
 
+/** JSON with more levels is not indented: the spaces could take hundreds of megabytes. */
+const LEVELS = 16;
+
+const isWithin = (value, levels) =>
+  typeof value !== 'object' || value === null || (levels > 0 && Object.values(value).every(part => isWithin(part, levels - 1)));
+
 /** `{kind: 'JSON' | 'text' | 'bytes', text, size, isCut}` of a value that came in base64. */
 export function readable(base64) {
   const all = Uint8Array.from(atob(base64), character => character.charCodeAt(0));
@@ -12,9 +18,9 @@ export function readable(base64) {
   if (isCut) return { kind: 'text', text: text.slice(0, SHOWN), size, isCut };
   try {
     const value = JSON.parse(text);
-    // Numbers with more digits than JavaScript keeps would be shown wrong.
-    const isExact = JSON.stringify(value) === text.trim() || !/\d{16}/.test(text);
-    const short = JSON.stringify(value), shown = short.length > 60 ? JSON.stringify(value, null, 2) : short;
+    const short = JSON.stringify(value), shown = short.length > 60 && isWithin(value, LEVELS) ? JSON.stringify(value, null, 2) : short;
+    // JavaScript rounds long numbers, and keeps one of two fields with the same name.
+    const isExact = short === text.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
     if (typeof value === 'object' && value !== null && isExact) return { kind: 'JSON', text: shown, size, isCut };
   } catch { /* It is text. */ }
   return { kind: 'text', text, size, isCut };

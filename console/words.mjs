@@ -58,8 +58,8 @@ export function quoted(text) {
 }
 
 /** The command that writes a key; `null`: no command can name it. Without a context it replaces all that is there when it is run. */
-export function putting(key, value, keyspace, context) {
+export function putting(key, value, keyspace, context, option) {
   if (key.includes('\0')) return null;
-  const where = `--keyspace ${quoted(keyspace)}${context ? ` --context ${quoted(JSON.stringify(context))}` : ''}`;
+  const where = `--keyspace ${quoted(keyspace)}${context ? ` --context ${quoted(JSON.stringify(context))}` : ''}${option ? ` ${option}` : ''}`;
   return key.startsWith('-') ? `annulus put ${where} -- ${quoted(key)} ${value}` : `annulus put ${quoted(key)} ${value} ${where}`;
 }

@@ -22,6 +22,9 @@ const POLICIES = {
   strong: 'the owners agree on each change, one after the other',
 };
 
+/** What keeps a write from replacing a value that the asked owners lack, or that comes later. Other keyspaces have no such option. */
+const SPARING = { siblings: '--blind', strong: '--if-absent' };
+
 /** `at`: keyspace and key. */
 export function Data({ state, ring, at: [keyspace = 'kv', key = ''] }) {
   const [keyspaces, setKeyspaces] = useState([]);
@@ -96,14 +99,15 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
     if (form === 'kv') followCopies(query, stop.signal, setFound);
     return () => stop.abort();
   }, [keyspace, name, form, level, turn]);
-  const values = answer?.values ?? [], [hello, merged] = ['hello', 'MERGED'].map(value => putting(name, value, keyspace, answer?.context));
+  const values = answer?.values ?? [], merged = putting(name, 'MERGED', keyspace, answer?.context);
+  const hello = SPARING[policy] && putting(name, 'hello', keyspace, undefined, SPARING[policy]);
   return html`<section>
     <div class="title"><h2><code>${name}</code></h2>
       <label>asking <select value=${level} onChange=${event => setLevel(event.currentTarget.value)}>
         <option value="">as usual</option>${(policy === 'strong' ? ['one'] : ['one', 'quorum', 'all']).map(one => html`<option key=${one} value=${one}>${LEVELS[one]}</option>`)}</select></label>
       <button type="button" onClick=${() => again(turn + 1)}>Read again</button></div>
     <div aria-live="polite">
-      ${error?.status === 404 && html`<p>There is no such key in ${keyspace}.</p>${form === 'kv' && hello && html`<${Command}>${hello}<//>`}`}
+      ${error?.status === 404 && html`<p>There is no such key in ${keyspace}.</p>${hello && html`<${Command}>${hello}<//>`}`}
       ${error && error.status !== 404 && html`<p class="problem warning">${error.message}</p>`}
       ${values.length > 1 && html`<p class="problem notice"><b>${several(values.length, 'value')}</b>, written without knowing of each other. None is lost: read them, and write what they should become.</p>`}
       ${values.map((value, index) => html`<${Shown} key=${index} value=${value}/>`)}
@@ -165,16 +169,19 @@ function Typed({ found }) {
 
 /** Which keys there are. It costs the cluster a look at each of its records, so nobody is shown it unasked. */
 function Keys({ keyspace, chosen }) {
-  const [{ keys, others, next, error, busy }, setFound] = useState({});
+  const [{ keys, others, next, listed, error, busy }, setFound] = useState({});
   const [prefix, setPrefix] = useState('');
   const list = async after => {
     setFound(before => ({ ...before, busy: true }));
-    const query = new URLSearchParams({ limit: PAGE, ...(prefix && { prefix }), ...(after && { after }) });
+    // A listing goes on as it began, whatever is typed since.
+    const begin = after ? listed : prefix;
+    const query = new URLSearchParams({ limit: PAGE, ...(begin && { prefix: begin }), ...(after && { after }) });
     await ask(`v1/keyspaces/${encodeURIComponent(keyspace)}/keys?${query}`).then(
       page => setFound(before => ({
         keys: after ? [...before.keys, ...page.keys] : page.keys,
         others: (after ? before.others : 0) + (page.keys_base64?.length ?? 0),
         next: page.next,
+        listed: begin,
       })),
       failed => setFound(before => ({ ...before, busy: false, error: failed.message })));
   };

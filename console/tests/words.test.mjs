@@ -26,6 +26,14 @@ test('a key that was pasted into a terminal is text, whatever is in it', () => {
   assert.equal(putting('a\0b', 'hello', 'kv'), null);
 });
 
+test('JSON is shown with nothing changed but its spaces, and with few of those', () => {
+  const shown = value => readable(Buffer.from(value).toString('base64')).text;
+  for (const stored of ['{"amount":1234567890.123456789}', '[1e400]', '{"role":"admin","role":"guest"}']) assert.equal(shown(stored), stored);
+  assert.equal(shown('{ "a b": ["\\" ", 1] }'), '{"a b":["\\" ",1]}');
+  const deep = `${'['.repeat(500)}${'0,'.repeat(1000)}0${']'.repeat(500)}`;
+  assert.equal(shown(deep).length, deep.length);
+});
+
 test('values are shown as what they are', () => {
   const shown = value => readable(Buffer.from(value).toString('base64'));
   assert.deepEqual(shown('["milk"]'), { kind: 'JSON', text: '["milk"]', size: 8, isCut: false });

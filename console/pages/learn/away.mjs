@@ -9,10 +9,12 @@ const LEVELS = [['one', () => 1], ['quorum', quorum], ['all', copies => copies]]
 
 export function Away({ state, ring }) {
   const names = inOrder(state.nodes), zones = [...new Set(names.map(name => state.nodes[name].zone))];
-  const [away, setAway] = useState(() => new Set(names.filter(name => state.nodes[name].liveness === 'down')));
-  const toggle = some => setAway(before => {
-    const next = new Set(before), areGone = some.every(name => next.has(name));
-    some.forEach(name => (areGone ? next.delete(name) : next.add(name)));
+  // Nodes for which nothing is chosen are away while they are down.
+  const [chosen, setChosen] = useState(new Map()), isDown = name => state.nodes[name].liveness === 'down';
+  const away = new Set(names.filter(name => chosen.get(name) ?? isDown(name)));
+  const toggle = some => setChosen(before => {
+    const next = new Map(before), areGone = some.every(name => away.has(name));
+    some.forEach(name => (areGone && !isDown(name) ? next.delete(name) : next.set(name, !areGone)));
     return next;
   });
   const left = LEVELS.map(([level, needed]) => [level, share(ring, name => away.has(name), needed)]);

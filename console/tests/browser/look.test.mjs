@@ -83,12 +83,38 @@ test('the quorum is found by keyboard alone', WITHIN, async () => {
   await page.close();
 });
 
+test('whether nodes may go away counts those that go down meanwhile', WITHIN, async () => {
+  const ring = new MadeUp({ nodes: 5, partitions: 64 }), page = await browser.open(`${await open(ring)}console/#/learn/away`);
+  await page.see('.choice input');
+  await page.evaluate('document.querySelector(".choice input").click()');
+  assert.match(await page.see('.verdict.degraded h2'), /^Yes/);
+  ring.lose(1);
+  assert.match(await page.see('.verdict.unavailable h2'), /^No/);
+  ring.lose(0);
+  assert.match(await page.see('.verdict.degraded p'), /^Without 1 node /);
+  await page.close();
+});
+
 test('a hot key is named, and leads to what is stored there', WITHIN, async () => {
   const page = await browser.open(url);
   assert.match(await page.see('[data-hot-keys] li'), /news:today in kv:\s+4,200 reads a second/);
   await page.evaluate('document.querySelector("[data-hot-keys] li a").click()');
   await page.see('[data-sibling]');
   assert.equal(await page.evaluate('location.hash'), '#/data/kv/news%3Atoday');
+  await page.close();
+});
+
+test('another cluster at the same address is shown with its own ring, also in the same epoch', WITHIN, async () => {
+  let ring = new MadeUp({ nodes: 5, partitions: 64 }), stream;
+  const answer = (asked, response) => {
+    if (asked.url.endsWith('/events')) stream = response;
+    ring.answer(asked, response);
+  };
+  const page = await browser.open(`${await open({ answer })}console/#/ring`);
+  await page.see('.cuts[pathLength="64"]');
+  ring = new MadeUp({ nodes: 3, partitions: 128 });
+  stream.end();
+  await page.see('.cuts[pathLength="128"]');
   await page.close();
 });
 
@@ -134,10 +160,48 @@ test('a thousand nodes are shown at once, and hold no page up', WITHIN, async t 
   assert.deepEqual(Object.entries(longest).filter(([, task]) => task > LONGEST_TASK), []);
 });
 
+test('more keys are those of the listing that is shown, whatever is typed since', WITHIN, async () => {
+  const answer = (asked, response) => {
+    const { pathname, searchParams: query } = new URL(asked.url, 'http://node'), prefix = query.get('prefix') ?? '';
+    if (!pathname.endsWith('/keys')) return small.answer(asked, response);
+    return response.end(JSON.stringify(query.has('after') ? { keys: [`${prefix}2`] } : { keys: [`${prefix}1`], next: 'token:1' }));
+  };
+  const page = await browser.open(`${await open({ answer })}console/#/data`), form = 'section form.find';
+  const type = async text => {
+    await page.evaluate(`document.querySelector('${form} input').focus()`);
+    await page.call('Input.insertText', { text });
+  };
+  await page.see(form);
+  await type('user:');
+  await page.evaluate(`document.querySelector('${form} button').click()`);
+  await page.see('.keys + button');
+  await type('x');
+  await page.evaluate('document.querySelector(".keys + button").click()');
+  assert.equal(await page.see('.keys li + li'), 'user:2');
+  await page.close();
+});
+
 test('the command that merges values replaces only those that are shown', WITHIN, async () => {
   const page = await browser.open(`${url}console/#/data/kv/cart`);
   assert.equal(await page.see('[data-sibling] ~ .command code'), `annulus put cart MERGED --keyspace kv --context '{"vector_clock":{"a":1,"b":1},"tag":"0a"}'`);
   await page.close();
+});
+
+test('the command for a key that was not found replaces nothing', WITHIN, async () => {
+  const keyspaces = ['siblings', 'strong', 'lww'].map(conflict => ({ name: conflict, conflict, read: 'one', write: 'one' }));
+  const answer = (asked, response) => {
+    if (asked.url === '/v1/keyspaces') return response.end(JSON.stringify({ keyspaces }));
+    return asked.url.endsWith('/kv/cart') ? response.writeHead(404).end() : small.answer(asked, response);
+  };
+  const address = await open({ answer }), offered = [];
+  for (const { name } of keyspaces) {
+    const page = await browser.open(`${address}console/#/data/${name}/cart`);
+    await page.see('h1 + form.find + p.dim');
+    assert.match(await page.see('[aria-live] p'), /no such key/);
+    offered.push(await page.evaluate('document.querySelector(".command code")?.textContent'));
+    await page.close();
+  }
+  assert.deepEqual(offered, ['annulus put cart hello --keyspace siblings --blind', 'annulus put cart hello --keyspace strong --if-absent', undefined]);
 });
 
 test('what is being typed stays while the page is drawn anew', WITHIN, async () => {

@@ -58,7 +58,7 @@ export class MadeUp {
     const problems = worst ? [{ id: 'AnnulusDegraded', severity: 'warning', title: `${worst} is down`, text: 'Some partitions lack a copy.', command: `kubectl describe pod ${worst}`, since_ms: since }] : [];
     const log = worst ? [{ at_ms: since, node: worst, text: 'down' }] : [];
     return {
-      asked: 'orders-default-0', cluster_name: 'shop/orders', at_ms: since, cluster_id: 'made-up', ...ring, by_state, nodes, problems, log,
+      asked: 'orders-default-0', cluster_name: 'shop/orders', at_ms: since, cluster_id: `made-up-${members.length}`, ...ring, by_state, nodes, problems, log,
       verdict: by_state.lost ? 'unavailable' : worst ? 'degraded' : 'healthy', down_after_ms: 8000, own: { ...OWN, started_ms: this.#began, compared_ms: Date.now() - 540_000 },
     };
   }
