@@ -69,7 +69,8 @@ test('an address that names nothing leads to a page all the same', WITHIN, async
 });
 
 test('values that were written without knowing of each other are shown with what both began with', WITHIN, async () => {
-  const first = await ring.put(1, 'cart', '["bread"]');
+  // An owner remembers only what a write has found in its own copy, and any owner may make the next two.
+  const first = await ring.put(1, 'cart', '["bread"]', undefined, 'all');
   await ring.put(1, 'cart', '["bread", "milk"]', first);
   await ring.put(2, 'cart', '["bread", "eggs"]', first);
   await page.go('#/data/kv/cart');

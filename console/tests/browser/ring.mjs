@@ -39,10 +39,10 @@ export class Ring {
     return `127.0.0.1:${BASE_PORT + 100 * node + 3}`;
   }
 
-  /** Writes a key at one node, with a context or as somebody who has read nothing. Answers the new context. */
-  async put(node, key, value, context) {
+  /** Writes a key at one node, with a context or as somebody who has read nothing. Answers the new context, once `w` owners have it. */
+  async put(node, key, value, context, w = 'quorum') {
     const body = JSON.stringify({ value: Buffer.from(value).toString('base64'), context });
-    const answer = await fetch(`${this.http(node)}/kv/${key}`, { method: 'PUT', body, signal: AbortSignal.timeout(10_000) });
+    const answer = await fetch(`${this.http(node)}/kv/${key}?w=${w}`, { method: 'PUT', body, signal: AbortSignal.timeout(10_000) });
     if (!answer.ok) throw new Error(`${key} was not written: ${await answer.text()}`);
     return (await answer.json()).context;
   }

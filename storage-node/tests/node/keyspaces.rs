@@ -161,6 +161,7 @@ async fn what_was_begun_without_most_nodes_ends_before_anybody_changes_something
 async fn a_deletion_whose_client_goes_away_happens_now_and_not_with_the_next_change() {
     let ring = Cluster::start(3, EngineKind::Rocksdb).await;
     make_at_last(&ring, 0, json!({})).await;
+    until(async || ring.get(1, ORDERS).await.status == 200).await;
     let mut client = TcpStream::connect(ring.addresses(0).http).await.unwrap();
     let request = format!("DELETE {ORDERS} HTTP/1.1\r\nhost: orders\r\n\r\n");
     client.write_all(request.as_bytes()).await.unwrap();

@@ -68,16 +68,24 @@ async fn deleted_and_expired_keys_vanish_from_all_disks() {
     for node in 0..3 {
         until(async || keys(&ring, node).await == 10).await;
     }
-    let (mut reaped, mut dropped) = (0, 0);
+    // A node counts keys only once it has heard that the last owner has removed them.
+    until(async || {
+        let mut reaped = 0;
+        for node in 0..3 {
+            let status = status(&ring, node).await;
+            reaped += status["reaping"]["reaped"].as_u64().unwrap();
+        }
+        reaped >= 21
+    })
+    .await;
+    let mut dropped = 0;
     for node in 0..3 {
         let status = status(&ring, node).await;
-        reaped += status["reaping"]["reaped"].as_u64().unwrap();
         dropped += status["reaping"]["expired_values_dropped"]
             .as_u64()
             .unwrap();
         assert_eq!(status["reaping"]["blocked"], json!([]), "{status}");
     }
-    assert!(reaped >= 21, "{reaped}");
     assert_eq!(dropped, 3, "on each disk");
     for key in 20..30 {
         let found = ring.get(key % 3, &format!("/kv/{key}?r=all")).await;

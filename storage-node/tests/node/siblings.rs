@@ -73,7 +73,9 @@ async fn a_delete_takes_only_what_its_context_has_seen() {
     let first = ring.put_kv(0, "/kv/x", "seen", &Value::Null).await;
     ring.put_kv(1, "/kv/x", "unseen", &Value::Null).await;
     let body = json!({"context": first.context()}).to_string();
-    assert_eq!(ring.send(2, "DELETE", "/kv/x", body).await.status, 200);
+    // The next delete goes by its node's own copy, which a quorum need not include.
+    let deleted = ring.send(2, "DELETE", "/kv/x?w=all", body).await;
+    assert_eq!(deleted.status, 200, "{deleted:?}");
     assert_eq!(ring.get(0, "/kv/x").await.values(), ["unseen"]);
     let again = json!({"context": first.context()}).to_string();
     let nothing = ring.send(2, "DELETE", "/kv/x", again).await;
@@ -168,9 +170,10 @@ async fn a_read_sees_what_its_context_has_seen_at_any_level() {
 #[tokio::test(flavor = "multi_thread")]
 async fn blind_writes_end_at_the_sibling_limit_until_somebody_merges() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
+    // Each owner applies the limit to its own copy, so all must have all values.
     for number in 0..64 {
         let written = ring
-            .put_kv(0, "/kv/x", &format!("v{number}"), &Value::Null)
+            .put_kv(0, "/kv/x?w=all", &format!("v{number}"), &Value::Null)
             .await;
         assert_eq!(written.status, 201, "{written:?}");
     }
