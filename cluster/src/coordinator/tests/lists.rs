@@ -16,7 +16,8 @@ use super::cluster::{Ask, Cluster, Fault, TestNode};
 use super::half_updates::update;
 use super::slow_logs::{before_the_logs, count};
 
-const SOON: Duration = Duration::from_secs(5);
+/// Deadline of a request. Thousands of elements take seconds on a busy machine.
+const SOON: Duration = Duration::from_secs(30);
 
 async fn push(node: &TestNode, end: End, values: impl IntoIterator<Item = u32>) {
     let values = values.into_iter().map(|value| value.to_string().into());

@@ -9,7 +9,6 @@ use futures::future::join_all;
 use serde_json::json;
 
 use super::client;
-use super::client::Redis;
 use crate::cluster::Cluster;
 
 /// Starts three nodes on which database 1 is the `strong` keyspace `locks`.
@@ -25,16 +24,6 @@ pub(super) async fn ring() -> Cluster {
     Cluster::start_with(3, EngineKind::Memory, with_locks).await
 }
 
-/// Repeats a command until it is carried out: on a busy key, some are refused without effect.
-async fn at_last(redis: &mut Redis, line: &str) -> String {
-    loop {
-        let said = redis.ask(line).await;
-        if !said.starts_with("!TRYAGAIN ") {
-            return said;
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_many_takes_a_lock_and_no_number_comes_twice() {
     const TURNS: usize = 10;
@@ -44,10 +33,10 @@ async fn one_of_many_takes_a_lock_and_no_number_comes_twice() {
         let mut redis = client(ring, node % 3).await;
         assert_eq!(redis.ask("select 1").await, "OK");
         let take = format!("set lock {node} nx px 30000");
-        let taken = at_last(&mut redis, &take).await;
+        let taken = redis.at_last(&take).await;
         let mut numbers = Vec::new();
         for _ in 0..TURNS {
-            numbers.push(at_last(&mut redis, "incr ids").await);
+            numbers.push(redis.at_last("incr ids").await);
         }
         (taken == "OK", numbers)
     };
@@ -128,12 +117,12 @@ async fn a_key_that_is_stored_from_itself_keeps_what_was_set_meanwhile() {
     assert_eq!(one.ask("select 1").await, "OK");
     assert_eq!(other.ask("select 1").await, "OK");
     for _ in 0..20 {
-        assert_eq!(at_last(&mut one, "set bits @").await, "OK");
+        assert_eq!(one.at_last("set bits @").await, "OK");
         let (length, set) = tokio::join!(
-            at_last(&mut one, "bitop or bits bits none"),
-            at_last(&mut other, "set bits A")
+            one.at_last("bitop or bits bits none"),
+            other.at_last("set bits A")
         );
         assert_eq!([length, set], ["1", "OK"]);
-        assert_eq!(at_last(&mut one, "get bits").await, "A");
+        assert_eq!(one.at_last("get bits").await, "A");
     }
 }

@@ -53,6 +53,16 @@ impl Redis {
         self.read().await
     }
 
+    /// Asks like [`Self::ask`] until the command is carried out: on a busy key, some are refused without effect.
+    pub(super) async fn at_last(&mut self, line: &str) -> String {
+        loop {
+            let said = self.ask(line).await;
+            if !said.starts_with("!TRYAGAIN ") {
+                return said;
+            }
+        }
+    }
+
     /// Sends commands, and checks that each gets the expected answer.
     pub(super) async fn talk(&mut self, rows: &[(&str, &str)]) {
         self.talk_since(SystemClock.now(), rows).await;

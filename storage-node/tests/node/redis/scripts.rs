@@ -24,6 +24,12 @@ async fn eval(redis: &mut Redis, script: &str, keys: &[&str], arguments: &[&str]
     redis.read().await
 }
 
+/// Gives a node a script, and returns its name for `evalsha`.
+async fn load(redis: &mut Redis, script: &str) -> String {
+    redis.write(command(&["script", "load", script])).await;
+    redis.read().await
+}
+
 /// Client libraries send what belongs together in one pipeline, and not all scripts name the keys that they read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_sees_what_was_written_before_it() {
@@ -183,8 +189,10 @@ async fn what_a_script_reads_is_still_so_when_it_writes() {
     assert_eq!(redis.ask(&format!("set {{m}}from {all}")).await, "OK");
     let work = async |node| {
         let mut redis = client(&ring, node).await;
+        let script = load(&mut redis, MOVE).await;
+        let moving = format!("evalsha {script} 2 {{m}}from {{m}}to");
         for _ in 0..ROUNDS {
-            let moved = eval(&mut redis, MOVE, &["{m}from", "{m}to"], &[]).await;
+            let moved = redis.at_last(&moving).await;
             assert_eq!(moved, "1");
         }
     };
@@ -206,8 +214,9 @@ async fn no_change_of_a_collection_is_lost_between_nodes() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
     let by_script = async |node| {
         let mut redis = client(&ring, node).await;
+        let adding = format!("evalsha {} 1 h", load(&mut redis, ADD).await);
         for _ in 0..ROUNDS {
-            let number = eval(&mut redis, ADD, &["h"], &[]).await;
+            let number = redis.at_last(&adding).await;
             assert!(number.parse::<usize>().is_ok(), "{number}");
         }
     };
@@ -219,13 +228,14 @@ async fn no_change_of_a_collection_is_lost_between_nodes() {
             let set = format!("hset h f {}", before + 1);
             let answers = [redis.ask("multi").await, redis.ask(&set).await];
             assert_eq!(answers, ["OK", "QUEUED"]);
-            done += usize::from(redis.ask("exec").await != "nil");
+            let said = redis.ask("exec").await;
+            done += usize::from(said != "nil" && !said.starts_with("!TRYAGAIN "));
         }
     };
     let plain = async |node| {
         let mut redis = client(&ring, node).await;
         for _ in 0..ROUNDS {
-            redis.ask("hincrby h f 1").await;
+            redis.at_last("hincrby h f 1").await;
         }
     };
     tokio::join!(
