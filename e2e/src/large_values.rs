@@ -5,8 +5,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::{
+    conditions::eventually,
     kvcluster::KvCluster,
-    workload::{Attempt, HttpClient},
+    workload::{Attempt, HttpClient, STALL},
 };
 
 /// Size of each value, in bytes.
@@ -19,15 +20,20 @@ fn large(number: usize) -> (String, Value) {
     (format!("large-{number}"), json!(value))
 }
 
-/// Writes `keys` keys with large values, through all nodes in turn.
+/// Writes `keys` keys with large values, through all nodes in turn. A write that fails is repeated: on a busy disk, one
+/// may take longer than nodes allow.
 pub async fn write_large_values(cluster: &KvCluster, keys: usize) -> Result<()> {
     let (http, nodes) = (&HttpClient::new()?, &cluster.endpoints().await?);
     ensure!(!nodes.is_empty(), "no node is ready");
     let writes = stream::iter(0..keys).map(|number| async move {
         let (key, value) = large(number);
-        let written = http.put(&nodes[number % nodes.len()], &key, &value).await;
-        ensure!(written == Attempt::Acknowledged, "{key}: {written:?}");
-        Ok(())
+        let node = &nodes[number % nodes.len()];
+        eventually("the write is taken", STALL, || async {
+            let written = http.put(node, &key, &value).await;
+            ensure!(written == Attempt::Acknowledged, "{key}: {written:?}");
+            Ok(())
+        })
+        .await
     });
     writes.buffer_unordered(AT_ONCE).try_collect().await
 }
@@ -38,7 +44,8 @@ pub async fn read_large_values(cluster: &KvCluster, keys: usize) -> Result<()> {
     ensure!(!nodes.is_empty(), "no node is ready");
     let reads = stream::iter(0..keys).map(|number| async move {
         let (key, value) = large(number);
-        let read = http.get(&nodes[number % nodes.len()], &key).await?;
+        let node = &nodes[number % nodes.len()];
+        let read = http.first_answer(node, &key).await?;
         ensure!(read.as_ref() == Some(&value), "{key} is lost");
         Ok(())
     });

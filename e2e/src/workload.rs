@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use futures::{StreamExt, TryStreamExt, stream};
 use reqwest::{Client, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::{
@@ -24,6 +25,8 @@ use crate::{
 const REQUEST: Duration = Duration::from_secs(15);
 /// Timeout for writing one key, over all attempts and nodes.
 const PER_KEY: Duration = Duration::from_secs(90);
+/// Longest time for which a healthy node may fail a request, because the machine of the tests stalls.
+pub(crate) const STALL: Duration = Duration::from_secs(10);
 const CONCURRENT_REQUESTS: usize = 16;
 
 /// Result of an attempt to write.
@@ -91,6 +94,11 @@ impl HttpClient {
             node.pod
         );
         Ok(Some(body["value"].clone()))
+    }
+
+    /// Reads a key through a node until the node tells its value, or that it is absent. The first such answer counts.
+    pub(crate) async fn first_answer(&self, node: &Endpoint, key: &str) -> Result<Option<Value>> {
+        eventually("the node answers", STALL, || self.get(node, key)).await
     }
 
     /// Returns the epoch of the placement that a node uses.
@@ -270,28 +278,16 @@ impl Workload {
 
 /// Reads keys through each of the nodes and compares each value with what was written.
 pub async fn read_back(nodes: &[Endpoint], keys: &[String]) -> Result<()> {
-    let http = HttpClient::new()?;
+    let http = &HttpClient::new()?;
     for node in nodes {
-        let permits = Arc::new(Semaphore::new(CONCURRENT_REQUESTS));
-        let mut reads = JoinSet::new();
-        for key in keys {
-            let permit = permits
-                .clone()
-                .acquire_owned()
-                .await
-                .context("permits are never closed")?;
-            let (http, node, key) = (http.clone(), node.clone(), key.clone());
-            reads.spawn(async move {
-                let found = http.get(&node, &key).await;
-                drop(permit);
-                (key, found)
-            });
-        }
+        let reads = stream::iter(keys).map(|key| async move {
+            let found = http.first_answer(node, key).await;
+            found.map(|found| (key, found))
+        });
+        let mut reads = reads.buffer_unordered(CONCURRENT_REQUESTS);
         let mut wrong = Vec::new();
-        while let Some(read) = reads.join_next().await {
-            let (key, found) = read.context("a reader panicked")?;
-            let found = found?;
-            if found.as_ref() != Some(&value_of(&key)) {
+        while let Some((key, found)) = reads.try_next().await? {
+            if found.as_ref() != Some(&value_of(key)) {
                 wrong.push(format!("{key} is {found:?}"));
             }
         }

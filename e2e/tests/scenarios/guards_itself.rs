@@ -238,17 +238,20 @@ async fn a_spoilt_certificate_is_named_and_replaced(cluster: &KvCluster) -> Resu
         .patch(&own, &PatchParams::default(), &garbage)
         .await?;
 
-    let told = cluster
-        .await_condition("Encrypted", "False", NOTICE)
-        .await?;
+    // The metric is watched from the beginning, because the operator mends the Secret before it writes the condition.
+    let counted = eventually("a metric tells", NOTICE, || async {
+        let metrics = node.admin_page("/metrics").await?;
+        ensure!(
+            metrics.contains("annulus_node_certificates_refused 1"),
+            "none does"
+        );
+        Ok(())
+    });
+    let told = cluster.await_condition("Encrypted", "False", NOTICE);
+    let (told, ()) = tokio::try_join!(Box::pin(told), Box::pin(counted))?;
     ensure!(
         told.reason == "CertificateRefused" && told.message.contains(&node.pod),
         "{told:?}"
-    );
-    let metrics = node.admin_page("/metrics").await?;
-    ensure!(
-        metrics.contains("annulus_node_certificates_refused 1"),
-        "no metric tells"
     );
     is_answered(&User::read(cluster, "orders-app").await?, &node, 404).await?;
 
