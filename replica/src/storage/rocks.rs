@@ -78,6 +78,7 @@ impl RocksEngine {
         directory: &Path,
         options: &RocksOptions,
     ) -> Result<Self, EngineError> {
+        check_current(directory)?;
         let open = || {
             let spaces = options.spaces().into_iter();
             let spaces =
@@ -244,6 +245,27 @@ impl RocksEngine {
             .flatten()
             .unwrap_or(0)
     }
+}
+
+/// Returns an error if the directory has data, but lacks the file that names the manifest. RocksDB would create an empty
+/// database there, and delete all tables as unused.
+fn check_current(directory: &Path) -> Result<(), EngineError> {
+    let current = directory.join("CURRENT");
+    // Opening reports a disk that does not answer.
+    let (Ok(false), Ok(files)) = (current.try_exists(), directory.read_dir()) else {
+        return Ok(());
+    };
+    let is_data = |file: &Path| {
+        let kind = file.extension().and_then(|kind| kind.to_str());
+        matches!(kind, Some("sst" | "blob" | "log"))
+    };
+    if files.flatten().any(|file| is_data(&file.path())) {
+        return Err(EngineError::Corruption {
+            operation: "open the database",
+            detail: format!("{} is missing", current.display()),
+        });
+    }
+    Ok(())
 }
 
 impl Engine for RocksEngine {

@@ -118,6 +118,31 @@ async fn so_is_one_that_lacks_a_file() {
 }
 
 #[tokio::test]
+async fn a_database_without_the_name_of_its_manifest_keeps_its_tables() {
+    let directory = killed().await;
+    let store = open(directory.path(), &options()).unwrap();
+    store.engine().flush().unwrap();
+    drop(store);
+    let tables = files::with_extension(directory.path(), "sst");
+    assert!(!tables.is_empty());
+    std::fs::remove_file(directory.path().join("rocksdb/CURRENT")).unwrap();
+    // Without a second copy, the node refuses to start, however often it is tried.
+    for _ in 0..2 {
+        let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
+        let is_refused = Store::open(&data_dir, &options()).is_err();
+        assert_eq!(files::with_extension(directory.path(), "sst"), tables);
+        assert!(is_refused);
+    }
+    let store = open(directory.path(), &options()).unwrap();
+    assert!(store.recovered().data_lost);
+    let aside = lost_database::set_aside_before(directory.path()).unwrap();
+    assert_eq!(aside.len(), 1, "{aside:?}");
+    for table in &tables {
+        assert!(aside[0].join(table.file_name().unwrap()).exists());
+    }
+}
+
+#[tokio::test]
 async fn a_directory_that_took_the_place_of_another_gets_no_note() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("node");
