@@ -28,14 +28,17 @@ const RECORD_BYTES: usize = 12;
 /// number.
 const LOG_DAMAGED: u64 = u64::MAX;
 
+/// What to do about lost writes. Only a node with the only copy refuses to start, so its data must not be given up.
+const WAY_OUT: &str = "the rest is kept. Other owners bring the writes back by themselves; if there are none, keep \
+                       this directory, and restore a backup into a new cluster";
+
 /// The reason why the data can't be trusted, or the mark can't be written.
 #[derive(Debug, thiserror::Error)]
 pub enum HighWaterError {
     /// Acknowledged writes are gone.
     #[error(
         "acknowledged writes are lost: the log was on disk up to change {marked}, but the \
-         database ends at {found}; empty the data directory to start as a new node, and let the \
-         others restore its copies"
+         database ends at {found}; {WAY_OUT}"
     )]
     DataLost {
         /// Number of the last change that was on disk.
@@ -44,10 +47,7 @@ pub enum HighWaterError {
         found: u64,
     },
     /// Acknowledged writes may be lost, from anywhere in the log.
-    #[error(
-        "the log was damaged: what could not be read of it is left out; empty the data directory to start as a new node, \
-         and let the others restore its copies"
-    )]
+    #[error("the log was damaged: what could not be read of it is left out; {WAY_OUT}")]
     LogDamaged,
     /// A file operation failed.
     #[error("keep the high-water mark in {}: {error}", path.display())]

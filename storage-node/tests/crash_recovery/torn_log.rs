@@ -103,8 +103,8 @@ async fn a_log_that_lost_acknowledged_writes_is_noticed() {
     };
     assert!(marked > found);
     assert!(
-        refused.to_string().contains("empty the data directory"),
-        "says what to do"
+        refused.to_string().contains("keep this directory"),
+        "says what to do with the only copy"
     );
 }
 
