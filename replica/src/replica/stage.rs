@@ -174,10 +174,9 @@ pub(super) fn make(
             let mut batch = Batch::new();
             batch.delete(Space::Meta, key_of(partition));
             let began_empty = vnode.rebuilding().is_some_and(|it| it.began_empty());
+            // An earlier mark stays: the owners that a vnode is rebuilt from may have begun empty, too.
             if began_empty {
                 batch.put(Space::Meta, began_empty_key(partition), Bytes::new());
-            } else {
-                batch.delete(Space::Meta, began_empty_key(partition));
             }
             engine.write(&batch, Persistence::Synced)?;
             vnode.filled(None);

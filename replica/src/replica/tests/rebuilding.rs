@@ -4,7 +4,7 @@ use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, Outcome};
 
 use super::fixture::{Fixture, merge, write};
-use crate::replica::{KeyAddress, Page, Replica, ReplicaError};
+use crate::replica::{KeyAddress, Origin, Page, Rebuilding, Replica, ReplicaError};
 
 /// Makes the key's vnode drop its data.
 async fn give_up(replica: &Replica, key: &KeyAddress) {
@@ -131,6 +131,27 @@ async fn what_was_decided_for_an_earlier_memory_changes_nothing() {
     let again = fixture.replica.give_up(key.partition(), 1).await;
     assert!(again.is_err(), "{again:?}");
     assert!(fixture.replica.read(&key).await.is_err());
+}
+
+#[tokio::test]
+async fn a_vnode_that_began_empty_still_says_so_after_it_was_rebuilt() {
+    let fixture = Fixture::new().await;
+    let (replica, key) = (&fixture.replica, fixture.kv("k"));
+    let partition = key.partition();
+    let incarnation = || replica.vnode(partition).unwrap().incarnation;
+    let serves_as_begun_empty = || async move {
+        replica.serve(partition, incarnation()).await.unwrap();
+        let who = replica.states(partition, None, 0).await.unwrap();
+        who.serving && who.began_empty
+    };
+    give_up(replica, &key).await;
+    let new = Rebuilding::begin(Origin::New, 0);
+    replica.fill(partition, incarnation(), new).await.unwrap();
+    assert!(serves_as_begun_empty().await);
+    replica.doubt_disk().await.unwrap();
+    assert!(serves_as_begun_empty().await, "its log lost its end");
+    replica.give_up(partition, incarnation()).await.unwrap();
+    assert!(serves_as_begun_empty().await, "it was damaged");
 }
 
 #[tokio::test]
