@@ -142,7 +142,8 @@ impl AntiEntropy {
                 self.take_up(&placement);
             }
             self.look_who_is_there();
-            self.look_what_hints_lost();
+            let left = self.look_what_hints_lost();
+            self.end_marks(left).await;
             let now = self.0.parts.clock.now();
             let next = self.0.schedule.lock().next(now);
             match next {
@@ -183,22 +184,25 @@ impl AntiEntropy {
         let now = self.0.parts.clock.now();
         let mut schedule = self.0.schedule.lock();
         for peer in schedule.peers() {
-            let is_away = self.0.parts.membership.is_down(peer)
-                || self.0.parts.peers.reachability(peer) == Reachability::Unreachable;
-            schedule.observe(peer, is_away, now);
+            schedule.observe(peer, self.is_away(peer), now);
         }
     }
 
+    fn is_away(&self, peer: NodeId) -> bool {
+        self.0.parts.membership.is_down(peer)
+            || self.0.parts.peers.reachability(peer) == Reachability::Unreachable
+    }
+
     /// Requests comparisons for partitions whose hints were dropped, once each: after a failure the schedule retries by
-    /// itself, with pauses. A mark is removed if the peer no longer owns the partition, and so lacks nothing, or if
-    /// this node no longer does, since it has then brought everything to the owners. Other marked pairs may be
-    /// scheduled later: a joining node is compared once it is filled.
-    fn look_what_hints_lost(&self) {
+    /// itself, with pauses. A mark is removed if the peer no longer owns the partition, and so lacks nothing. Other
+    /// marked pairs may be scheduled later: a joining node is compared once it is filled. Returns the marked pairs of
+    /// partitions that this node has left.
+    fn look_what_hints_lost(&self) -> Vec<PairId> {
         let parts = &self.0.parts;
         let Some(placement) = parts.placement.current() else {
-            return;
+            return Vec::new();
         };
-        let own = parts.placement.node();
+        let (own, mut left) = (parts.placement.node(), Vec::new());
         let mut marked = self.0.marked.lock();
         for pair in parts.hints.repairs_needed() {
             let (partition, peer) = pair;
@@ -207,8 +211,33 @@ impl AntiEntropy {
             }
             if self.request(partition, peer, Reason::HintsDropped) {
                 marked.insert(pair);
-            } else if !may_lack(&placement, pair) || !may_lack(&placement, (partition, own)) {
+            } else if !may_lack(&placement, pair) {
                 self.mended(pair, parts.hints.mark(partition, peer));
+            } else if !may_lack(&placement, (partition, own)) {
+                left.push(pair);
+            }
+        }
+        left
+    }
+
+    /// Removes marks of partitions that this node has left. Its move brings everything to the owners except caches, so
+    /// the peer has to forget those first. A peer that fails is not asked again before the next look.
+    async fn end_marks(&self, left: Vec<PairId>) {
+        let mut failed = BTreeSet::new();
+        for pair in left {
+            let (partition, peer) = pair;
+            if failed.contains(&peer) || self.is_away(peer) {
+                continue;
+            }
+            let Some(mark) = self.0.parts.hints.mark(partition, peer) else {
+                continue;
+            };
+            match self.forget_caches(pair, mark).await {
+                Ok(()) => self.mended(pair, Some(mark)),
+                Err(error) => {
+                    tracing::debug!(%partition, %peer, %error, "caches were not forgotten");
+                    failed.insert(peer);
+                }
             }
         }
     }

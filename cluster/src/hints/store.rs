@@ -315,6 +315,12 @@ impl Hints {
         self.write_mark(place);
     }
 
+    /// Marks a partition at a target as if a hint had been dropped.
+    #[cfg(test)]
+    pub fn assume_dropped(&self, target: NodeId, partition: PartitionId) {
+        self.dropped(target, partition, DropReason::Window);
+    }
+
     /// Returns the partitions that lack writes at a node for which there is no hint. They have to be compared with that
     /// node.
     pub fn repairs_needed(&self) -> Vec<(PartitionId, NodeId)> {

@@ -18,6 +18,8 @@ mod damage;
 #[cfg(test)]
 mod deletes;
 #[cfg(test)]
+mod dropped_hints;
+#[cfg(test)]
 mod forged;
 #[cfg(test)]
 mod half_updates;
