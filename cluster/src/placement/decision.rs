@@ -164,7 +164,7 @@ fn check_history(
             partition,
         });
     }
-    match hearsay.newest(held) {
+    match hearsay.newest(held, offered) {
         Some(newest) if to.0 > newest.max(from).0.saturating_add(EPOCHS_ON_THEIR_WAY) => {
             Err(PlacementRefused::UnheardOf {
                 offered: to,
@@ -305,6 +305,29 @@ mod tests {
         assert_eq!(at(5 + (1 << 20)), Ok(Decision::Install), "away for days");
         let refused = at(6 + (1 << 20));
         assert!(matches!(refused, Err(PlacementRefused::TooFarAhead { .. })));
+    }
+
+    #[test]
+    fn nodes_that_were_away_together_believe_those_that_have_joined_meanwhile() {
+        let held = placement_of(3, 5);
+        // Each new node takes two epochs to join, for which no other node has to answer.
+        let offered = changed(&held, |document| {
+            document.nodes = placement_of(8, 5).nodes().to_vec();
+            document.epoch.0 = 15;
+        });
+        let id = |at: usize| offered.nodes()[at].id;
+        let mut hearsay = Hearsay::default();
+        let decide = |hearsay: &Hearsay| decide(Some(&held), None, &offered, hearsay);
+        hearsay.heard(id(1), held.epoch());
+        hearsay.heard(id(2), offered.epoch());
+        assert!(
+            decide(&hearsay).is_err(),
+            "a single one may have been misled"
+        );
+        hearsay.heard(NodeId(Uuid::from_u128(1 << 100)), offered.epoch());
+        assert!(decide(&hearsay).is_err(), "it is in neither placement");
+        hearsay.heard(id(3), offered.epoch());
+        assert_eq!(decide(&hearsay), Ok(Decision::Install));
     }
 
     #[test]

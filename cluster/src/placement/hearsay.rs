@@ -27,14 +27,22 @@ impl Hearsay {
     /// `None`: this node and those that reported are not a majority.
     ///
     /// A single node may have been given a placement that is not the ring's. But no move proceeds with fewer than two
-    /// nodes.
-    pub(super) fn newest(&self, held: &Placement) -> Option<RingEpoch> {
-        let members = self.0.iter();
-        let members = members.filter(|(node, _)| held.index_of(**node).is_some());
-        let mut epochs: Vec<_> = members.map(|(_, epoch)| *epoch).collect();
+    /// nodes. Those that only the offered placement names count among the two: otherwise members that were away
+    /// together, while others joined, would keep each other from ever catching up.
+    pub(super) fn newest(&self, held: &Placement, offered: &Placement) -> Option<RingEpoch> {
+        let is_member = |node: NodeId| held.index_of(node).is_some();
+        let of_members = self.newest_first(is_member);
+        let of_all = self.newest_first(|node| is_member(node) || offered.index_of(node).is_some());
+        let are_most = (of_members.len() + 1) * 2 > held.nodes().len();
+        let newest = of_members.get(1).or(of_members.first())?;
+        let newest = of_all.get(1).map_or(newest, |second| newest.max(second));
+        are_most.then_some(*newest)
+    }
+
+    fn newest_first(&self, counts: impl Fn(NodeId) -> bool) -> Vec<RingEpoch> {
+        let counted = self.0.iter().filter(|(node, _)| counts(**node));
+        let mut epochs: Vec<_> = counted.map(|(_, epoch)| *epoch).collect();
         epochs.sort_unstable_by(|one, other| other.cmp(one));
-        let are_most = (epochs.len() + 1) * 2 > held.nodes().len();
-        let newest = epochs.get(1).or(epochs.first());
-        newest.copied().filter(|_| are_most)
+        epochs
     }
 }
