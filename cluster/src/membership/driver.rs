@@ -542,7 +542,12 @@ impl Membership {
             self.0.parts.metrics.placement_conflicts.inc();
             tracing::error!(peer = %from, epoch = %said.epoch, "two placements of one epoch");
         }
-        if said.epoch >= held.epoch() || placement.own_index(&held).is_none() {
+        // There are links only to members, and a message can name any sender.
+        let are_members = placement
+            .own_index(&held)
+            .and(held.index_of(from))
+            .is_some();
+        if said.epoch >= held.epoch() || !are_members {
             return;
         }
         let (epoch, now) = (held.epoch(), clock.now());

@@ -8,11 +8,19 @@ use std::collections::BTreeMap;
 
 use annulus_ring::{NodeId, Placement, RingEpoch};
 
+/// Most reports that are kept: several times as many as the largest ring has nodes.
+const MOST_REPORTS: usize = 4096;
+
 /// The epoch that each node last reported for itself.
 #[derive(Debug, Default)]
 pub struct Hearsay(BTreeMap<NodeId, RingEpoch>);
 
 impl Hearsay {
+    /// Returns whether there is no room for another report.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= MOST_REPORTS
+    }
+
     /// Notes which epoch a node says it holds.
     pub(super) fn heard(&mut self, from: NodeId, epoch: RingEpoch) {
         self.0.insert(from, epoch);

@@ -152,9 +152,18 @@ impl PlacementStore {
         self.0.epoch.get()
     }
 
-    /// Notes which epoch another node says it holds.
+    /// Notes which epoch another node says it holds. A message can name any sender, so once there are too many reports,
+    /// only those of members stay.
     pub fn heard(&self, from: NodeId, epoch: RingEpoch) {
-        self.0.hearsay.lock().heard(from, epoch);
+        let mut hearsay = self.0.hearsay.lock();
+        if hearsay.is_full() {
+            let held = self.current();
+            hearsay.keep(|node| {
+                held.as_ref()
+                    .is_some_and(|held| held.index_of(node).is_some())
+            });
+        }
+        hearsay.heard(from, epoch);
     }
 
     /// Forgets the reports of nodes that this node no longer hears from.
@@ -329,6 +338,25 @@ mod tests {
             .acknowledged
             .wait_for(|acknowledged| acknowledged == RingEpoch(2))
             .await;
+    }
+
+    #[tokio::test]
+    async fn reports_of_invented_nodes_do_not_pile_up_or_displace_those_of_members() {
+        let store = open(None).await;
+        store.install(placement_of(3, 1)).await.unwrap();
+        let node = |number: u128| NodeId(Uuid::from_u128(number));
+        store.heard(node(2), RingEpoch(1));
+        for number in 100..50_000 {
+            store.heard(node(number), RingEpoch(1));
+        }
+        let kept = std::cell::RefCell::new(Vec::new());
+        store.hears_only(|heard| {
+            kept.borrow_mut().push(heard);
+            true
+        });
+        let kept = kept.into_inner();
+        assert!(kept.contains(&node(2)));
+        assert!(kept.len() < 10_000, "{} reports are kept", kept.len());
     }
 
     #[tokio::test]
