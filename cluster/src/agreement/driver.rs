@@ -190,7 +190,7 @@ impl Agreement {
             let ring = Ring::of(&placement, self.0.settings.levels);
             let base = self.document().ok_or_else(unknown)?;
             if tried.is_done(&base, change) {
-                return Ok(());
+                return self.spread_to_most(&base, &ring.members, deadline).await;
             }
             let may_be_decided = tried.may_be_decided();
             let failed = |error: RequestError| {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use annulus_causality::ContextKey;
 use annulus_proto::model::{ErrorCode, KeyspaceName};
+use annulus_proto::peer::v1::ShareKeyspaces;
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::entropy::SystemRandomness;
 use annulus_replica::keyspace::change::Change;
@@ -16,6 +17,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 
 use super::cluster::Cluster;
+use super::hints::until;
 use super::network::Fault;
 use crate::agreement::{Agreement, AgreementSettings, VoteStorage};
 
@@ -98,4 +100,41 @@ async fn a_deletion_is_not_acknowledged_while_most_nodes_would_find_the_keyspace
     let deleted = asked.change(&delete, deadline).await;
     assert!(other.listed(&name).is_ok(), "it has not been told");
     assert!(deleted.is_err(), "only one of three nodes knows of it");
+}
+
+#[tokio::test]
+async fn nor_is_a_deletion_that_another_node_has_completed() {
+    let cluster = Cluster::start(4).await;
+    let directories = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let nodes = [0, 1, 2, 3].map(|node| agreement_at(&cluster, node, directories[node].path()));
+    let [asked, _, _, rival] = &nodes;
+    for (node, agreement) in nodes.iter().enumerate().take(3) {
+        cluster.only_votes(node, agreement.clone());
+    }
+    cluster.fail(1, Fault::HoldsAccepts);
+    cluster.fail(2, Fault::HoldsAccepts);
+    cluster.fail(3, Fault::Hangs);
+    let name = KeyspaceName::new("orders").unwrap();
+    let delete = Change::Delete {
+        name: name.clone(),
+        manager: String::new(),
+    };
+    let deadline = SystemClock.now() + Duration::from_secs(2);
+    let completing = async {
+        cluster.until_stuck(4).await; // both requests to the rival, and the proposal to the two others
+        let telling = async {
+            cluster.until_stuck(7).await; // and the rival's proposal to all three
+            cluster.heal();
+            until("it is decided", async || rival.listed(&name).is_err()).await;
+            let document = rival.shared(ShareKeyspaces::default()).await.unwrap();
+            asked.shared(ShareKeyspaces { document }).await.unwrap();
+        };
+        let _ = tokio::join!(rival.change(&delete, deadline), telling);
+        std::future::pending().await
+    };
+    let deleted = tokio::select! {
+        deleted = asked.change(&delete, deadline) => deleted,
+        never = completing => never,
+    };
+    assert!(deleted.is_err(), "only two of four nodes know of it");
 }

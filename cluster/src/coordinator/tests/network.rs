@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_proto::peer::v1::{Reply, Request, VoteKeyspacesReply, reply, request};
+use annulus_proto::peer::v1::{Reply, Request, VoteKeyspaces, VoteKeyspacesReply, reply, request};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_ring::NodeId;
 use bytes::Bytes;
@@ -79,6 +79,9 @@ impl Network {
                 let why = "only votes pass";
                 return Err(PeerCallError::NotSent { node: to, why });
             };
+            if is_proposal(&asked) {
+                self.hold(to, Fault::HoldsAccepts, deadline).await?;
+            }
             let answer = voter.asked(asked).await.ok();
             return Ok(reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer }));
         }
@@ -191,6 +194,13 @@ impl Network {
         let mut traffic = self.traffic.lock();
         *traffic = (traffic.0 + requests, traffic.1 + bytes);
     }
+}
+
+/// Returns whether a voter is asked to accept a document, and not just for a promise.
+fn is_proposal(asked: &VoteKeyspaces) -> bool {
+    let vote = &asked.vote.as_ref().unwrap().content;
+    let vote: serde_json::Value = serde_json::from_slice(vote).unwrap();
+    !vote["proposal"].is_null()
 }
 
 /// One node's connection to the others.
