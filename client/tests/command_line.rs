@@ -122,7 +122,12 @@ fn get_json(url: &str) -> serde_json::Value {
 
 #[test]
 fn options_that_a_benchmark_refuses_are_wrong_usage() {
-    for wrong in ["--duration=2h", "--value-size=17MiB", "--add"] {
+    for wrong in [
+        "--duration=2h",
+        "--value-size=17MiB",
+        "--add",
+        "--operations=0",
+    ] {
         let answer = annulus("127.0.0.1:1", &["bench", wrong]);
         assert_eq!(answer.code, 2, "{wrong}: {answer:?}");
     }
@@ -174,6 +179,23 @@ fn a_cluster_behind_one_forwarded_port_can_be_looked_at_and_measured() {
     let bench: Vec<&str> = bench.split(' ').collect();
     let bench = annulus(&endpoint, &bench).ok();
     assert!(bench.stderr.contains("--via endpoint"), "{bench:?}");
+}
+
+#[test]
+fn a_benchmark_fails_and_says_why_if_no_request_of_a_kind_succeeds() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let short = "bench --keys 1 --concurrency 1 --operations 3 --duration 1m --warmup 1ms";
+    for mix in ["put,get", "get"] {
+        let mut bench: Vec<&str> = short.split(' ').collect();
+        bench.extend(["--via", "endpoint", "--no-batching", "--mix", mix]);
+        bench.extend(["--keyspace", relayed_node::UNREADABLE]);
+        let answer = annulus(&endpoint, &bench);
+        assert_eq!(answer.code, 2, "{answer:?}");
+        assert!(answer.stdout.contains("3 invalid_argument"), "{answer:?}");
+        let why = "no get succeeded: --read-consistency: too many";
+        assert!(answer.stderr.contains(why), "{answer:?}");
+    }
 }
 
 #[test]

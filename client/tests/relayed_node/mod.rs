@@ -13,6 +13,8 @@ use annulus_proto::kv::v1::{
     BatchRequest, BatchResponse, DeleteRequest, DeleteResponse, GetRequest, GetResponse,
     GetRingRequest, GetRingResponse, ListKeysRequest, ListKeysResponse, PutRequest, PutResponse,
 };
+use annulus_proto::model::{ErrorCode, RequestError};
+use annulus_proto::write_status;
 use annulus_ring::{
     Capacity, HashSeed, Node, NodeAddresses, NodeId, NodeState, PartitionCount, Placement,
     ReplicationFactor, Zone, found,
@@ -26,6 +28,9 @@ use uuid::Uuid;
 
 /// Keyspace in which no delete is ever answered.
 pub(crate) const HELD: &str = "held";
+
+/// Keyspace in which every read is refused.
+pub(crate) const UNREADABLE: &str = "unreadable";
 
 struct Relayed;
 
@@ -137,7 +142,11 @@ impl Cluster for Relayed {
 
 #[tonic::async_trait]
 impl KeyValue for Relayed {
-    async fn get(&self, _: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        if request.get_ref().keyspace == UNREADABLE {
+            let refused = RequestError::rejected(ErrorCode::InvalidArgument, "r: too many");
+            return Err(write_status(&refused));
+        }
         Err(Status::not_found("no such key"))
     }
 

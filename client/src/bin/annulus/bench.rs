@@ -54,6 +54,7 @@ const TALLIES: usize = 16;
 /// come back sooner than a node asks for. With --rate requests set out when they are due (an open
 /// loop). Keys are drawn evenly; a worker writes only its own keys and gives their contexts back, so
 /// no siblings arise. The keys get a new prefix with each start, and are deleted at the end.
+/// Failed requests are counted. If all reads or all writes fail, the command fails too, and says why.
 ///
 /// Examples:
 ///   annulus bench
@@ -101,7 +102,7 @@ pub(crate) struct Bench {
     warmup: Duration,
 
     /// Ends a run after so many requests, if that comes before its time is over.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     operations: Option<u64>,
 
     /// The size of values.
@@ -247,8 +248,8 @@ pub(crate) async fn run(
     });
     clean_up(connection, &command, &job.keys, &mut signals).await;
     printed?;
-    let failed = report?.runs.iter().all(|run| run.operations == 0);
-    Ok(if failed { Exit::Failed } else { Exit::Done })
+    report?.check()?;
+    Ok(Exit::Done)
 }
 
 async fn measure_all(

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use annulus_client::ClientError;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use super::worker::{Latencies, Tally};
@@ -30,8 +32,11 @@ pub(crate) struct Run {
     concurrency: u16,
     operation: &'static str,
     /// Number of requests that succeeded.
-    pub(crate) operations: u64,
+    operations: u64,
     errors: BTreeMap<&'static str, u64>,
+    /// One of the failures.
+    #[serde(skip)]
+    failure: Option<ClientError>,
     operations_per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -74,6 +79,7 @@ fn run(
         operation,
         operations: micros.len(),
         errors: latencies.errors.clone(),
+        failure: latencies.failure.clone(),
         operations_per_second: micros.len() as f64 / took.as_secs_f64().max(f64::MIN_POSITIVE),
         p50_ms: quantile(0.5),
         p99_ms: quantile(0.99),
@@ -101,6 +107,23 @@ impl Report {
             write_consistency: command.write_consistency.map(|level| level.to_string()),
             runs: Vec::new(),
         }
+    }
+
+    /// Fails if nothing was measured, or if reads or writes were sent and none of them succeeded in any run.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.runs.is_empty(),
+            "no request was sent in that time: give a longer --duration"
+        );
+        for run in &self.runs {
+            let mut alike = self.runs.iter().filter(|it| it.operation == run.operation);
+            if let Some(failure) = &run.failure
+                && alike.all(|it| it.operations == 0)
+            {
+                return Err(failure.clone()).context(format!("no {} succeeded", run.operation));
+            }
+        }
+        Ok(())
     }
 
     /// Formats the report as a table for people.

@@ -49,6 +49,8 @@ pub(crate) struct Latencies {
     pub(crate) micros: Histogram<u64>,
     /// Number of failures by error code.
     pub(crate) errors: BTreeMap<&'static str, u64>,
+    /// One of the failures, to say why if nothing succeeds.
+    pub(crate) failure: Option<ClientError>,
 }
 
 /// Results of one or more workers.
@@ -135,6 +137,7 @@ impl Latencies {
         Self {
             micros,
             errors: BTreeMap::new(),
+            failure: None,
         }
     }
 
@@ -144,7 +147,10 @@ impl Latencies {
                 let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
                 self.micros.saturating_record(micros.max(1));
             }
-            Err(error) => *self.errors.entry(error.code.as_str()).or_default() += 1,
+            Err(error) => {
+                *self.errors.entry(error.code.as_str()).or_default() += 1;
+                self.failure = Some(error);
+            }
         }
     }
 
@@ -154,6 +160,9 @@ impl Latencies {
             .expect("all have the same bounds");
         for (code, count) in &other.errors {
             *self.errors.entry(code).or_default() += count;
+        }
+        if self.failure.is_none() {
+            self.failure.clone_from(&other.failure);
         }
     }
 }
