@@ -64,6 +64,13 @@ pub enum ClockDoubt {
     },
 }
 
+impl ClockDoubt {
+    /// Returns whether all clocks that were compared are in doubt: even the two middle ones are too far from the median.
+    pub fn is_of_all(self) -> bool {
+        matches!(self, Self::Disputed { apart_ms } if apart_ms / 2 > MAX_OFF_MS.unsigned_abs())
+    }
+}
+
 /// The result of comparing this node's clock with the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClockStanding {

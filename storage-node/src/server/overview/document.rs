@@ -131,6 +131,9 @@ pub(super) struct Own {
     /// Doubt about the node's clock, because of which it puts no timestamps on writes; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_problem: Option<String>,
+    /// Whether that doubt holds for every clock that the node has compared. It only counts in the verdict and the problem.
+    #[serde(skip)]
+    pub(super) clocks_are_split: bool,
     /// Which certificate has expired. It is only shown as a problem.
     #[serde(skip)]
     pub(super) certificate_expired: Option<&'static str>,
@@ -178,15 +181,18 @@ impl Document {
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
                 clock_problem: seen.own.clock_problem.as_deref(),
+                clocks_are_split: seen.own.clocks_are_split,
                 certificate_expired: seen.own.certificate_expired,
                 joining: seen.own.joining.as_deref(),
                 sites_behind: seen.own.sites_behind.as_deref(),
             })
         });
+        // While a node is down, others may trust their clocks by an answer of it that this node lacks.
+        let none_stamps = seen.own.clocks_are_split && !nodes.values().any(problems::is_down);
         Self {
             asked: seen.asked.to_owned(),
             cluster_name: seen.cluster_name.to_owned(),
-            verdict: problems::verdict(refusing, &problems),
+            verdict: problems::verdict(refusing, none_stamps, &problems),
             problems,
             ring: left.map(|(placement, left)| Ring {
                 cluster_id: placement.cluster_id().to_string(),

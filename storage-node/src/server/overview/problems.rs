@@ -95,6 +95,8 @@ pub(super) struct Situation<'a> {
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
     pub(super) clock_problem: Option<&'a str>,
+    /// Whether every clock that this node has compared is in doubt.
+    pub(super) clocks_are_split: bool,
     pub(super) certificate_expired: Option<&'a str>,
     /// What this node waits for while its site joins others.
     pub(super) joining: Option<&'a str>,
@@ -103,11 +105,12 @@ pub(super) struct Situation<'a> {
 }
 
 /// Returns the state of the cluster in one word. `refusing` is the number of partitions that can't be written, and
-/// perhaps not read either; `None` before the first placement.
-pub(super) fn verdict(refusing: Option<u32>, problems: &[Problem]) -> Verdict {
+/// perhaps not read either; `None` before the first placement. `none_stamps`: no node trusts its clock.
+pub(super) fn verdict(refusing: Option<u32>, none_stamps: bool, problems: &[Problem]) -> Verdict {
     match refusing {
         None => Verdict::Founding,
         Some(1..) => Verdict::Unavailable,
+        Some(_) if none_stamps => Verdict::Unavailable,
         Some(_) if problems.iter().any(|one| one.id == JOINING) => Verdict::Unavailable,
         Some(_) if problems.iter().any(|one| one.severity < Severity::Notice) => Verdict::Degraded,
         Some(_) => Verdict::Healthy,
@@ -139,7 +142,8 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
     all
 }
 
-fn is_down(node: &SeenNode) -> bool {
+/// Returns whether this node takes that one for down.
+pub(super) fn is_down(node: &SeenNode) -> bool {
     node.liveness == Liveness::Down.as_str()
 }
 
@@ -158,7 +162,10 @@ impl Situation<'_> {
         let is = if down.len() == 1 { "is" } else { "are" };
         let (names, counts) = (names(&down), self.left.by_state);
         let all = counts.all();
-        if down.len() + 1 == self.nodes.len() && down.len() > 1 {
+        // A node whose disk hangs is heard, and counts as down all the same.
+        let hung = self.that(|node| is_down(node) && node.disk() == Some(DiskState::Hung.as_str()));
+        let cause = last_words(&hung);
+        if down.len() + 1 == self.nodes.len() && down.len() > 1 && hung.is_empty() {
             let title = format!("{} hears of no other node", self.asked);
             let facts = "Either it is cut off, or all others are down. ";
             return Some(Problem {
@@ -171,14 +178,14 @@ impl Situation<'_> {
         if counts.lost > 0 {
             let lost = counts.lost;
             let title = format!("{lost} of {all} partitions can't be served: {names} {is} down");
-            return Some(self.problem("AnnulusUnavailable", title, "", &down));
+            return Some(self.problem("AnnulusUnavailable", title, &cause, &down));
         }
         if self.doubtful > 0 {
             let doubtful = self.doubtful;
             let title = format!("{names} {is} down");
             let problem = self.problem("AnnulusDegraded", title, "", &down);
             let text = format!(
-                "Further copies are being mended, so up to {doubtful} of {all} partitions may lack their quorum. {}",
+                "{cause}Further copies are being mended, so up to {doubtful} of {all} partitions may lack their quorum. {}",
                 Kind::named(problem.id).to_do
             );
             return Some(Problem { text, ..problem });
@@ -189,7 +196,7 @@ impl Situation<'_> {
             "all have their quorum"
         };
         let facts = format!(
-            "{} of {all} partitions lack a copy; {quorum}. ",
+            "{cause}{} of {all} partitions lack a copy; {quorum}. ",
             counts.missing
         );
         Some(self.problem(
@@ -257,12 +264,16 @@ impl Situation<'_> {
         })
     }
 
-    /// Returns the problem with this node's own clock, if there is one. It does not know about the clocks of others.
+    /// Returns the problem with this node's own clock, if there is one.
     fn clock(&self) -> Option<Problem> {
         let problem = self.clock_problem?;
         let title = format!("{}'s wall clock is in doubt", self.asked);
         let facts = format!("It says: {problem}. ");
-        Some(self.problem("AnnulusClockWrong", title, &facts, &[]))
+        let mut problem = self.problem("AnnulusClockWrong", title, &facts, &[]);
+        if self.clocks_are_split {
+            problem.severity = Severity::Critical; // other owners are no better off
+        }
+        Some(problem)
     }
 
     /// Returns the problem that a certificate of this node has expired, if one has.
@@ -312,6 +323,15 @@ impl Situation<'_> {
             since_ms: nodes.iter().filter_map(|(_, node)| node.since_ms).min(),
         }
     }
+}
+
+/// Returns a sentence about nodes that are down and have said that their disks hang; empty if there are none.
+fn last_words(hung: &[(&str, &SeenNode)]) -> String {
+    if hung.is_empty() {
+        return String::new();
+    }
+    let names = names(hung);
+    format!("The last report of {names}: disk does not answer. ")
 }
 
 fn names(nodes: &[(&str, &SeenNode)]) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_cluster::membership::{DiskState, Liveness, NodeFacts, Sighting};
 use annulus_cluster::placement::examples::placement_of;
+use annulus_replica::clock::ClockDoubt;
 use annulus_ring::{NodeId, PartitionId, Placement};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -23,7 +24,7 @@ struct Told {
     believed: [Liveness; 4],
     disks: [DiskState; 4],
     cluster_name: &'static str,
-    clock_problem: Option<String>,
+    clock_problem: Option<ClockDoubt>,
     unreached: Vec<NodeId>,
     incomplete: BTreeSet<PartitionId>,
 }
@@ -82,9 +83,10 @@ impl Told {
             sightings: &sightings,
             own_facts: NodeFacts::default(),
             own: Own {
-                clock_problem: self.clock_problem.clone(),
+                clock_problem: self.clock_problem.map(|doubt| doubt.to_string()),
                 unreached: self.unreached.clone(),
                 incomplete: self.incomplete.clone(),
+                clocks_are_split: self.clock_problem.is_some_and(ClockDoubt::is_of_all),
                 ..Own::default()
             },
             down_after: Duration::from_secs(8),
@@ -265,7 +267,7 @@ fn suspects_disks_and_clocks_are_told_the_worst_first() {
             DiskState::Damaged,
             DiskState::Full,
         ],
-        clock_problem: Some("this node's wall clock is late".to_owned()),
+        clock_problem: Some(ClockDoubt::Wrong { ahead_ms: -900 }),
         ..Told::default()
     };
     let document = told.document();
@@ -308,4 +310,38 @@ fn nodes_that_run_and_are_not_reached_are_a_problem() {
         let title = document["problems"][0]["title"].as_str().unwrap();
         assert!(title.starts_with("node-1 does not reach node-2"), "{title}");
     }
+}
+
+#[test]
+fn a_ring_in_which_no_clock_is_trusted_is_unavailable() {
+    let disputed = |apart_ms| Told {
+        clock_problem: Some(ClockDoubt::Disputed { apart_ms }),
+        ..Told::default()
+    };
+    let mut told = disputed(900);
+    let document = told.document();
+    assert_eq!(document["verdict"], "unavailable");
+    assert_eq!(document["problems"][0]["severity"], "critical");
+
+    // Others may still remember a clock that this node has never heard.
+    told.believed[0] = Liveness::Down;
+    let document = told.document();
+    assert_eq!(document["verdict"], "degraded");
+    assert_eq!(document["problems"][0]["severity"], "critical");
+
+    let near = disputed(400).document();
+    assert_eq!(near["verdict"], "degraded", "the middle ones are trusted");
+}
+
+#[test]
+fn nodes_that_are_down_because_their_disks_hang_are_no_sign_of_a_bad_network() {
+    let told = Told {
+        believed: [Liveness::Down; 4],
+        disks: [DiskState::Hung; 4],
+        ..Told::default()
+    };
+    let document = told.document();
+    assert_eq!(ids(&document), ["AnnulusUnavailable"]);
+    let text = document["problems"][0]["text"].as_str().unwrap();
+    assert!(text.contains("disk does not answer"), "{text}");
 }

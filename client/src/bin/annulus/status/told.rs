@@ -86,6 +86,7 @@ pub(super) fn fill(nodes: &mut [NodeStatus], state: &State) {
             ("alive", "full") => Some("disk is full, values are refused"),
             ("alive", "damaged") => Some("copies are being mended"),
             ("alive", _) => Some("disk does not answer"),
+            (_, "hung") => Some("disk did not answer when last heard"),
             _ => Some("does not answer other nodes"),
         };
         shown.problem = problem.map(str::to_owned);
