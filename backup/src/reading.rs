@@ -3,7 +3,7 @@
 use std::fmt;
 
 use annulus_proto::admin::v1::KeyRecord;
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use futures::stream::{self, StreamExt as _};
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use crate::format::{self, Manifest, ObjectName, Page, PartitionList};
 use crate::keyspaces::{self, Kept};
 use crate::objects;
 use crate::rate::Rate;
-use crate::store::Store;
+use crate::store::{Read, Store};
 use crate::watcher::Watcher;
 
 /// A file of a backup that is missing or damaged.
@@ -109,7 +109,7 @@ impl Reading<'_> {
         work: &impl AsyncFn(Vec<KeyRecord>) -> anyhow::Result<()>,
     ) -> anyhow::Result<Vec<Damage>> {
         let path = PartitionList::path(&self.manifest.id, partition);
-        let file = self.store.get(&path).await?.and_then(Result::ok);
+        let file = self.get(&path).await?.and_then(Result::ok);
         let content = file.map(|file| file.content);
         let intact = content.filter(|list| ObjectName::of(list) == self.manifest.lists[partition]);
         let Some(content) = intact else {
@@ -128,7 +128,7 @@ impl Reading<'_> {
             .flat_map(|page| &page.objects)
         {
             let path = object.name.path();
-            let file = self.store.get(&path).await?;
+            let file = self.get(&path).await?;
             let bytes = file.iter().flatten().map(|file| file.content.len()).sum();
             self.watcher.passed(bytes);
             self.rate.spend(bytes).await;
@@ -151,6 +151,12 @@ impl Reading<'_> {
             path,
         });
         Ok(damaged.collect())
+    }
+
+    /// Reads a file. A failure is no damage: it may be that of a network or a permission, and damaged files get removed.
+    async fn get(&self, path: &str) -> anyhow::Result<Read> {
+        let advice = "a file can't be read (try again; if it is always this one, move it away to go on without it)";
+        self.store.get(path).await.context(advice)
     }
 
     fn wants(&self, page: &Page) -> bool {

@@ -234,3 +234,24 @@ async fn a_ring_whose_nodes_have_just_started_is_not_taken_for_an_empty_one() {
         });
     }
 }
+
+#[test]
+fn a_file_that_cannot_be_read_is_not_called_damaged_and_the_way_past_it_is_told() {
+    let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &SHAPE);
+    ring.annulus(1, &["put", "k", "v"]).ok();
+    ring.annulus(1, &["backup", "create", place]).ok();
+    let mut objects = std::fs::read_dir(backups.path().join("objects")).unwrap();
+    let object = objects.next().unwrap().unwrap().path();
+    std::fs::remove_file(&object).unwrap();
+    std::fs::create_dir(&object).unwrap();
+    let stopped = ring.annulus(1, &["backup", "verify", place]);
+    assert_eq!(stopped.code, 1, "{stopped:?}");
+    assert!(stopped.stderr.contains("move it away"), "{stopped:?}");
+    assert!(!stopped.stderr.contains("damaged"), "{stopped:?}");
+
+    std::fs::remove_dir(&object).unwrap();
+    let passed = ring.annulus(1, &["backup", "verify", place]);
+    assert!(passed.stderr.contains("is gone"), "{passed:?}");
+}
