@@ -164,7 +164,7 @@ fn hint(error: &ClientError) -> Option<&'static str> {
             "this write itself may have changed the key; read the key to see whose value it has",
         ),
         (ErrorCode::Conflict, Outcome::Rejected) if is_unmet(error) => None,
-        (ErrorCode::Conflict, _) => {
+        (ErrorCode::Conflict, Outcome::Rejected) => {
             Some("read the key, merge its siblings, and write back with --context")
         }
         (ErrorCode::QuorumUnavailable | ErrorCode::Timeout, Outcome::Unknown) => Some(
@@ -231,6 +231,14 @@ mod tests {
                 .expect("advice")
                 .contains("may have taken effect")
         );
+    }
+
+    #[test]
+    fn a_conflict_that_may_have_been_written_is_not_blamed_on_siblings() {
+        let mut error = ClientError::from(FieldRefused::invalid("key", "was written too often"));
+        (error.code, error.outcome) = (ErrorCode::Conflict, Outcome::Unknown);
+        let advice = hint(&error).expect("advice");
+        assert!(advice.contains("may have taken effect"), "{advice}");
     }
 
     #[test]

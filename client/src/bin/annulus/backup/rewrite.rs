@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
-    Client, ClientError, Condition, Consistency, ErrorCode, GetOptions, Key, KeyspaceName,
+    Client, ClientError, Condition, Consistency, ErrorCode, GetOptions, Key, KeyspaceName, Outcome,
     PutOptions, Reading as Found, TimeToLive,
 };
 use annulus_proto::admin::v1::KeyRecord;
@@ -246,7 +246,7 @@ impl Writing<'_> {
         } else {
             match self.write(&key, found, &values, now_ms).await {
                 // Merged copies can have more concurrent values than writes may add.
-                Err(error) if error.code == ErrorCode::Conflict && !keeps_one => {
+                Err(error) if is_refused(&error) && !keeps_one => {
                     let count = values.len();
                     say(format_args!(
                         "error: key {key} lacks some of its {count} values, which are too many or too large to be \
@@ -255,9 +255,7 @@ impl Writing<'_> {
                     &self.tally.partial
                 }
                 // Another client wrote the key in the meantime, and the conflict showed it.
-                Err(error) if error.code == ErrorCode::Conflict && !self.overwrite => {
-                    &self.tally.kept
-                }
+                Err(error) if is_refused(&error) && !self.overwrite => &self.tally.kept,
                 Err(error) if error.code == ErrorCode::TooLarge => {
                     let raise = format!("annulus keyspace set {} --max-value-bytes", self.target);
                     return Err(error)
@@ -296,6 +294,11 @@ impl Writing<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether a write met a conflict, and had no effect. Otherwise the conflict may be with its own first attempt.
+fn is_refused(error: &ClientError) -> bool {
+    error.code == ErrorCode::Conflict && error.outcome == Outcome::Rejected
 }
 
 fn is_same(found: &Found, values: &[&Stored], now_ms: u64) -> bool {
@@ -345,8 +348,85 @@ fn time_left(value: &Stored, is_ended_by_default: bool, now_ms: u64) -> Option<T
 }
 
 #[cfg(test)]
+#[path = "../../../../tests/scripted_node/mod.rs"]
+#[allow(dead_code, reason = "these tests use a part of it")]
+mod scripted_node;
+
+#[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use annulus_causality::{Actor, Ballot, Content, HlcStamp, KeyEpoch, NewWrite, VnodeId};
+    use annulus_client::{ClientOptions, KeyspaceRules, Routing};
+    use annulus_proto::model::RequestError;
+
+    use super::scripted_node::{Node, Reply};
     use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(50);
+
+    /// Restores a key that is absent from a keyspace of this kind, at a node that answers the write with this error.
+    async fn restore(conflict: &str, error: RequestError) -> anyhow::Result<Tally> {
+        let absent = RequestError::rejected(ErrorCode::NotFound, "no such key");
+        let running = Node::start([Reply::Fail(absent), Reply::Fail(error)]).await;
+        let options = ClientOptions {
+            routing: Routing::Endpoint,
+            // A busy machine is no silent node.
+            timeout: PATIENCE,
+            attempt_timeout: PATIENCE,
+            ..ClientOptions::default()
+        };
+        let client = Client::connect([&running.address], options).await?;
+        let kept = Kept {
+            name: "kv".to_owned(),
+            stored: "kv".to_owned(),
+            rules: KeyspaceRules {
+                conflict: Some(conflict.to_owned()),
+                ..KeyspaceRules::default()
+            },
+        };
+        let writing = Writing {
+            client: &client,
+            source: &kept,
+            target: &KeyspaceName::kv(),
+            rules: &kept,
+            prefix: b"",
+            overwrite: false,
+            tally: Tally::default(),
+        };
+        writing.one(record()).await?;
+        Ok(writing.tally)
+    }
+
+    /// Returns a key with one value.
+    fn record() -> KeyRecord {
+        let write = NewWrite {
+            content: Content::Value("old".into()),
+            stamp: HlcStamp::at_ms(1),
+            expires_at_ms: None,
+            request_id: None,
+        };
+        let ballot = Ballot::new(1, Actor::new(VnodeId(1), KeyEpoch(1)));
+        KeyRecord {
+            keyspace: "kv".to_owned(),
+            key: "k".into(),
+            state: KeyState::changed_under(None, ballot, write).encode(),
+            ..KeyRecord::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_conflict_that_had_no_effect_says_what_became_of_a_key() {
+        for (conflict, counts) in [("siblings", (1, 0)), ("strong", (0, 1))] {
+            let rejected = RequestError::rejected(ErrorCode::Conflict, "as told");
+            let Tally { partial, kept, .. } = restore(conflict, rejected).await.unwrap();
+            assert_eq!((partial.into_inner(), kept.into_inner()), counts);
+
+            let unknown = RequestError::unknown(ErrorCode::Conflict, "as told");
+            let error = restore(conflict, unknown).await.unwrap_err();
+            assert_eq!(crate::exit::report(&error), Exit::NoQuorum, "{conflict}");
+        }
+    }
 
     #[test]
     fn values_end_alike_within_a_minute_and_those_without_an_end_may_have_the_longest() {
