@@ -185,7 +185,9 @@ fn no_common_signal_leaves_the_command_running_without_its_lock() {
         let mut holder = Contender::start(&ring, 1, own.path());
         eventually("it leads", || holder.leading().is_some());
         let command = holder.leading().unwrap().command;
-        holder.signal(Signal::SIGTSTP); // if this stopped it, it would not pass on the next one
+        for stop in [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU] {
+            holder.signal(stop); // if this stopped it, it would not pass on the next one
+        }
         holder.signal(signal);
         eventually("the command ends", || !is_alive(command));
         let code = holder.annulus.wait().unwrap().code();

@@ -140,7 +140,12 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
     let listen = |to: Signal| signal(SignalKind::from_raw(to as i32)).context("listen to signals");
     let mut quit = listen(Signal::SIGQUIT)?;
     let (mut first_user, mut second_user) = (listen(Signal::SIGUSR1)?, listen(Signal::SIGUSR2)?);
-    let mut running = match Running::start(&args.command, lock.token()) {
+    let leads_group = !std::io::stdin().is_terminal();
+    // What a terminal stops does not include a command in a group of its own, so this program must go on renewing.
+    let stops = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU];
+    let ignored = stops.into_iter().filter(|_| leads_group).map(listen);
+    let _ignored = ignored.collect::<Result<Vec<_>, _>>()?;
+    let mut running = match Running::start(&args.command, lock.token(), leads_group) {
         Ok(running) => running,
         Err(error) => {
             let program = args.command[0].display();
@@ -152,8 +157,6 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
             });
         }
     };
-    // Ctrl-Z does not reach a command in a group of its own, so this program must go on renewing the lock.
-    let _ignored = running.group.map(|_| listen(Signal::SIGTSTP)).transpose()?;
     loop {
         tokio::select! {
             ended = running.ended() => {
@@ -185,8 +188,7 @@ struct Running {
 }
 
 impl Running {
-    fn start(command: &[OsString], token: u64) -> std::io::Result<Self> {
-        let leads_group = !std::io::stdin().is_terminal();
+    fn start(command: &[OsString], token: u64, leads_group: bool) -> std::io::Result<Self> {
         let mut process = Command::new(&command[0]);
         process
             .args(&command[1..])
