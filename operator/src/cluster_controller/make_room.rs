@@ -74,6 +74,7 @@ impl Planned<'_> {
     fn rollout(&self, paused: bool) -> Rollout {
         let is_kept = |id: &str| self.revisions.get(id).is_some();
         let made = |id: &str| self.revisions.made(id);
+        let have_same_image = |one: &str, other: &str| self.revisions.have_same_image(one, other);
         let can_spare = |name: &str| can_spare(self.cluster, self.world, self.evictions, name);
         let can_lose = |name: &str| can_lose(self.cluster, self.world, self.evictions, name);
         let needs_restart = |name: &str| {
@@ -86,6 +87,7 @@ impl Planned<'_> {
             paused,
             is_kept: &is_kept,
             made: &made,
+            have_same_image: &have_same_image,
             can_spare: &can_spare,
             can_lose: &can_lose,
             needs_restart: &needs_restart,

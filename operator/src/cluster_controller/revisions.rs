@@ -67,6 +67,12 @@ impl Revisions {
         map.creation_timestamp().map(|made| made.0)
     }
 
+    /// Whether both revisions exist and have the same image.
+    pub(crate) fn have_same_image(&self, one: &str, other: &str) -> bool {
+        let both = self.get(one).zip(self.get(other));
+        both.is_some_and(|(one, other)| one.image == other.image)
+    }
+
     /// Deletes the revisions that neither the spec nor any node uses.
     pub(crate) async fn delete_unused<N>(
         &self,

@@ -47,6 +47,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) is_kept: &'a dyn Fn(&str) -> bool,
     /// Time when the revision with this identifier was made; `None` for just now.
     pub(crate) made: &'a dyn Fn(&str) -> Option<Timestamp>,
+    /// Whether the revisions with these identifiers have the same image.
+    pub(crate) have_same_image: &'a dyn Fn(&str, &str) -> bool,
     /// Whether the ring can spare this node now.
     pub(crate) can_spare: &'a dyn Fn(&str) -> bool,
     /// Whether the ring can do without the disk of this node for good.
@@ -166,17 +168,34 @@ impl<'a> Nodes<'a> {
         self.runs(name) == Some(id) && (answers || self.serves(name))
     }
 
-    /// Whether the node serves and waits for a new node, which tries the wanted revision before any has started with it.
+    /// Whether the node serves and waits for a new node, which tries the wanted revision or its image. Each pool has
+    /// revisions of its own, so a new node of another pool tests only the image.
     fn awaits_new_node(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
-        let wanted = &self.rules.wanted[name];
-        let is_awaited = |(other, has): (&String, &String)| {
-            let is_new = has == wanted && !self.rules.members.contains(other);
-            let view = self.view(other).filter(|_| is_new);
-            view.is_some_and(|view| holds_up(view, has, (self.rules.made)(has), self.world.seen))
-        };
+        let wanted = self.rules.wanted[name].as_str();
+        let has_its_image = |id: &str| (self.rules.have_same_image)(id, wanted);
         self.serves(name)
-            && !revisions.keys().any(|it| self.has_started_with(it, wanted))
-            && revisions.iter().any(is_awaited)
+            && (self.new_node_tries(revisions, |id| id == wanted)
+                || self.new_node_tries(revisions, has_its_image))
+    }
+
+    /// Whether a new node tries one of the revisions that `counts` accepts, before any node has started with one.
+    fn new_node_tries(
+        &self,
+        revisions: &BTreeMap<String, String>,
+        counts: impl Fn(&str) -> bool,
+    ) -> bool {
+        let has_started = |name: &String| {
+            let runs = self.runs(name);
+            runs.is_some_and(|id| counts(id) && self.has_started_with(name, id))
+        };
+        // Nothing is observed of a node in the run that makes its first objects.
+        let unseen = NodeView::default();
+        let is_awaited = |(other, has): (&String, &String)| {
+            let is_new = counts(has) && !self.rules.members.contains(other);
+            let view = self.view(other).unwrap_or(&unseen);
+            is_new && holds_up(view, has, (self.rules.made)(has), self.world.seen)
+        };
+        !revisions.keys().any(has_started) && revisions.iter().any(is_awaited)
     }
 
     /// Returns the next node to restart: one whose restart has begun, then one that does not serve, then the others;

@@ -78,6 +78,42 @@ async fn an_image_that_new_nodes_cannot_pull_reaches_no_member() {
 }
 
 #[tokio::test]
+async fn an_image_that_a_new_pool_cannot_pull_reaches_no_member() {
+    let lab = Lab::ready(3).await;
+    let members = lab.uids();
+    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("fast", 2)));
+    for image in ["broken:1", "broken:2"] {
+        lab.set_image(image);
+        for _ in 0..8 {
+            lab.run().await.unwrap();
+            pass(600);
+        }
+        assert_eq!(lab.uids()[..3], members, "{image}");
+        assert_eq!(lab.condition("Stalled").1, "RolloutHalted");
+    }
+    lab.set_image("node:2");
+    lab.settle().await;
+    assert_eq!(lab.images(), ["node:2"; 5]);
+}
+
+#[tokio::test]
+async fn a_new_pool_that_fails_with_the_image_of_the_members_holds_up_no_rollout() {
+    let lab = Lab::ready(3).await;
+    let members = lab.uids();
+    lab.edit(|cluster| {
+        cluster.spec.pools.push(fixtures::pool("fast", 1));
+        cluster.spec.rollout.restart = Some("now".into());
+    });
+    for _ in 0..12 {
+        lab.run().await.unwrap();
+        let mut pod = lab.api.get("pods", "orders-fast-0").unwrap();
+        pod["status"] = waiting("CrashLoopBackOff");
+        lab.api.put("pods", pod);
+    }
+    assert!(members.iter().all(|uid| !lab.uids().contains(uid)));
+}
+
+#[tokio::test]
 async fn members_wait_while_a_new_node_starts_and_while_its_process_ends_again_and_again() {
     let (lab, members) = Lab::with_a_new_node("node:2").await;
     pass(30);
