@@ -19,6 +19,7 @@ use crate::cluster_controller::apply::{delete_unchanged, described, next_pod};
 use crate::cluster_controller::build::Revision;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::evictions::{Evictions, can_lose, can_spare};
+use crate::cluster_controller::new_nodes::with_way_out;
 use crate::cluster_controller::pod_state::revision;
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::rollout::{Rollout, Rules, rollout};
@@ -65,7 +66,8 @@ impl Planned<'_> {
             Ok(true) => planned,
             Ok(false) => self.rollout(true),
             Err(error) => {
-                errors.push(error);
+                let is_new = view.pod.is_none() && !self.evictions.members.contains(name);
+                errors.push(if is_new { with_way_out(error) } else { error });
                 self.rollout(true)
             }
         }

@@ -3,6 +3,9 @@
 //! A node that is no member yet tests a revision at no cost. So members wait while it starts, and for as long as it
 //! visibly fails to. Whatever else it may wait for says nothing about the revision, and the rollout may be what frees a
 //! machine or a quota for it: that wait is short.
+//!
+//! But if it is the turn of a new node to get the revision, and Kubernetes refuses its pod, the rollout stays there. A
+//! member that was restarted would free its share of a quota, and could lose it to the new node.
 
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -11,6 +14,7 @@ use crate::cluster_controller::dereference::NodeView;
 use crate::cluster_controller::pod_state::{
     crashes, is_over, is_unscheduled, last_start, problem, revision,
 };
+use crate::cluster_controller::write_error::WriteError;
 
 /// Time in which a new node has to answer or to fail. After it, members no longer wait for the node.
 const TRIED_WITHIN: SignedDuration = SignedDuration::from_secs(120);
@@ -32,6 +36,17 @@ pub(super) fn holds_up(view: &NodeView, id: &str, made: Option<Timestamp>, now: 
         return false;
     }
     problem(pod).is_some() || is_recent(last_start(pod))
+}
+
+/// Adds to the refusal of a new node's pod that the rollout waits for the node, and what to do.
+pub(super) fn with_way_out(mut error: WriteError) -> WriteError {
+    if let WriteError::Refused { message, .. } = &mut error {
+        message.push_str(
+            ". The rollout waits for this new node: let Kubernetes accept its pod, or take the node out of the \
+             spec until the rollout is over",
+        );
+    }
+    error
 }
 
 /// Whether the node's claim is older than the node, so that what is on its disk may be why its process ends.

@@ -163,6 +163,29 @@ async fn a_new_node_that_gets_no_pod_holds_up_no_rollout_for_long() {
 }
 
 #[tokio::test]
+async fn a_rollout_that_waits_for_the_refused_pod_of_a_new_node_says_what_to_do() {
+    let lab = Lab::ready(3).await;
+    let members = lab.uids();
+    lab.api.refuse("pods", 403);
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    lab.run_beside(&Value::Null, 2).await;
+    assert!(!lab.message("Stalled").contains("rollout"), "there is none");
+    lab.set_image("node:2");
+    lab.run_beside(&Value::Null, 2).await;
+    pass(600);
+    lab.run_beside(&Value::Null, 2).await;
+    assert_eq!(lab.uids(), members);
+    assert_eq!(lab.condition("Stalled").1, "ObjectRefused");
+    let message = lab.message("Stalled");
+    for words in [NEW, "The rollout waits", "take the node out of the spec"] {
+        assert!(message.contains(words), "{message}");
+    }
+    lab.api.refuse_nothing();
+    lab.settle().await;
+    assert_eq!(lab.images(), ["node:2"; 4]);
+}
+
+#[tokio::test]
 async fn a_process_that_ends_on_a_kept_disk_holds_up_no_rollout() {
     let (lab, _) = Lab::with_a_new_node("node:2").await;
     let mut claim = lab.api.get("persistentvolumeclaims", NEW).unwrap();
