@@ -31,7 +31,7 @@ use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::{ClusterName, Peers, TonicTransport};
 use annulus_cluster::rebuild::OtherCopies;
 use annulus_cluster::slow_disk::DiskStanding;
-use annulus_cluster::tasks::Tasks;
+use annulus_cluster::tasks::{Tasks, blocking};
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
 use annulus_replica::entropy::{Randomness, SystemRandomness};
 use annulus_replica::keyspace::Keyspaces;
@@ -304,12 +304,7 @@ impl Node {
                 return reason;
             }
             let why = reason.clone();
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "a file is written; simulations replace whole disks"
-            )]
-            let noted = tokio::task::spawn_blocking(move || data::note_lost(&dir, &why)).await;
-            noted.unwrap_or_else(|error| tracing::error!(%error, "no note of the damage was left"));
+            blocking(move || data::note_lost(&dir, &why)).await;
         }
         reason
     }

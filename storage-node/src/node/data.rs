@@ -7,6 +7,7 @@ use annulus_cluster::agreement::{self, Record};
 use annulus_cluster::hints::{HintMetrics, HintParts, Hints};
 use annulus_cluster::overload::Overload;
 use annulus_cluster::placement::{self, InstallError, PlacementStorage, PlacementStore};
+use annulus_cluster::tasks::blocking;
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
@@ -63,13 +64,8 @@ pub(super) async fn open(
             let options = options.staggered(randomness.u64());
             let now_ms = clock.wall_ms();
             // Replaying a long log takes seconds.
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "opening blocks; simulations open their own disks"
-            )]
-            let opening =
-                tokio::task::spawn_blocking(move || open_store(&dir, &options, now_ms, &set_aside));
-            opening.await.map_err(data_error)?.map_err(data_error)?
+            let opening = blocking(move || open_store(&dir, &options, now_ms, &set_aside));
+            opening.await.map_err(data_error)?
         }
     };
     let options = replica_options(config);
@@ -111,12 +107,8 @@ pub(super) async fn open(
         disk_bytes: disk.map(|disk| disk.total_bytes),
         ..hint_parts(config, &replica, (clock, &overload), registry, with)
     };
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "loading reads the disk; simulations load from their own"
-    )]
-    let loading = tokio::task::spawn_blocking(move || Hints::load(parts));
-    let hints = loading.await.map_err(data_error)?.map_err(data_error)?;
+    let loading = blocking(move || Hints::load(parts));
+    let hints = loading.await.map_err(data_error)?;
     hints.register_backlog(registry, &placement);
     Ok(Data {
         node_id,
