@@ -143,10 +143,13 @@ impl Faults {
         started.expect("the copy of a sound disk opens");
         let began = Instant::now();
         let are_two = || node.has_twin() && node.is_up();
+        // Nobody answers a node that was removed, so it has not had its time if it joins again.
+        let mut stays_member = true;
         while are_two() && began.elapsed() < ENDS_WITHIN {
             sleep(Duration::from_millis(100)).await;
+            stays_member &= is_member();
         }
-        if are_two() && is_member() {
+        if are_two() && stays_member {
             let what = format!("two processes run as {} and hear the others", node.name());
             let broken = Broken::new("L5 a node is one process", what);
             self.arena.invariants.report(Err(broken));
