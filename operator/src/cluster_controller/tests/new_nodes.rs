@@ -56,43 +56,38 @@ fn waiting(reason: &str) -> Value {
     container(&json!({"waiting": {"reason": reason}}))
 }
 
-#[tokio::test]
-async fn an_image_that_new_nodes_cannot_pull_reaches_no_member() {
-    for nodes in [4, 5] {
-        let lab = Lab::ready(3).await;
-        let members = lab.uids();
-        lab.edit(|cluster| cluster.spec.pools[0].nodes = nodes);
-        for image in ["broken:1", "broken:2"] {
-            lab.set_image(image);
-            for _ in 0..8 {
-                lab.run().await.unwrap();
-                pass(600);
-            }
-            assert_eq!(lab.uids()[..3], members, "{nodes} nodes, {image}");
-            assert_eq!(lab.condition("Stalled").1, "RolloutHalted");
-        }
-        lab.set_image("node:2");
-        lab.settle().await;
-        assert!(lab.images().iter().all(|it| it == "node:2"));
-    }
-}
-
-#[tokio::test]
-async fn an_image_that_a_new_pool_cannot_pull_reaches_no_member() {
+/// Adds nodes to a ring of three, and checks that no member gets two bad images. Returns it after a good one.
+async fn grow_with_bad_images(added: &str, add: impl FnOnce(&Lab)) -> Lab {
     let lab = Lab::ready(3).await;
     let members = lab.uids();
-    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("fast", 2)));
+    add(&lab);
     for image in ["broken:1", "broken:2"] {
         lab.set_image(image);
         for _ in 0..8 {
             lab.run().await.unwrap();
             pass(600);
         }
-        assert_eq!(lab.uids()[..3], members, "{image}");
+        assert_eq!(lab.uids()[..3], members, "{added}, {image}");
         assert_eq!(lab.condition("Stalled").1, "RolloutHalted");
     }
     lab.set_image("node:2");
     lab.settle().await;
+    lab
+}
+
+#[tokio::test]
+async fn an_image_that_new_nodes_cannot_pull_reaches_no_member() {
+    for nodes in [4, 5] {
+        let add = |lab: &Lab| lab.edit(|cluster| cluster.spec.pools[0].nodes = nodes);
+        let lab = grow_with_bad_images(&format!("{nodes} nodes"), add).await;
+        assert!(lab.images().iter().all(|it| it == "node:2"));
+    }
+}
+
+#[tokio::test]
+async fn an_image_that_a_new_pool_cannot_pull_reaches_no_member() {
+    let add = |lab: &Lab| lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("fast", 2)));
+    let lab = grow_with_bad_images("a pool", add).await;
     assert_eq!(lab.images(), ["node:2"; 5]);
 }
 
