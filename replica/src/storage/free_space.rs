@@ -178,6 +178,11 @@ impl FreeSpace {
         room
     }
 
+    /// Measures anew, and returns whether the free space is below any threshold.
+    pub(super) fn is_short(&self) -> bool {
+        (self.probe)().is_some_and(|percent| self.steps.room(percent) > Room::Plenty)
+    }
+
     /// Deletes the reserve file or creates it again, depending on the free space. Returns the level.
     fn keep_reserve(&self) -> Room {
         let Some(percent) = (self.probe)() else {

@@ -80,6 +80,13 @@ impl Store {
         };
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
+        // RocksDB allocates more than its largest memtable for the first log file, and frees that only with a flush.
+        // None may ever come if values are refused for lack of just this space.
+        if free_space.is_short()
+            && let Err(error) = engine.flush()
+        {
+            tracing::warn!(%error, "the space that the log has allocated is not free yet");
+        }
         Ok(Self {
             engine: Arc::new(engine),
             recovered,

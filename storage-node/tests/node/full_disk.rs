@@ -144,7 +144,29 @@ fn a_newer_program_opens_a_full_disk_with_the_help_of_the_reserve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
+    let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let node = Process::start_on(disk.file("data"), CONFIG).await;
+    node.found().await;
+    let answer = Client::of(&node, &reqwest::Client::new()).put(0).await;
+    assert!(matches!(answer, Some((200, _))), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_space() {
+    fill_to_the_last_byte(false).await;
+}
+
+/// A node ends by itself only if RocksDB needs space just then, which is rare.
+#[tokio::test(flavor = "multi_thread")]
+async fn so_does_one_whose_node_has_ended_meanwhile() {
+    fill_to_the_last_byte(true).await;
+}
+
+async fn fill_to_the_last_byte(is_killed: bool) {
     let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
         println!("nobody may mount a file system here");
         return;
@@ -158,6 +180,7 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
     assert!(Client::of(&node, &http).delete(0).await, "deletes go on");
     acknowledged.remove(&0);
     fill(&disk.file("filler"), u64::MAX);
+    sleep(Duration::from_millis(200)).await; // paced: a measurement from before a log was deleted has to grow old
     if let Some(answer) = Client::of(&node, &http).put(1_000_000).await {
         assert_disk_full(&answer);
     }
@@ -167,6 +190,9 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
         if !Client::of(&node, &http).delete(number).await {
             unknown.insert(number);
         }
+    }
+    if is_killed {
+        node.kill().await;
     }
     fs::remove_file(disk.file("filler")).unwrap();
     fs::remove_file(disk.file("ballast")).unwrap();
@@ -188,7 +214,7 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_and_serves_again_with_spac
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deletes_make_room_on_a_full_disk() {
-    let bytes = 160 << 20; // RocksDB reserves 70 MiB for its first log file
+    let bytes = 160 << 20;
     let Some(disk) = SmallDisk::mount(bytes) else {
         println!("nobody may mount a file system here");
         return;
