@@ -1,6 +1,7 @@
 //! Finds, copies and damages a database's files.
 
 use std::fs::{self, OpenOptions};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -12,11 +13,13 @@ pub(crate) fn copy(directory: &Path) -> tempfile::TempDir {
         for entry in fs::read_dir(directory.join(folder)).unwrap() {
             let entry = entry.unwrap();
             if entry.file_type().unwrap().is_file() {
-                fs::copy(
-                    entry.path(),
-                    copied.path().join(folder).join(entry.file_name()),
-                )
-                .unwrap();
+                let to = copied.path().join(folder).join(entry.file_name());
+                if let Err(error) = fs::copy(entry.path(), to) {
+                    // A new database deletes its first manifest on a thread that all databases of this process share.
+                    let is_obsolete = entry.file_name() == "MANIFEST-000001";
+                    let is_gone = error.kind() == ErrorKind::NotFound;
+                    assert!(is_obsolete && is_gone, "{entry:?}: {error}");
+                }
             }
         }
     }
