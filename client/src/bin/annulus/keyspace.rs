@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use annulus_backup::RulesText;
 use annulus_client::{
-    ClientError, Consistency, ErrorCode, Keyspace as Found, KeyspaceName, KeyspaceRules,
+    ClientError, Consistency, ErrorCode, Keyspace as Found, KeyspaceName, KeyspaceRules, Outcome,
 };
 use clap::Subcommand;
 use serde::Serialize;
@@ -215,9 +215,10 @@ fn done(format: Format, keyspace: Found, what: &str) {
     }
 }
 
-/// Rewords a conflict about a keyspace: the usual advice for conflicts speaks of values.
+/// Rewords a conflict about a keyspace: the usual advice for conflicts speaks of values. If an earlier attempt may
+/// have made the change, the error stays as it is, for the exit code has to say so.
 fn refusal(error: ClientError) -> anyhow::Error {
-    if error.code == ErrorCode::Conflict {
+    if error.code == ErrorCode::Conflict && error.outcome == Outcome::Rejected {
         anyhow::Error::msg(error.message)
     } else {
         error.into()
@@ -301,5 +302,22 @@ impl From<Found> for Shown {
             rules: found.rules.unwrap_or_default(),
             managed_by: Some(found.managed_by).filter(|manager| !manager.is_empty()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_client::FieldRefused;
+
+    use super::*;
+    use crate::exit::report;
+
+    #[test]
+    fn a_conflict_is_a_plain_failure_only_if_nothing_was_changed() {
+        let mut error = ClientError::from(FieldRefused::invalid("name", "has other rules"));
+        error.code = ErrorCode::Conflict;
+        assert_eq!(report(&refusal(error.clone())), Exit::Failed);
+        error.outcome = Outcome::Unknown;
+        assert_eq!(report(&refusal(error)), Exit::NoQuorum);
     }
 }
