@@ -24,6 +24,10 @@ use tokio_util::task::TaskTracker;
 use super::StartError;
 use crate::config::{Config, EngineKind};
 
+/// What to do about a damaged database that is not replaced.
+const WAY_OUT: &str = "the database is kept, because this node knows of no second copy. If there is none, keep this \
+                       directory, and restore a backup into a new cluster; otherwise replace this node's disk";
+
 /// The node's opened data.
 #[derive(Debug)]
 pub(super) struct Data {
@@ -129,13 +133,17 @@ fn open_store(
     options: &RocksOptions,
     now_ms: u64,
     set_aside: &Counter,
-) -> Result<Store, StoreError> {
+) -> Result<Store, String> {
     if !placement::has_other_owners(dir.path()) {
-        return Store::open(dir, options);
+        return Store::open(dir, options).map_err(|error| match error {
+            StoreError::Engine(EngineError::Corruption { .. }) => format!("{error}; {WAY_OUT}"),
+            _ => error.to_string(),
+        });
     }
     let count = || lost_database::set_aside_before(dir.path()).map_or(0, |all| all.len());
     let before = count();
-    let store = lost_database::open_or_replace(dir, options, now_ms)?;
+    let opened = lost_database::open_or_replace(dir, options, now_ms);
+    let store = opened.map_err(|error| error.to_string())?;
     set_aside.inc_by((count() > before).into());
     Ok(store)
 }
@@ -187,4 +195,23 @@ pub(super) fn note_lost(dir: &DataDir, reason: &str) {
 )]
 pub(super) fn data_error<E: ToString>(error: E) -> StartError {
     StartError::Data(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_replica::entropy::SystemRandomness;
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_a_second_copy_says_what_to_do_about_a_database_that_does_not_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
+        let open = || open_store(&dir, &RocksOptions::default(), 0, &Counter::default());
+        drop(open().unwrap());
+        std::fs::write(dir.database().join("CURRENT"), "damaged").unwrap();
+        let said = data_error(open().map(drop).unwrap_err()).to_string();
+        assert!(said.contains("stored data is damaged"), "{said}");
+        assert!(said.contains("restore a backup"), "{said}");
+    }
 }
