@@ -199,6 +199,21 @@ fn a_benchmark_fails_and_says_why_if_no_request_of_a_kind_succeeds() {
 }
 
 #[test]
+fn a_benchmark_that_wrote_nothing_names_no_keys_to_delete() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let short = "bench --keys 10 --concurrency 1 --operations 3 --duration 1m --warmup 1ms";
+    for (mix, cleanup) in [("put", "--cleanup=true"), ("get", "--cleanup=false")] {
+        let mut bench: Vec<&str> = short.split(' ').collect();
+        bench.extend(["--via", "endpoint", "--no-batching", "--mix", mix]);
+        bench.extend(["--keyspace", relayed_node::UNWRITABLE, cleanup]);
+        let answer = annulus(&endpoint, &bench);
+        assert_eq!(answer.code, 2, "{answer:?}");
+        assert!(!answer.stderr.contains("bench-"), "{answer:?}");
+    }
+}
+
+#[test]
 fn a_benchmark_can_be_interrupted_while_it_deletes_its_keys() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = runtime.block_on(relayed_node::start());

@@ -32,6 +32,9 @@ pub(crate) const HELD: &str = "held";
 /// Keyspace in which every read is refused.
 pub(crate) const UNREADABLE: &str = "unreadable";
 
+/// Keyspace in which every put is refused.
+pub(crate) const UNWRITABLE: &str = "unwritable";
+
 struct Relayed;
 
 /// Starts the node, which runs as long as the runtime. Returns its address.
@@ -150,7 +153,11 @@ impl KeyValue for Relayed {
         Err(Status::not_found("no such key"))
     }
 
-    async fn put(&self, _: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        if request.get_ref().keyspace == UNWRITABLE {
+            let refused = RequestError::rejected(ErrorCode::InvalidArgument, "w: too many");
+            return Err(write_status(&refused));
+        }
         Ok(Response::new(PutResponse::default()))
     }
 

@@ -239,7 +239,11 @@ pub(crate) async fn run(
     let report = tokio::select! {
         report = measure_all(connection, &command, &job, &cpu) => report,
         _ = signals.recv() => {
-            say(format_args!("stopped; to delete the keys that were written: {}", delete_by_hand(&command, &job.keys)));
+            if job.keys.may_any_exist() {
+                say(format_args!("stopped; to delete the keys that were written: {}", delete_by_hand(&command, &job.keys)));
+            } else {
+                say("stopped");
+            }
             return Ok(Exit::Failed);
         }
     };
@@ -320,14 +324,17 @@ async fn prepare(connection: &Connection, command: &Bench, job: &Job) -> anyhow:
         Some(Via::Endpoint) => connection.client().await?,
         _ => connection.lasting_client().await?,
     };
-    let writes = (0..all).map(|key| job.put_by(&patient, key, key as usize));
-    let mut writes = stream::iter(writes).buffer_unordered(PREPARE_AT_ONCE);
     let mut written = 0;
-    while let Some(result) = writes.next().await {
-        result.context("write the keys to be read")?;
-        written += 1;
-        if written % TELL_EVERY == 0 {
-            say(format_args!("{written} of {all} keys written"));
+    // The first key goes alone: if it is refused, no other write is under way that may have taken effect.
+    for keys in [0..1, 1..all] {
+        let writes = keys.map(|key| job.put_by(&patient, key, key as usize));
+        let mut writes = stream::iter(writes).buffer_unordered(PREPARE_AT_ONCE);
+        while let Some(result) = writes.next().await {
+            result.context("write the keys to be read")?;
+            written += 1;
+            if written % TELL_EVERY == 0 {
+                say(format_args!("{written} of {all} keys written"));
+            }
         }
     }
     Ok(())
@@ -335,6 +342,9 @@ async fn prepare(connection: &Connection, command: &Bench, job: &Job) -> anyhow:
 
 /// Deletes the keys, or says how to. What was measured counts in any case.
 async fn clean_up(connection: &Connection, command: &Bench, keys: &Keys, signals: &mut Signals) {
+    if !keys.may_any_exist() {
+        return;
+    }
     let (prefix, delete) = (keys.prefix(), delete_by_hand(command, keys));
     if !command.cleanup {
         say(format_args!("the keys stay; to delete them: {delete}"));

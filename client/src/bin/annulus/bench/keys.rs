@@ -14,8 +14,8 @@ pub(crate) struct Keys {
 /// State of one key.
 #[derive(Clone, Default)]
 struct Known {
-    /// Whether a write of the key was ever sent.
-    may_exist: bool,
+    /// Number of writes of the key that were sent, without those that were rejected.
+    writes: u64,
     /// Causal context that the key's last write returned.
     context: Option<Context>,
 }
@@ -47,7 +47,7 @@ impl Keys {
     /// Marks a key as about to be written. Returns the context of its last write.
     pub(crate) fn begin_write(&self, number: u32) -> Option<Context> {
         let mut known = self.known[number as usize].lock();
-        known.may_exist = true;
+        known.writes += 1;
         known.context.clone()
     }
 
@@ -56,9 +56,19 @@ impl Keys {
         self.known[number as usize].lock().context = context;
     }
 
+    /// Records that a write that was begun has had no effect.
+    pub(crate) fn rejected(&self, number: u32) {
+        self.known[number as usize].lock().writes -= 1;
+    }
+
+    /// Returns whether any key may exist in the cluster.
+    pub(crate) fn may_any_exist(&self) -> bool {
+        self.left_behind().next().is_some()
+    }
+
     /// Returns the keys that may exist in the cluster.
     pub(crate) fn left_behind(&self) -> impl Iterator<Item = Key> {
-        let may_exist = |number: &u32| self.known[*number as usize].lock().may_exist;
+        let may_exist = |number: &u32| self.known[*number as usize].lock().writes > 0;
         (0..self.len())
             .filter(may_exist)
             .map(|number| self.key(number))
@@ -85,6 +95,10 @@ mod tests {
         keys.begin_write(1);
         keys.begin_write(3);
         keys.written(3, None);
+        for number in [2, 3] {
+            keys.begin_write(number);
+            keys.rejected(number);
+        }
         let left: Vec<_> = keys.left_behind().collect();
         assert_eq!(left, [keys.key(1), keys.key(3)]);
         assert!(

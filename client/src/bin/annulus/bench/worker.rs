@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use annulus_client::{Client, ClientError, GetOptions, PutOptions, TypesOptions};
+use annulus_client::{Client, ClientError, GetOptions, Outcome, PutOptions, TypesOptions};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
@@ -96,6 +96,20 @@ impl Job {
 
     /// Writes one key like `put`, with another client.
     pub(crate) async fn put_by(
+        &self,
+        client: &Client,
+        number: u32,
+        place: usize,
+    ) -> Result<(), ClientError> {
+        let sent = self.send_write(client, number, place).await;
+        sent.inspect_err(|error| {
+            if error.outcome == Outcome::Rejected {
+                self.keys.rejected(number);
+            }
+        })
+    }
+
+    async fn send_write(
         &self,
         client: &Client,
         number: u32,
