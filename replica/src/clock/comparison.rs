@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use annulus_ring::NodeId;
+use serde::{Serialize, Serializer};
 
 /// Largest allowed distance of a clock from the median, in milliseconds: half of `MAX_SKEW_MS`.
 const MAX_OFF_MS: i64 = 250;
@@ -68,6 +69,13 @@ impl ClockDoubt {
     /// Returns whether all clocks that were compared are in doubt: even the two middle ones are too far from the median.
     pub fn is_of_all(self) -> bool {
         matches!(self, Self::Disputed { apart_ms } if apart_ms / 2 > MAX_OFF_MS.unsigned_abs())
+    }
+}
+
+/// A doubt is written as its text.
+impl Serialize for ClockDoubt {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

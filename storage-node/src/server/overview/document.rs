@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_cluster::membership::{DiskState, Liveness, NodeFacts, Sighting};
-use annulus_replica::clock::milliseconds;
+use annulus_replica::clock::{ClockDoubt, milliseconds};
 use annulus_ring::{Node, NodeId, NodeState, PartitionId, Placement};
 use serde::Serialize;
 
@@ -130,10 +130,7 @@ pub(super) struct Own {
     pub(super) compared_within_ms: u64,
     /// Doubt about the node's clock, because of which it puts no timestamps on writes; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) clock_problem: Option<String>,
-    /// Whether that doubt holds for every clock that the node has compared. It only counts in the verdict and the problem.
-    #[serde(skip)]
-    pub(super) clocks_are_split: bool,
+    pub(super) clock_problem: Option<ClockDoubt>,
     /// Which certificate has expired. It is only shown as a problem.
     #[serde(skip)]
     pub(super) certificate_expired: Option<&'static str>,
@@ -180,15 +177,15 @@ impl Document {
                 left,
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
-                clock_problem: seen.own.clock_problem.as_deref(),
-                clocks_are_split: seen.own.clocks_are_split,
+                clock_problem: seen.own.clock_problem,
                 certificate_expired: seen.own.certificate_expired,
                 joining: seen.own.joining.as_deref(),
                 sites_behind: seen.own.sites_behind.as_deref(),
             })
         });
+        let all_in_doubt = seen.own.clock_problem.is_some_and(ClockDoubt::is_of_all);
         // While a node is down, others may trust their clocks by an answer of it that this node lacks.
-        let none_stamps = seen.own.clocks_are_split && !nodes.values().any(problems::is_down);
+        let none_stamps = all_in_doubt && !nodes.values().any(problems::is_down);
         Self {
             asked: seen.asked.to_owned(),
             cluster_name: seen.cluster_name.to_owned(),

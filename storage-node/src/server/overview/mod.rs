@@ -246,8 +246,7 @@ impl Overview {
             compared_ms: (lag.pairs > 0)
                 .then_some(compared_ms / COMPARED_STEP_MS * COMPARED_STEP_MS),
             compared_within_ms: milliseconds(lag.bound),
-            clock_problem: clock_problem.map(|doubt| doubt.to_string()),
-            clocks_are_split: clock_problem.is_some_and(ClockDoubt::is_of_all),
+            clock_problem,
             certificate_expired: self.0.status.certificate_expired(),
             joining: self.0.status.joining(),
             sites_behind: self.0.status.sites_behind(),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use annulus_cluster::membership::{DiskState, Liveness};
+use annulus_replica::clock::ClockDoubt;
 use serde::Serialize;
 
 use super::copies::Left;
@@ -94,9 +95,7 @@ pub(super) struct Situation<'a> {
     /// Number of partitions that may not answer reads: a quorum of their owners is up, but not without those that mend
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
-    pub(super) clock_problem: Option<&'a str>,
-    /// Whether every clock that this node has compared is in doubt.
-    pub(super) clocks_are_split: bool,
+    pub(super) clock_problem: Option<ClockDoubt>,
     pub(super) certificate_expired: Option<&'a str>,
     /// What this node waits for while its site joins others.
     pub(super) joining: Option<&'a str>,
@@ -266,11 +265,11 @@ impl Situation<'_> {
 
     /// Returns the problem with this node's own clock, if there is one.
     fn clock(&self) -> Option<Problem> {
-        let problem = self.clock_problem?;
+        let doubt = self.clock_problem?;
         let title = format!("{}'s wall clock is in doubt", self.asked);
-        let facts = format!("It says: {problem}. ");
+        let facts = format!("It says: {doubt}. ");
         let mut problem = self.problem("AnnulusClockWrong", title, &facts, &[]);
-        if self.clocks_are_split {
+        if doubt.is_of_all() {
             problem.severity = Severity::Critical; // other owners are no better off
         }
         Some(problem)

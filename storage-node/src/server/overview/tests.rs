@@ -83,10 +83,9 @@ impl Told {
             sightings: &sightings,
             own_facts: NodeFacts::default(),
             own: Own {
-                clock_problem: self.clock_problem.map(|doubt| doubt.to_string()),
+                clock_problem: self.clock_problem,
                 unreached: self.unreached.clone(),
                 incomplete: self.incomplete.clone(),
-                clocks_are_split: self.clock_problem.is_some_and(ClockDoubt::is_of_all),
                 ..Own::default()
             },
             down_after: Duration::from_secs(8),

@@ -108,6 +108,7 @@ fn own(own: &Own) -> pb::Own {
         bytes: kept.bytes,
         oldest_ms: kept.oldest_ms,
     });
+    let clock_problem = own.clock_problem.map(|doubt| doubt.to_string());
     pb::Own {
         phase: own.phase.to_owned(),
         started_ms: own.started_ms,
@@ -118,7 +119,7 @@ fn own(own: &Own) -> pb::Own {
         unsound_vnodes: u32::try_from(own.unsound_vnodes).unwrap_or(u32::MAX),
         compared_ms: own.compared_ms,
         compared_within_ms: own.compared_within_ms,
-        clock_problem: own.clock_problem.clone().unwrap_or_default(),
+        clock_problem: clock_problem.unwrap_or_default(),
         hints: hints.collect(),
     }
 }
