@@ -318,15 +318,19 @@ mod tests {
         let id = |at: usize| offered.nodes()[at].id;
         let mut hearsay = Hearsay::default();
         let decide = |hearsay: &Hearsay| decide(Some(&held), None, &offered, hearsay);
-        hearsay.heard(id(1), held.epoch());
-        hearsay.heard(id(2), offered.epoch());
+        hearsay.heard(id(1), held.epoch(), Some(&held));
+        hearsay.heard(id(2), offered.epoch(), Some(&held));
         assert!(
             decide(&hearsay).is_err(),
             "a single one may have been misled"
         );
-        hearsay.heard(NodeId(Uuid::from_u128(1 << 100)), offered.epoch());
+        hearsay.heard(
+            NodeId(Uuid::from_u128(1 << 100)),
+            offered.epoch(),
+            Some(&held),
+        );
         assert!(decide(&hearsay).is_err(), "it is in neither placement");
-        hearsay.heard(id(3), offered.epoch());
+        hearsay.heard(id(3), offered.epoch(), Some(&held));
         assert_eq!(decide(&hearsay), Ok(Decision::Install));
     }
 
@@ -342,15 +346,15 @@ mod tests {
             Ok(Decision::Install),
             "who is alone, trusts"
         );
-        hearsay.heard(id(1), RingEpoch(5));
+        hearsay.heard(id(1), RingEpoch(5), Some(&held));
         assert_eq!(decide(&hearsay), Ok(Decision::Install), "one is no ring");
-        hearsay.heard(id(2), RingEpoch(5));
+        hearsay.heard(id(2), RingEpoch(5), Some(&held));
         let refused = decide(&hearsay);
         assert!(matches!(refused, Err(PlacementRefused::UnheardOf { .. })));
-        hearsay.heard(id(2), RingEpoch(499));
+        hearsay.heard(id(2), RingEpoch(499), Some(&held));
         let refused = decide(&hearsay);
         assert!(refused.is_err(), "a single one may have been misled");
-        hearsay.heard(id(1), RingEpoch(499));
+        hearsay.heard(id(1), RingEpoch(499), Some(&held));
         assert_eq!(decide(&hearsay), Ok(Decision::Install));
     }
 }

@@ -3,8 +3,10 @@
 //! A node that was away may be offered a placement that is many epochs ahead, and can't check how it came about. But if
 //! the node hears from most others, at least one of them must hold that placement or one close to it. Otherwise the
 //! placement is not the ring's.
+//!
+//! Invariant: the number of reports is limited, although a message can name any sender.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{NodeId, Placement, RingEpoch};
 
@@ -13,22 +15,32 @@ const MOST_REPORTS: usize = 4096;
 
 /// The epoch that each node last reported for itself.
 #[derive(Debug, Default)]
-pub struct Hearsay(BTreeMap<NodeId, RingEpoch>);
+pub struct Hearsay {
+    reports: BTreeMap<NodeId, RingEpoch>,
+    /// Members of the last placement that was refused for lack of reports.
+    awaited: BTreeSet<NodeId>,
+}
 
 impl Hearsay {
-    /// Returns whether there is no room for another report.
-    pub(super) fn is_full(&self) -> bool {
-        self.0.len() >= MOST_REPORTS
+    /// Notes which epoch a node says it holds. Once there are too many reports, only those of members stay: of the held
+    /// placement, and of the one that waits for reports.
+    pub(super) fn heard(&mut self, from: NodeId, epoch: RingEpoch, held: Option<&Placement>) {
+        if self.reports.len() >= MOST_REPORTS {
+            let is_member = |node: NodeId| held.is_some_and(|held| held.index_of(node).is_some());
+            let counts = |node: NodeId| is_member(node) || self.awaited.contains(&node);
+            self.reports.retain(|node, _| counts(*node));
+        }
+        self.reports.insert(from, epoch);
     }
 
-    /// Notes which epoch a node says it holds.
-    pub(super) fn heard(&mut self, from: NodeId, epoch: RingEpoch) {
-        self.0.insert(from, epoch);
+    /// Notes that a placement was refused for lack of reports. Those of its members count when it is offered again.
+    pub(super) fn wait_for(&mut self, offered: &Placement) {
+        self.awaited = offered.nodes().iter().map(|node| node.id).collect();
     }
 
     /// Keeps only the reports of nodes that this node still hears from.
     pub(super) fn keep(&mut self, is_heard: impl Fn(NodeId) -> bool) {
-        self.0.retain(|node, _| is_heard(*node));
+        self.reports.retain(|node, _| is_heard(*node));
     }
 
     /// Returns the newest epoch that two members of the placement have reached, or the only one that was reported.
@@ -48,7 +60,7 @@ impl Hearsay {
     }
 
     fn newest_first(&self, counts: impl Fn(NodeId) -> bool) -> Vec<RingEpoch> {
-        let counted = self.0.iter().filter(|(node, _)| counts(**node));
+        let counted = self.reports.iter().filter(|(node, _)| counts(**node));
         let mut epochs: Vec<_> = counted.map(|(_, epoch)| *epoch).collect();
         epochs.sort_unstable_by(|one, other| other.cmp(one));
         epochs

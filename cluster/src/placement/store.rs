@@ -152,18 +152,10 @@ impl PlacementStore {
         self.0.epoch.get()
     }
 
-    /// Notes which epoch another node says it holds. A message can name any sender, so once there are too many reports,
-    /// only those of members stay.
+    /// Notes which epoch another node says it holds.
     pub fn heard(&self, from: NodeId, epoch: RingEpoch) {
-        let mut hearsay = self.0.hearsay.lock();
-        if hearsay.is_full() {
-            let held = self.current();
-            hearsay.keep(|node| {
-                held.as_ref()
-                    .is_some_and(|held| held.index_of(node).is_some())
-            });
-        }
-        hearsay.heard(from, epoch);
+        let held = self.current();
+        self.0.hearsay.lock().heard(from, epoch, held.as_deref());
     }
 
     /// Forgets the reports of nodes that this node no longer hears from.
@@ -218,6 +210,9 @@ impl PlacementStore {
                 });
             }
             Err(refused) => {
+                if matches!(refused, PlacementRefused::UnheardOf { .. }) {
+                    self.0.hearsay.lock().wait_for(&offered);
+                }
                 match refused {
                     PlacementRefused::Older { .. } => {}
                     PlacementRefused::SameEpochOtherContent { .. } => {
@@ -290,7 +285,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::placement::examples::{memory_replica, placement_of};
+    use crate::placement::examples::{document_of, memory_replica, placement_of};
 
     async fn open(data_dir: Option<&Arc<DataDir>>) -> PlacementStore {
         let node = NodeId(Uuid::from_u128(1));
@@ -357,6 +352,24 @@ mod tests {
         let kept = kept.into_inner();
         assert!(kept.contains(&node(2)));
         assert!(kept.len() < 10_000, "{} reports are kept", kept.len());
+    }
+
+    #[tokio::test]
+    async fn reports_of_invented_nodes_do_not_displace_those_that_a_refused_placement_waits_for() {
+        let store = open(None).await;
+        store.install(placement_of(3, 5)).await.unwrap();
+        let mut document = document_of(3, 15);
+        document.nodes = document_of(8, 15).nodes;
+        let offered = Placement::try_from(document).unwrap();
+        let node = |number: u128| NodeId(Uuid::from_u128(number));
+        store.heard(node(2), RingEpoch(5));
+        store.heard(node(3), RingEpoch(15));
+        assert!(store.install(offered.clone()).await.is_err());
+        store.heard(node(4), RingEpoch(15));
+        for number in 100..10_000 {
+            store.heard(node(number), RingEpoch(15));
+        }
+        assert!(store.install(offered).await.unwrap().changed);
     }
 
     #[tokio::test]
