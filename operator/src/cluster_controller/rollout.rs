@@ -168,14 +168,16 @@ impl<'a> Nodes<'a> {
         self.runs(name) == Some(id) && (answers || self.serves(name))
     }
 
-    /// Whether the node serves and waits for a new node, which tries the wanted revision or its image. Each pool has
-    /// revisions of its own, so a new node of another pool tests only the image.
-    fn awaits_new_node(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
-        let wanted = self.rules.wanted[name].as_str();
-        let has_its_image = |id: &str| (self.rules.have_same_image)(id, wanted);
-        self.serves(name)
-            && (self.new_node_tries(revisions, |id| id == wanted)
-                || self.new_node_tries(revisions, has_its_image))
+    /// Returns the wanted revisions that a new node tries, or whose image it tries. Each pool has revisions of its own,
+    /// so a new node of another pool tests only the image.
+    fn on_trial(&self, revisions: &BTreeMap<String, String>) -> BTreeSet<&'a str> {
+        let mut ids: BTreeSet<&str> = self.rules.wanted.values().map(String::as_str).collect();
+        ids.retain(|&wanted| {
+            let has_its_image = |id: &str| (self.rules.have_same_image)(id, wanted);
+            self.new_node_tries(revisions, |id| id == wanted)
+                || self.new_node_tries(revisions, has_its_image)
+        });
+        ids
     }
 
     /// Whether a new node tries one of the revisions that `counts` accepts, before any node has started with one.
@@ -215,7 +217,10 @@ impl<'a> Nodes<'a> {
             .keys()
             .filter(|name| (self.rules.needs_restart)(name));
         let mut next = begun.chain(behind).chain(waiting);
-        let next = next.find(|name| self.may_go(name, revisions));
+        let on_trial = self.on_trial(revisions);
+        let awaits_new_node =
+            |name: &str| self.serves(name) && on_trial.contains(self.rules.wanted[name].as_str());
+        let next = next.find(|name| !awaits_new_node(name) && self.may_go(name, revisions));
         next.cloned()
     }
 
@@ -223,7 +228,6 @@ impl<'a> Nodes<'a> {
         (self.rules.is_kept)(&self.rules.wanted[name])
             && !self.view(name).is_some_and(NodeView::loses_disk_with_pod)
             && (self.is_dispensable(name) || self.is_useless(name, revisions))
-            && !self.awaits_new_node(name, revisions)
     }
 
     /// Returns a node whose pod has ended and keeps a disk that no other pod can use, if the others have its data.
