@@ -45,11 +45,12 @@ impl Tasks {
     }
 }
 
-/// Runs work on files on a thread that may block. If the runtime is ending and does not run it, this never returns.
+/// Runs work on files, or a long computation, on a thread that may block. If the runtime is ending and does not run it,
+/// this never returns.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[expect(
         clippy::disallowed_methods,
-        reason = "file work blocks; simulations keep no file"
+        reason = "such work blocks; simulations keep no file and ask for no overview"
     )]
     let work = tokio::task::spawn_blocking(work);
     match work.await.map_err(JoinError::try_into_panic) {

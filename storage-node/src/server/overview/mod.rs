@@ -32,6 +32,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_cluster::tasks::blocking;
 use annulus_proto::model::RequestError;
 use annulus_replica::clock::{Clock as _, ClockDoubt, milliseconds};
 use annulus_replica::storage::free_space::disk_space;
@@ -207,12 +208,7 @@ impl Overview {
             return known;
         }
         let of = placement.clone();
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "it computes for long; simulations ask for no document"
-        )]
-        let planned = tokio::task::spawn_blocking(move || planned::vnodes(&of)).await;
-        let planned = Planned::new(planned.unwrap_or_default());
+        let planned = Planned::new(blocking(move || planned::vnodes(&of)).await);
         *self.0.planned.lock() = (placement.epoch(), planned.clone());
         planned
     }
