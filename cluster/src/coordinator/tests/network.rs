@@ -86,50 +86,7 @@ impl Network {
             return Ok(reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer }));
         }
         let fault = self.faults.lock().get(&to).copied();
-        match fault {
-            Some(Fault::Down | Fault::Refuses) => {
-                return Err(PeerCallError::NotSent {
-                    node: to,
-                    why: "it is down",
-                });
-            }
-            Some(Fault::HangsOnMerges | Fault::HoldsMerges)
-                if !matches!(call.body, request::Body::Merge(_)) => {}
-            Some(Fault::Hangs | Fault::HangsOnMerges) => {
-                *self.stuck.lock() += 1;
-                sleep_until(deadline).await;
-                return Err(PeerCallError::Lost {
-                    node: to,
-                    why: "the deadline passed",
-                });
-            }
-            Some(Fault::RefusesMerges) if matches!(call.body, request::Body::Merge(_)) => {
-                return Err(PeerCallError::NotSent {
-                    node: to,
-                    why: "merges do not pass",
-                });
-            }
-            Some(Fault::RefusesAfterOneMerge) => {
-                if matches!(call.body, request::Body::Merge(_)) {
-                    self.faults.lock().insert(to, Fault::Refuses);
-                }
-            }
-            Some(fault @ (Fault::Holds | Fault::HoldsMerges)) => {
-                self.hold(to, fault, deadline).await?;
-            }
-            Some(Fault::HoldsAfterOneMerge) => {
-                if matches!(call.body, request::Body::Merge(_)) {
-                    self.faults.lock().insert(to, Fault::HoldsMerges);
-                }
-            }
-            Some(fault @ Fault::HoldsAccepts) => {
-                if matches!(call.body, request::Body::Accept(_)) {
-                    self.hold(to, fault, deadline).await?;
-                }
-            }
-            Some(Fault::Slow) => sleep(SLOW).await,
-            Some(Fault::LosesReplies | Fault::RefusesMerges) | None => {}
-        }
+        self.meet(to, fault, &call.body, deadline).await?;
         let responder = self.responders.lock().get(&to).cloned();
         let responder = responder.ok_or(PeerCallError::NotSent {
             node: to,
@@ -167,6 +124,61 @@ impl Network {
         }
         let reply = Reply::decode(Bytes::from(reply)).unwrap();
         Ok(reply.body.unwrap())
+    }
+
+    /// Does to a request what the fault does on its way to the node. An error: it does not arrive.
+    async fn meet(
+        &self,
+        to: NodeId,
+        fault: Option<Fault>,
+        body: &request::Body,
+        deadline: Instant,
+    ) -> Result<(), PeerCallError> {
+        match fault {
+            Some(Fault::Down | Fault::Refuses) => {
+                return Err(PeerCallError::NotSent {
+                    node: to,
+                    why: "it is down",
+                });
+            }
+            Some(Fault::HangsOnMerges | Fault::HoldsMerges)
+                if !matches!(body, request::Body::Merge(_)) => {}
+            Some(Fault::Hangs | Fault::HangsOnMerges) => {
+                *self.stuck.lock() += 1;
+                sleep_until(deadline).await;
+                return Err(PeerCallError::Lost {
+                    node: to,
+                    why: "the deadline passed",
+                });
+            }
+            Some(Fault::RefusesMerges) if matches!(body, request::Body::Merge(_)) => {
+                return Err(PeerCallError::NotSent {
+                    node: to,
+                    why: "merges do not pass",
+                });
+            }
+            Some(Fault::RefusesAfterOneMerge) => {
+                if matches!(body, request::Body::Merge(_)) {
+                    self.faults.lock().insert(to, Fault::Refuses);
+                }
+            }
+            Some(fault @ (Fault::Holds | Fault::HoldsMerges)) => {
+                self.hold(to, fault, deadline).await?;
+            }
+            Some(Fault::HoldsAfterOneMerge) => {
+                if matches!(body, request::Body::Merge(_)) {
+                    self.faults.lock().insert(to, Fault::HoldsMerges);
+                }
+            }
+            Some(fault @ Fault::HoldsAccepts) => {
+                if matches!(body, request::Body::Accept(_)) {
+                    self.hold(to, fault, deadline).await?;
+                }
+            }
+            Some(Fault::Slow) => sleep(SLOW).await,
+            Some(Fault::LosesReplies | Fault::RefusesMerges) | None => {}
+        }
+        Ok(())
     }
 
     async fn hold(&self, to: NodeId, fault: Fault, deadline: Instant) -> Result<(), PeerCallError> {
