@@ -54,7 +54,8 @@ pub struct ObservedNode {
     pub last_held: Option<RingEpoch>,
     /// Whether the node has another volume claim now than when it reported the recorded identity.
     pub claim_changed: bool,
-    /// Time when the node got its volume claim: when the later of the two was made.
+    /// Time when the node got its volume claim: when the later of the two was made. While it has no claim, the
+    /// time when the node was made.
     pub claim_made: Option<Timestamp>,
     /// Whether the node's volume claim is being deleted, so that its disk is lost with the next restart.
     pub claim_ends: bool,

@@ -247,8 +247,9 @@ impl NodeView {
     }
 
     /// Returns the time when the node got its claim. A claim that was kept from an earlier node is older than that.
+    /// For a node without a claim, it is the time when the node was made.
     pub(crate) fn claim_made(&self) -> Option<Timestamp> {
-        let claim = self.claim.as_deref()?.creation_timestamp();
+        let claim = self.claim.as_ref().and_then(|it| it.creation_timestamp());
         let node = self.node.as_deref().and_then(KVNode::creation_timestamp);
         claim.into_iter().chain(node).map(|made| made.0).max()
     }

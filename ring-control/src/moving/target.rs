@@ -342,10 +342,13 @@ impl TargetBuilder<'_> {
     }
 
     /// Returns how many new nodes have no vnodes yet. A node that does not answer though it had time to start is not
-    /// counted.
+    /// counted. For one that could not be made yet, that time has not begun.
     fn still_to_come(&self) -> usize {
         let target = &self.target;
-        let starts = |name: &&String| !self.had_time_to_start(self.observed.nodes.get(*name));
+        let starts = |name: &&String| {
+            let seen = self.observed.nodes.get(*name);
+            seen.is_none() || !self.had_time_to_start(seen)
+        };
         let joins =
             |node: &&Node| node.state == NodeState::Draining && target.joining.contains(&node.name);
         let joining = target.now.nodes.iter().filter(joins).count();

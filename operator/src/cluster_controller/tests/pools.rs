@@ -123,3 +123,24 @@ async fn a_node_that_returns_to_its_old_claim_is_waited_for_like_a_new_one() {
     lab.run().await.unwrap();
     assert_ne!(lab.ring().unwrap().spec, before, "but not for ever");
 }
+
+#[tokio::test]
+async fn a_new_node_whose_claim_is_refused_is_waited_for() {
+    let lab = Lab::with_little_data().await;
+    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("fast", 1)));
+    lab.settle().await;
+    let before = lab.ring().unwrap().spec;
+
+    lab.api.refuse("persistentvolumeclaims", 403);
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    let _ = lab.run().await;
+    let mut node = lab.api.get("kvnodes", "orders-default-3").unwrap();
+    node["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
+    lab.api.put("kvnodes", node);
+    lab.edit(|cluster| cluster.spec.pools[1].nodes = 0);
+    let _ = lab.run().await;
+    assert_eq!(lab.ring().unwrap().spec, before, "orders-fast-0 stays");
+    pass(900);
+    let _ = lab.run().await;
+    assert_ne!(lab.ring().unwrap().spec, before, "but not for ever");
+}

@@ -37,3 +37,11 @@ fn who_leaves_does_not_wait_for_ever_for_who_never_comes() {
     world.rounds(120);
     assert_eq!(world.members().len(), 3);
 }
+
+#[test]
+fn a_new_node_that_could_not_be_made_yet_is_waited_for() {
+    let mut world = World::new(4, 1);
+    let seat = world.desired.nodes.remove(&name(3)).unwrap();
+    world.desired.nodes.insert("orders-fast-0".into(), seat);
+    assert_eq!(world.plan().step, Step::Hold);
+}
