@@ -1,6 +1,6 @@
 //! Computes the members that the ring is to have: in the next epoch, and in the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_ring::{
@@ -62,6 +62,22 @@ impl Members {
         let nodes = self.nodes.iter();
         let active = nodes.filter(|node| node.state == NodeState::Active);
         active.count() >= usize::from(copies.get())
+    }
+
+    /// Sorts further members so that each is of the zone that has the fewest active nodes, counting those before it.
+    fn sort_by_need(&self, further: &mut [&Node]) {
+        let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
+        let nodes = self.nodes.iter();
+        for node in nodes.filter(|node| node.state == NodeState::Active) {
+            *sizes.entry(node.zone.0.as_str()).or_default() += 1;
+        }
+        let mut ranks: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for member in further.iter().copied() {
+            let size = sizes.entry(member.zone.0.as_str()).or_default();
+            *size += 1;
+            ranks.insert(member.id, *size);
+        }
+        further.sort_by_key(|member| ranks[&member.id]);
     }
 }
 
@@ -281,9 +297,10 @@ impl TargetBuilder<'_> {
     /// Keeps copies and members back while new nodes are joining.
     ///
     /// The number of copies is not raised while there are too few nodes for it. For each node that is still to come,
-    /// one of the leaving members stays, because the first few new nodes would get all data otherwise. Where too few
-    /// other members would be left, all stay, even the lost ones: otherwise there would be no plan, and without a plan
-    /// no node becomes a member.
+    /// one of the leaving members stays, because the first few new nodes would get all data otherwise. Those stay
+    /// whose zones have the fewest other nodes, so that no zone loses its copies meanwhile. Where too few other members
+    /// would be left, all stay, even the lost ones: otherwise there would be no plan, and without a plan no node
+    /// becomes a member.
     fn hold_until_joined(&mut self) {
         let coming = self.still_to_come();
         let target = &mut self.target;
@@ -313,9 +330,9 @@ impl TargetBuilder<'_> {
             let takes = is_active && !target.now.gone.contains(&member.id) && !is_displaced(member);
             takes && (!are_enough || leaves(member))
         };
-        let takers = self.ring.nodes().iter().filter(stays).take(at_most);
-        let takers: Vec<&Node> = takers.collect();
-        for member in takers {
+        let mut takers: Vec<&Node> = self.ring.nodes().iter().filter(stays).collect();
+        target.now.sort_by_need(&mut takers);
+        for member in takers.into_iter().take(at_most) {
             let known = target.now.nodes.iter_mut().find(|it| it.id == member.id);
             match known {
                 Some(node) if node.state == NodeState::Active => continue,

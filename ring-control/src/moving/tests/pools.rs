@@ -45,3 +45,23 @@ fn a_new_node_that_could_not_be_made_yet_is_waited_for() {
     world.desired.nodes.insert("orders-fast-0".into(), seat);
     assert_eq!(world.plan().step, Step::Hold);
 }
+
+#[test]
+fn a_zone_keeps_its_copies_while_its_new_nodes_start() {
+    let mut world = World::new(6, 3);
+    let seats = std::mem::take(&mut world.desired.nodes).into_iter();
+    let other = |(name, seat): (String, Seat)| (name.replace("default", "fast"), seat);
+    world.desired.nodes = seats.map(other).collect();
+    world.start_pods();
+    for late in ["orders-fast-2", "orders-fast-5"] {
+        let disk = world.disks.get_mut(late).unwrap();
+        assert_eq!(disk.zone, "z2");
+        (disk.up, disk.claim_made) = (false, Some(world.now));
+    }
+    world.rounds(120);
+    let spread = crate::zone_spread(&world.ring);
+    assert_eq!((spread.zones, spread.crowded), (3, 0));
+    world.disks.values_mut().for_each(|disk| disk.up = true);
+    world.settle();
+    world.is_as_desired();
+}
