@@ -62,7 +62,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
         replaced: begun(ring, &missing, observed),
         ..Losses::default()
     };
-    let brake = brake(ring, &missing, observed);
+    let brake = brake(ring, &missing, observed, desired);
     let mut stranded = missing.iter();
     let any_is = stranded.any(|(member, _)| is_stranded(member, observed));
     let kept = any_is.then(|| why_kept(ring, &missing, observed, desired));
@@ -146,14 +146,28 @@ pub(super) fn elapsed(since: Timestamp, observed: &Observed) -> Duration {
 }
 
 /// Returns the reason why no member may be given up now; `None` if members may be.
-fn brake(ring: &Placement, missing: &[(&Node, Presence)], observed: &Observed) -> Option<String> {
+///
+/// A member that owns nothing and is to leave does not count: its machine may have been taken away already, and it
+/// stays a member until it is given up.
+fn brake(
+    ring: &Placement,
+    missing: &[(&Node, Presence)],
+    observed: &Observed,
+    desired: &Desired,
+) -> Option<String> {
+    let counts = |node: &Node| {
+        let is_unused = |index| ring.is_unused(index);
+        let has_only_to_leave = !desired.nodes.contains_key(&node.name)
+            && ring.index_of(node.id).is_some_and(is_unused);
+        !is_displaced(node) && !has_only_to_leave
+    };
     let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in ring.nodes().iter().filter(|node| !is_displaced(node)) {
+    for node in ring.nodes().iter().filter(|node| counts(node)) {
         *zones.entry(node.zone.0.as_str()).or_default() += 1;
     }
     let in_zones = zones.len() > 1;
     let mut domains: BTreeMap<&str, usize> = BTreeMap::new();
-    for (node, _) in missing.iter().filter(|(node, _)| !is_displaced(node)) {
+    for (node, _) in missing.iter().filter(|(node, _)| counts(node)) {
         let domain = if in_zones { &node.zone.0 } else { &node.name };
         *domains.entry(domain.as_str()).or_default() += 1;
     }

@@ -20,6 +20,7 @@ const REPLACE_AFTER: Duration = Duration::from_secs(900);
 const MAX_ROUNDS: usize = 400;
 
 mod ending_claims;
+mod leavers;
 mod machines;
 mod pools;
 mod world;
