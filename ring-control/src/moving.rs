@@ -107,7 +107,7 @@ pub(crate) fn plan_change(
     let planned = next_batch(ring, &target.on_the_way(), desired.limits);
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
-    let (batch, problem) = allowed(planned, approved);
+    let (batch, problem) = allowed(planned, approved, &target);
     let evidence = evidence(ring, observed, losses);
     let cancelled = &batch.cancel | &observed.called_off;
     let stages = advance(ring, &evidence, desired.rules, &cancelled);
@@ -140,15 +140,24 @@ pub(crate) fn plan_change(
     (Some(moving), next)
 }
 
-/// Returns what may begin now: nothing without a plan, and nothing that a person has still to approve.
-fn allowed(planned: Result<Batch, PlanError>, approved: bool) -> (Batch, Option<RoundError>) {
+/// Returns what may begin now: nothing without a plan, and nothing that a person has still to approve. Nobody is
+/// asked about calling moves off, or about a change that begins no move and keeps the members.
+fn allowed(
+    planned: Result<Batch, PlanError>,
+    approved: bool,
+    target: &Target,
+) -> (Batch, Option<RoundError>) {
     match planned {
         Ok(batch) if approved => (batch, None),
         Ok(batch) => {
             let left = batch.left + starts(&batch.changes);
+            if left == 0 && !target.changes_members() {
+                return (batch, None);
+            }
             let held = Batch {
                 left,
-                ..Batch::default()
+                changes: Vec::new(),
+                cancel: batch.cancel,
             };
             (held, None)
         }

@@ -22,6 +22,7 @@ const MAX_ROUNDS: usize = 400;
 mod ending_claims;
 mod leavers;
 mod machines;
+mod manual;
 mod pools;
 mod world;
 
