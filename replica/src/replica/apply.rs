@@ -433,11 +433,12 @@ impl Turn<'_> {
     }
 
     fn write(&mut self, address: &KeyAddress, writing: Writing<'_>) -> Result<(), Stop> {
+        let previous = self.last_stamp();
         let Some(touched) = self.records.get_mut(address) else {
             return Ok(()); // all that a step names was read
         };
         let local = touched.state();
-        let least = writing.above.of(self.clock.vnode_id()).max(self.latest);
+        let least = writing.above.of(self.clock.vnode_id()).max(previous);
         let setting = Setting {
             content: writing.content,
             stamp: stamp_over(local, least, self.now_ms),
@@ -449,7 +450,7 @@ impl Turn<'_> {
             cut: writing.above,
             now_ms: self.now_ms,
         };
-        self.latest = setting.stamp;
+        self.latest = self.latest.max(setting.stamp);
         let after = self.clock.set(local, setting, sight)?;
         touched.after = Some(after);
         Ok(())
@@ -461,17 +462,18 @@ impl Turn<'_> {
         (by, label): (i64, Bytes),
         cut: &Cut,
     ) -> Result<(), Stop> {
+        let previous = self.stamp_before_sum(address);
         let Some(touched) = self.records.get_mut(address) else {
             return Ok(()); // all that a step names was read
         };
         let local = touched.state();
-        let least = cut.of(self.clock.vnode_id()).max(self.latest);
+        let least = cut.of(self.clock.vnode_id()).max(previous);
         let adding = Adding {
             by,
             stamp: stamp_over(local, least, self.now_ms),
             label,
         };
-        self.latest = adding.stamp;
+        self.latest = self.latest.max(adding.stamp);
         let now_ms = self.now_ms;
         let after = self.clock.add(local, adding, Sight { cut, now_ms })?;
         touched.after = Some(after);

@@ -2,14 +2,18 @@
 
 use std::iter;
 
-use annulus_causality::{Cut, KeyState, Sight};
+use annulus_causality::{Cut, HlcStamp, KeyState, MAX_SKEW_MS, Sight};
 
 use super::{Stop, Turn};
 use crate::clock::milliseconds;
 use crate::replica::KeyAddress;
 use crate::replica::crowds::{Crowd, mark};
 use crate::replica::update::{PlacedStep, Unsure};
+use crate::replica::version::next_stamp;
 use crate::types::{Change, Expiry, Field, MembersVersion, Only, Scalar, Whole, kind_of};
+
+/// Most milliseconds that a stamp is ahead of an owner's clock, unless all clocks were set back.
+const MOST_AHEAD_MS: u64 = 2 * MAX_SKEW_MS;
 
 /// The content of a key.
 pub(super) struct Found {
@@ -247,7 +251,38 @@ impl Turn<'_> {
             Expiry::In(left) => Some(now_ms.saturating_add(milliseconds(left))),
             Expiry::At(ms) => Some(ms),
         };
-        // An expiry in the past must be raised to now, or it would not cover what was written until now.
-        ends_at_ms.map(|at| at.max(now_ms).max(self.latest.ms()))
+        // An earlier expiry would not cover what was written until now. Members may have any stamp of the vnode.
+        let last = if found.cut.is_some() {
+            self.latest
+        } else {
+            self.last_stamp()
+        };
+        let own = self.records.state(&step.address);
+        let written = last.max(own.and_then(KeyState::max_stamp).unwrap_or_default());
+        ends_at_ms.map(|at| at.max(now_ms).max(written.ms()))
+    }
+
+    /// Returns the stamp of the vnode's last write, unless all clocks were set back since: other owners would refuse
+    /// new records with stamps above it.
+    pub(super) fn last_stamp(&self) -> HlcStamp {
+        if self.latest.ms().saturating_sub(self.now_ms) > MOST_AHEAD_MS {
+            return HlcStamp::default();
+        }
+        self.latest
+    }
+
+    /// Returns the stamp that an addition follows: the vnode's last one, unless that leads past the expiry in the
+    /// record. A sum with such a stamp would stay for ever.
+    ///
+    /// Records of members have no expiry, so they always follow. Otherwise a cut could cover one that it has not seen.
+    pub(super) fn stamp_before_sum(&self, address: &KeyAddress) -> HlcStamp {
+        let last = self.last_stamp();
+        let next_ms = next_stamp(self.now_ms, Some(last)).ms();
+        let ends_at_ms = |state| Whole::ends_at_ms(state, self.now_ms);
+        let ends_before = |state| ends_at_ms(state).is_some_and(|at| at < next_ms);
+        if next_ms > self.now_ms && self.records.state(address).is_some_and(ends_before) {
+            return HlcStamp::default();
+        }
+        last
     }
 }

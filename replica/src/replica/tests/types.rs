@@ -2,6 +2,7 @@
 
 mod churn;
 mod overtaken;
+mod stamps;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

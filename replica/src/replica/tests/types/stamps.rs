@@ -1,0 +1,61 @@
+//! Tests of updates at an owner whose last stamp is ahead of its wall clock.
+
+use super::*;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Returns a step after which the key expires at this time.
+fn ending(address: &KeyAddress, change: Change, at_ms: u64) -> PlacedStep {
+    PlacedStep {
+        expiry: Expiry::At(at_ms),
+        ..step(address, change)
+    }
+}
+
+#[tokio::test]
+async fn other_keys_can_be_written_and_expire_after_all_clocks_were_set_back() {
+    let (one, other) = (Fixture::new().await, Fixture::new().await);
+    let [old, counter, group] = ["{t}old", "{t}counter", "{t}group"].map(|name| key(&one, name));
+    let set_clocks = |ms: u64| {
+        one.clock.set_wall_ms(ms);
+        other.clock.set_wall_ms(ms);
+    };
+    set_clocks(NOW_MS + HOUR_MS);
+    update(&one, &old, Change::Add(1)).await;
+    exchange(&one, &other).await;
+
+    set_clocks(NOW_MS);
+    let end_ms = NOW_MS + 10_000;
+    let steps = vec![
+        ending(&old, Change::Add(1), end_ms),
+        ending(&counter, Change::Add(1), end_ms),
+        step(&group, members(Kind::Set, [put("x")])),
+    ];
+    try_update(&one, steps).await.unwrap();
+    exchange(&one, &other).await;
+    let shown = show(&other, &counter).await.0;
+    assert_eq!(shown, Some(Whole::One(Scalar::Number(1))));
+    assert_eq!(show(&other, &group).await.1, ["x"]);
+
+    set_clocks(end_ms);
+    assert_eq!(show(&other, &counter).await.0, None);
+    set_clocks(NOW_MS + HOUR_MS);
+    assert_eq!(show(&other, &old).await.0, None, "it ends with its sum");
+}
+
+#[tokio::test]
+async fn what_is_added_just_before_a_counter_expires_ends_with_it() {
+    let (fast, owner) = (Fixture::new().await, Fixture::new().await);
+    let [busy, counter] = ["{t}busy", "{t}counter"].map(|name| key(&owner, name));
+    let steps = vec![ending(&counter, Change::Add(5), NOW_MS + 200)];
+    try_update(&owner, steps).await.unwrap();
+    fast.clock.set_wall_ms(NOW_MS + 400);
+    update(&fast, &busy, Change::Add(1)).await;
+    exchange(&fast, &owner).await;
+    update(&owner, &busy, Change::Add(1)).await;
+
+    let added = update(&owner, &counter, Change::Add(1)).await;
+    assert_eq!(added.value, Some(Scalar::Number(6)));
+    owner.clock.set_wall_ms(NOW_MS + HOUR_MS);
+    assert_eq!(show(&owner, &counter).await.0, None);
+}
