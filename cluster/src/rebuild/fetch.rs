@@ -169,6 +169,7 @@ impl CopyFetcher<'_> {
         Ok(Page {
             vnode: page.vnode,
             serving: page.serving,
+            began_empty: page.began_empty,
             last: page.last.clone(),
             keys: page.states.len() as u64,
             bytes: page.bytes() as u64,

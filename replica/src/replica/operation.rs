@@ -199,7 +199,7 @@ pub struct StatesPage {
     /// Approximate size of the whole replica, in bytes; set only if no states were requested.
     pub copy_bytes: u64,
     /// Whether the vnode serves without ever having received what the partition's earlier owners held. Then an
-    /// earlier replica must not be deleted because of it. Set only if no states were requested.
+    /// earlier replica must not be deleted because of it. Earlier programs set it only if no states were requested.
     pub began_empty: bool,
 }
 

@@ -74,6 +74,9 @@ pub struct Source {
     vnode: u64,
     /// Whether that vnode serves, and so has everything that it ever acknowledged. If not, it has no more.
     serving: bool,
+    /// Whether that vnode began without the data of the partition's earlier owners.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    began_empty: bool,
     /// The last stored key that was read.
     after: Option<Vec<u8>>,
     /// Whether it was read to its end.
@@ -91,6 +94,8 @@ pub struct Page {
     pub vnode: VnodeId,
     /// Whether that vnode serves; if not, it is being filled.
     pub serving: bool,
+    /// Whether that vnode began without the data of the partition's earlier owners.
+    pub began_empty: bool,
     /// The last key of the page; `None`: there were no more keys.
     pub last: Option<Bytes>,
     /// Number of keys in the page.
@@ -145,6 +150,7 @@ impl Rebuilding {
             return false;
         }
         (source.vnode, source.serving) = (page.vnode.0, page.serving);
+        source.began_empty = page.began_empty;
         source.keys += page.keys;
         source.bytes += page.bytes;
         match &page.last {
@@ -161,6 +167,15 @@ impl Rebuilding {
         let read = || self.sources.values().filter(|source| source.done);
         let serving = read().filter(|source| source.serving);
         self.may_begin_empty() && serving.count() < owners_needed(read().count())
+    }
+
+    /// Returns whether the vnode lost or dropped its data, and was filled only from sources that began empty. Then it
+    /// has nothing of the partition's earlier owners either.
+    pub fn inherits_empty_beginning(&self) -> bool {
+        let read = || self.sources.values().filter(|source| source.done);
+        matches!(self.origin, Origin::Lost | Origin::Damaged)
+            && read().count() > 0
+            && read().all(|source| source.began_empty)
     }
 
     /// Returns whether the vnode was given its partition without a move, after the ring was founded.

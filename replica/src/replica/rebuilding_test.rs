@@ -15,6 +15,7 @@ fn page(vnode: u64, serving: bool, last: Option<&'static [u8]>) -> Page {
     Page {
         vnode: VnodeId(vnode),
         serving,
+        began_empty: false,
         last: last.map(Bytes::from_static),
         keys,
         bytes: 10 * keys,
@@ -80,6 +81,32 @@ fn a_source_that_was_replaced_halfway_is_not_missed() {
     assert!(new.take(node(2), &page(8, true, None)));
     assert!(new.is_complete(&[node(2)]));
     assert!(!new.began_empty());
+}
+
+#[test]
+fn a_lost_copy_begins_empty_only_if_all_of_its_sources_did() {
+    let marked = Page {
+        began_empty: true,
+        ..page(7, true, None)
+    };
+    for (origin, inherits) in [
+        (Origin::Lost, true),
+        (Origin::Damaged, true),
+        (Origin::Older, false),
+        (Origin::Joining, false),
+    ] {
+        let mut copy = begun(origin);
+        assert!(!copy.inherits_empty_beginning(), "it has no source");
+        assert!(copy.take(node(1), &marked));
+        // Its node restarts.
+        let text = serde_json::to_vec(&copy).unwrap();
+        let mut copy: Rebuilding = serde_json::from_slice(&text).unwrap();
+        assert!(copy.take(node(2), &marked));
+        assert!(copy.take(node(3), &page(8, true, Some(b"a"))));
+        assert_eq!(copy.inherits_empty_beginning(), inherits, "{origin:?}");
+        assert!(copy.take(node(3), &page(8, true, None)));
+        assert!(!copy.inherits_empty_beginning(), "one source has the data");
+    }
 }
 
 #[test]

@@ -173,7 +173,10 @@ pub(super) fn make(
         StageChange::Serve => {
             let mut batch = Batch::new();
             batch.delete(Space::Meta, key_of(partition));
-            let began_empty = vnode.rebuilding().is_some_and(|it| it.began_empty());
+            // A move may have only one source, and the mark of a single owner must not spread.
+            let began_empty = vnode.rebuilding().is_some_and(|it| {
+                it.began_empty() || (it.inherits_empty_beginning() && !vnode.is_joining())
+            });
             // An earlier mark stays: the owners that a vnode is rebuilt from may have begun empty, too.
             if began_empty {
                 batch.put(Space::Meta, began_empty_key(partition), Bytes::new());

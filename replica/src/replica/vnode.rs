@@ -205,10 +205,13 @@ impl Vnode {
         self.state.lock().damage() != Damage::None
     }
 
+    /// Returns whether a partition move fills it, because its node is no owner yet.
+    pub(super) fn is_joining(&self) -> bool {
+        self.joining.load(Ordering::Acquire)
+    }
+
     fn is_unsound(&self) -> bool {
-        self.is_owned()
-            && !self.joining.load(Ordering::Acquire)
-            && (self.is_damaged() || !self.is_complete())
+        self.is_owned() && !self.is_joining() && (self.is_damaged() || !self.is_complete())
     }
 
     /// Returns whether some of its data could not be read, so that other nodes must not rely on it.

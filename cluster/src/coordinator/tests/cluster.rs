@@ -74,8 +74,8 @@ impl Cluster {
         let mut nodes = Vec::new();
         for described in document_of(count, 1).nodes {
             let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(network.clone()));
-            let node =
-                TestNode::start_with(described.id, (tombstones, site_notes()), |_| transport).await;
+            let rules = (tombstones, site_notes());
+            let node = TestNode::start_with(described.id, rules, false, |_| transport).await;
             network
                 .responders
                 .lock()
@@ -83,6 +83,20 @@ impl Cluster {
             nodes.push(node);
         }
         Self { nodes, network }
+    }
+
+    /// Starts a node anew, with its placement and an empty database. Jobs that its earlier run has begun go on.
+    pub async fn lose_database(&mut self, at: usize) {
+        let earlier = &self.nodes[at];
+        let (id, placement) = (earlier.id, earlier.placement.current().unwrap());
+        let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(self.network.clone()));
+        let usual = (TombstoneRule::default(), SiteNotes::default());
+        let node = TestNode::start_with(id, usual, true, |_| transport).await;
+        let responder = node.components.responder.clone();
+        self.network.responders.lock().insert(id, responder);
+        let placement = Placement::clone(&placement);
+        node.placement.install(placement).await.unwrap();
+        self.nodes[at] = node;
     }
 
     pub fn placement(&self, epoch: u64) -> Placement {

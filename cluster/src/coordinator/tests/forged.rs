@@ -104,3 +104,47 @@ async fn older_disks_that_have_nothing_of_a_partition_do_not_end_its_last_copies
         }
     }
 }
+
+#[tokio::test]
+async fn new_owners_that_lose_their_databases_do_not_end_the_last_copies() {
+    let mut cluster = Cluster::start(6).await;
+    let ask = Ask::key("key").w("all");
+    cluster.nodes[0].put(&ask, "value").await.unwrap();
+    let partition = cluster.placement(1).locate("kv", b"key").0;
+    let (earlier_owners, new_owners) = cluster.owners(&ask);
+    install(&cluster, &swapped(&cluster, 100)).await;
+    for node in &cluster.nodes {
+        node.until_whole().await;
+    }
+
+    // The last one is filled from two that were lost themselves.
+    for at in new_owners {
+        cluster.lose_database(at).await;
+        let node = &cluster.nodes[at];
+        node.until_whole().await;
+        assert!(node.replica.began_empty(partition).await.unwrap(), "{at}");
+    }
+    for at in earlier_owners {
+        let node = &cluster.nodes[at];
+        let released = node.replica.released();
+        assert!(released.contains(&partition));
+        node.run(Job::Moves);
+        let tried = || node.components.moves.kept_aside() == released.len();
+        eventually("it was tried to delete all copies", tried).await;
+        assert!(!node.replica.is_empty(partition).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn databases_that_are_lost_under_a_right_placement_do_not_begin_empty() {
+    let mut cluster = Cluster::start(3).await;
+    for at in 0..3 {
+        cluster.lose_database(at).await;
+        let node = &cluster.nodes[at];
+        node.until_whole().await;
+        for vnode in node.replica.vnodes() {
+            let began_empty = node.replica.began_empty(vnode.partition).await.unwrap();
+            assert!(!began_empty, "{}", vnode.partition);
+        }
+    }
+}

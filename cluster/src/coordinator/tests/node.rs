@@ -105,17 +105,20 @@ impl TestNode {
         transport: impl FnOnce(PlacementStore) -> Arc<dyn Transport>,
     ) -> Self {
         let usual = (TombstoneRule::default(), SiteNotes::default());
-        Self::start_with(id, usual, transport).await
+        Self::start_with(id, usual, false, transport).await
     }
 
-    /// Starts a node with other ages at which tombstones may be removed, and beside other sites.
+    /// Starts a node with other ages at which tombstones may be removed, and beside other sites. `had_data`: the node
+    /// has lost an earlier database.
     pub async fn start_with(
         id: NodeId,
         (tombstones, site_notes): (TombstoneRule, SiteNotes),
+        had_data: bool,
         transport: impl FnOnce(PlacementStore) -> Arc<dyn Transport>,
     ) -> Self {
         let engine = Arc::new(TestEngine::default());
-        let replica = replica_over(Store::over(engine.clone()).unwrap(), tombstones);
+        let store = Store::over_disk_of_node(engine.clone(), had_data).unwrap();
+        let replica = replica_over(store, tombstones);
         let placement = PlacementStore::open(id, PlacementStorage::Nowhere, replica.clone())
             .await
             .unwrap();

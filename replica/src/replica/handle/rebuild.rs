@@ -1,6 +1,5 @@
 //! Operations of a replica for rebuilding vnodes, on this node and on others.
 
-use std::convert::identity;
 use std::sync::Arc;
 
 use annulus_causality::VnodeId;
@@ -13,7 +12,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::operation::{StatesPage, StoredState, UnsoundVnode};
 use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::record;
-use crate::replica::stage::StageChange;
+use crate::replica::stage::{self, StageChange};
 use crate::replica::vnode::Vnode;
 use crate::storage::{Entry, ScanLimit, recovery};
 
@@ -48,12 +47,20 @@ impl Replica {
             entries: STATES_PAGE_ENTRIES,
             bytes,
         };
-        let (found, copy_bytes) = match bytes {
-            0 => (Vec::new(), self.copy_bytes(partition).await),
-            _ => (self.scan(&vnode, after, limit, identity).await?, 0),
+        let (found, copy_bytes, began_empty) = if bytes == 0 {
+            let copy_bytes = self.copy_bytes(partition).await;
+            let began_empty = brings_nothing(&vnode) || self.began_empty(partition).await?;
+            (Vec::new(), copy_bytes, began_empty)
+        } else {
+            let engine = self.shared.engine.clone();
+            let with_mark = move |found: Vec<Entry>| {
+                // Damage in the node's own records must not keep sound states from an owner that has lost them.
+                let mark = stage::began_empty(engine.as_ref(), partition);
+                (found, mark.unwrap_or(false))
+            };
+            let (found, began_empty) = self.scan(&vnode, after, limit, with_mark).await?;
+            (found, 0, began_empty)
         };
-        let began_empty =
-            bytes == 0 && (brings_nothing(&vnode) || self.began_empty(partition).await?);
         let states = found.iter().map(|entry| self.stored_state(&vnode, entry));
         let states = states.collect::<Result<_, _>>()?;
         if VnodeCondition::of(&vnode, older)? != condition {

@@ -88,6 +88,7 @@ async fn a_vnode_goes_on_being_filled_after_a_crash_and_then_serves() {
     let page = Page {
         vnode: annulus_causality::VnodeId(9),
         serving: true,
+        began_empty: false,
         last: Some(key.stored().clone()),
         keys: 1,
         bytes: 10,
