@@ -25,7 +25,8 @@ pub struct Said {
 
 /// The clients that listen to channels at this node.
 pub trait Audience: Debug + Send + Sync {
-    /// Passes a message to all who listen to its channel, and returns how many have received it.
+    /// Passes a message to all who listen to its channel, and returns how many have received it. What has to
+    /// wait must be copied: the message shares its memory with all that came with it.
     fn hear(&self, said: &Said) -> u64;
 }
 

@@ -120,6 +120,9 @@ impl Known {
         let is_short = self.next.len() < most;
         let (are_all, is_full) = (are_all && is_short, is_full && is_short);
         let given = self.give(most, now);
+        // The others stay until the next pop, which may never come.
+        let detached = |(element, is_own): &Element| (element.detached(), *is_own);
+        self.next = self.next.iter().map(detached).collect();
         Some(EndFound {
             are_all,
             is_full,
@@ -334,5 +337,44 @@ impl Coordinator {
             }
             (wanted.after, wanted.most) = (page.next, most - elements.len());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_proto::model::{Key, KeyspaceName};
+    use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
+    use annulus_replica::storage::key_encoding::Member;
+
+    use super::*;
+    use crate::placement::examples::document_of;
+
+    #[test]
+    fn elements_that_were_read_ahead_keep_no_message_in_memory() {
+        let placement: Placement = document_of(3, 1).try_into().unwrap();
+        let keyspace = Arc::new(Keyspace::new(KeyspaceName::types(), ConflictPolicy::Types));
+        let [request, page] = [(); 2].map(|()| Bytes::from(vec![b'k'; 1 << 20]));
+        let element = |length: usize| {
+            let key = Key::new(request.slice(..3)).unwrap();
+            let member = Member::new(page.slice(..length)).unwrap();
+            let list = KeyAddress::of(&placement, keyspace.clone(), key);
+            (list.with_member(Some(member)), true)
+        };
+        let found = EndFound {
+            elements: vec![element(1), element(2)],
+            are_all: true,
+            is_full: false,
+        };
+        let state = State {
+            epoch: placement.epoch(),
+            pushes: 0,
+            additions: 0,
+        };
+        let (mut known, now) = (Known::default(), (Instant::now(), state));
+        drop(known.fill(1, now, found));
+        assert!(request.is_unique() && page.is_unique());
+        let (next, _) = known.take(1, now).unwrap().elements.remove(0);
+        assert_eq!(next.key().as_bytes(), b"kkk");
+        assert_eq!(next.member().unwrap().as_bytes(), b"kk");
     }
 }

@@ -71,7 +71,8 @@ pub struct HotKey {
 #[derive(Debug)]
 struct Counted {
     keyspace: KeyspaceName,
-    key: Key,
+    /// A copy: the key of a request shares its memory with the whole request.
+    key: Vec<u8>,
     /// Count that the counter had when this key took it over.
     inherited: u32,
 }
@@ -118,7 +119,7 @@ impl Window {
         }
         let counted = |inherited| Counted {
             keyspace: keyspace.clone(),
-            key: key.clone(),
+            key: key.as_bytes().to_vec(),
             inherited,
         };
         let at = if used < COUNTERS {
@@ -151,7 +152,7 @@ impl Window {
             let count = f64::from(count - counted.inherited);
             let hot = HotKey {
                 keyspace: counted.keyspace.clone(),
-                key: counted.key.clone(),
+                key: Key::new(counted.key.clone()).ok()?,
                 used,
                 per_second: count / seconds,
                 times_average: count / average,
@@ -208,6 +209,8 @@ impl Heat {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -234,6 +237,15 @@ mod tests {
         assert!((1_300.0..=2_000.0).contains(&times), "{times}");
         assert_eq!(heat.hot_keys(), hot);
         assert!(heat.end_window(SECOND).is_empty(), "it was hot, and is not");
+    }
+
+    #[test]
+    fn a_counted_key_does_not_keep_its_request_in_memory() {
+        let (heat, request) = (Heat::default(), Bytes::from(vec![b'k'; 1 << 20]));
+        let key = Key::new(request.slice(..3)).unwrap();
+        heat.count(Use::Write, &KeyspaceName::kv(), &key);
+        drop(key);
+        assert!(request.is_unique());
     }
 
     #[test]

@@ -33,7 +33,6 @@ use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge as ReplicaMerge, Merged, Replica, ReplicaError};
 use annulus_replica::versions;
 use annulus_ring::{Placement, PlacementError, RingEpoch};
-use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -465,11 +464,10 @@ impl Responder {
     }
 
     fn publish(&self, said: &Publish) -> Result<reply::Body, Box<PeerError>> {
-        // Copied, so that messages waiting for slow clients don't keep the whole request in memory.
         let said = Said {
             keyspace: KeyspaceName::from_stored(&said.keyspace).map_err(refused)?,
-            channel: Bytes::copy_from_slice(&said.channel),
-            message: Bytes::copy_from_slice(&said.message),
+            channel: said.channel.clone(),
+            message: said.message.clone(),
         };
         let listeners = self.0.coordinator.say_here(&said);
         Ok(reply::Body::Publish(PublishReply { listeners }))

@@ -64,6 +64,16 @@ impl KeyAddress {
         }
     }
 
+    /// Returns the same address for keeping: its key and member no longer share their memory with a whole message.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let mut address = self.clone();
+        if let Some(decoded) = key_encoding::decode(&self.stored) {
+            (address.key, address.member) = (decoded.key, decoded.member);
+        }
+        address
+    }
+
     /// Returns the partition.
     pub fn partition(&self) -> PartitionId {
         self.partition

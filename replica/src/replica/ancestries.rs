@@ -4,6 +4,7 @@
 //! memory alone: a fixed number of writes, and for longer those of keys that got concurrent values.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use annulus_causality::{Ancestry, KeyState};
 use bytes::Bytes;
@@ -44,6 +45,11 @@ fn bytes_of(write: &Ancestry) -> usize {
     write.found.as_deref().map_or(0, KeyState::value_bytes)
 }
 
+/// Returns the same state in memory of its own.
+fn copied(state: &KeyState) -> Option<Arc<KeyState>> {
+    KeyState::decode(&state.encode()).ok().map(Arc::new)
+}
+
 impl Writes {
     fn push(&mut self, write: (Leaf, Bytes, Ancestry)) {
         self.bytes += bytes_of(&write.2);
@@ -76,11 +82,15 @@ impl Writes {
 }
 
 impl Ancestries {
-    /// Remembers a write of a keyspace that keeps concurrent values.
-    pub(super) fn minted(&self, address: &KeyAddress, write: Ancestry) {
+    /// Remembers a write of a keyspace that keeps concurrent values. `is_of_group`: what it found was left by an
+    /// earlier operation of its group. Such values share their memory with whole messages, however large these are.
+    pub(super) fn minted(&self, address: &KeyAddress, mut write: Ancestry, is_of_group: bool) {
         let keyspace = address.keyspace();
         let has_siblings = keyspace.conflict == ConflictPolicy::Siblings && !keyspace.is_cache();
         if has_siblings && bytes_of(&write) <= LARGEST {
+            if is_of_group {
+                write.found = write.found.as_deref().and_then(copied);
+            }
             let write = (address.leaf(), address.stored().clone(), write);
             self.0.lock().recent.push(write);
         }

@@ -132,14 +132,14 @@ impl Lists {
             {
                 *pushes = self.used;
                 if let Some(first) = first {
-                    *first = element.clone();
+                    *first = element.copied();
                 }
             }
             if came
                 .as_ref()
                 .is_none_or(|came| is_beyond(element, came, is_back))
             {
-                *came = Some(element.clone());
+                *came = Some(element.copied());
             }
         }
     }
@@ -220,6 +220,17 @@ mod tests {
         lists.came(&list, &element(9));
         lists.came(&list, &element(3));
         assert_eq!(lists.begin(&list, false).first, Some(element(3)));
+    }
+
+    #[test]
+    fn an_end_does_not_keep_the_message_of_its_element_in_memory() {
+        let (mut lists, list) = (Lists::default(), Bytes::from("list"));
+        let scan = lists.begin(&list, false);
+        lists.found(&list, false, &scan, &element(5));
+        let message = Bytes::from(vec![4_u8; 1 << 20]);
+        lists.came(&list, &Member::new(message.slice(..2)).unwrap());
+        assert!(message.is_unique());
+        assert_eq!(lists.begin(&list, false).first, Some(element(4)));
     }
 
     #[test]

@@ -46,6 +46,7 @@ impl Committer {
         let record = Record::of(address.stored(), &state);
         if !transition.replayed {
             witness::minted(write.request_id, transition.dot);
+            let is_of_group = batch.state(address.stored()).is_some();
             let bytes = record.bytes().clone();
             batch.put(vnode, address, local.as_deref(), state.clone(), bytes);
             let write = Ancestry {
@@ -53,7 +54,7 @@ impl Committer {
                 seen: write.context.clone(),
                 found: local,
             };
-            self.ancestries.minted(address, write);
+            self.ancestries.minted(address, write, is_of_group);
             self.ancestries.changed(address, &state);
         }
         Ok(Some(Minted {

@@ -26,7 +26,7 @@ impl Unsettled {
     pub(super) fn note(&self, address: &KeyAddress) {
         let mut keys = self.keys.lock();
         if keys.len() < MOST_KEYS {
-            keys.insert(address.stored().clone(), address.clone());
+            keys.insert(address.stored().clone(), address.detached());
             self.noted.notify_one();
         }
     }

@@ -51,6 +51,12 @@ impl Member {
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
     }
+
+    /// Returns a copy for keeping. A member from another node shares its memory with the whole message.
+    #[must_use]
+    pub fn copied(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
 }
 
 /// The parts of a stored key.

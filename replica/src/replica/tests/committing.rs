@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use annulus_causality::EPOCH_LEASE;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
+use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -113,6 +114,33 @@ async fn who_looks_at_a_vnode_does_not_wait_for_a_disk_that_hangs() {
     fixture.engine.release();
     assert!(minted.is_err(), "it waits for the lease");
     assert_eq!(seen.expect("it waits, too").unwrap(), 8);
+}
+
+#[tokio::test]
+async fn what_a_write_found_in_its_group_is_remembered_without_the_rest_of_the_request() {
+    let fixture = Fixture::new().await;
+    fixture.engine.hold();
+    let other = write(&fixture.kv("other"), "v");
+    let other = fixture.replica.mint(other).await.unwrap();
+    let (key, message) = (fixture.kv("k"), Bytes::from(vec![b'v'; 1 << 20]));
+    let first = Write {
+        content: Some(message.slice(..1)),
+        ..write(&key, "")
+    };
+    let mut both = [first, write(&key, "next")].map(|it| Box::pin(fixture.replica.mint(it)));
+    for minting in &mut both {
+        begin(minting).await;
+    }
+    fixture.engine.release();
+    other.durable.await.unwrap();
+    for minting in both {
+        minting.await.unwrap().durable.await.unwrap();
+    }
+    let remembered = fixture.replica.ancestries(&key);
+    let found = remembered[1].found.as_deref().unwrap();
+    let value = found.siblings()[0].value(0).unwrap();
+    assert_eq!(&value[..], b"v");
+    assert!(!message.as_ptr_range().contains(&value.as_ptr()));
 }
 
 #[tokio::test]

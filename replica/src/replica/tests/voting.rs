@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::{Actor, Ballot, Content, HlcStamp, KeyEpoch, KeyState, NewWrite, VnodeId};
-use annulus_proto::model::KeyspaceName;
+use annulus_proto::model::{Key, KeyspaceName};
+use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::fixture::{EPOCH, Fixture, NOW_MS, merge, soon, write};
+use super::fixture::{EPOCH, Fixture, NOW_MS, merge, placement, soon, write};
 use crate::keyspace::{ConflictPolicy, Keyspace};
 use crate::mistake::{self, Mistake};
 use crate::replica::{
@@ -206,4 +207,16 @@ async fn an_owner_keeps_its_word_but_for_mistakes_made_on_purpose() {
         assert!(!breaks_its_word(between, None).await, "{between:?}");
         assert!(breaks_its_word(between, Some(made)).await, "{made:?}");
     }
+}
+
+#[tokio::test]
+async fn an_unsettled_key_does_not_keep_its_message_in_memory() {
+    let fixture = Fixture::new().await;
+    let (same, message) = (fixture.kv("k"), Bytes::from(vec![b'k'; 1 << 20]));
+    let key = Key::new(message.slice(..1)).unwrap();
+    let address = KeyAddress::of(&placement(), same.keyspace().clone(), key);
+    fixture.replica.note_unsettled(&address);
+    drop(address);
+    assert!(message.is_unique());
+    assert_eq!(fixture.replica.next_unsettled().await[0].key(), same.key());
 }

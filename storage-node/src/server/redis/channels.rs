@@ -6,6 +6,7 @@
 //! Limits: [`MOST_CHANNELS`] and [`MOST_WAITING`] for each connection, [`MOST_OF_ALL`] and [`MOST_OF_PATTERNS`] for all
 //! together.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -84,11 +85,14 @@ pub(crate) struct Listeners {
 
 impl Audience for Listeners {
     fn hear(&self, said: &Said) -> u64 {
+        // Copied, so that messages waiting for slow clients don't keep all that came with them in memory.
+        let copy = Bytes::copy_from_slice;
+        let kept = LazyCell::new(|| (copy(&said.channel), copy(&said.message)));
         let all = self.all.lock();
         let channel = Heard::channel(said.keyspace.clone(), said.channel.clone());
         let mut heard = 0;
         for inbox in all.get(&channel).into_iter().flat_map(BTreeMap::values) {
-            let words = [&said.channel, &said.message].map(|word| Reply::Bytes(word.clone()));
+            let words = [&kept.0, &kept.1].map(|word| Reply::Bytes(word.clone()));
             inbox.put(push("message", words), said);
             heard += 1;
         }
@@ -103,7 +107,7 @@ impl Audience for Listeners {
             .filter(|(heard, _)| glob::fits(&heard.name, &said.channel));
         for (pattern, inboxes) in patterns {
             for inbox in inboxes.values() {
-                let words = [&pattern.name, &said.channel, &said.message];
+                let words = [&pattern.name, &kept.0, &kept.1];
                 let words = words.map(|word| Reply::Bytes(word.clone()));
                 inbox.put(push("pmessage", words), said);
                 heard += 1;
@@ -494,6 +498,22 @@ mod tests {
             listeners.hear(&said("news", vec![0_u8; 2 * MOST_WAITING]));
             assert!(ears.inbox.next().await.is_ok());
         }
+    }
+
+    #[test]
+    fn a_waiting_message_does_not_keep_what_was_read_with_it_in_memory() {
+        let listeners = Arc::new(Listeners::default());
+        let mut ears = Ears::new(listeners.clone());
+        ears.add(heard(false, "n")).unwrap();
+        ears.add(heard(true, "n*")).unwrap();
+        let read = Bytes::from(vec![b'n'; 1 << 20]);
+        let published = Said {
+            channel: read.slice(..1),
+            ..said("", read.slice(..4096))
+        };
+        assert_eq!(listeners.hear(&published), 2);
+        drop(published);
+        assert!(read.is_unique());
     }
 
     #[test]

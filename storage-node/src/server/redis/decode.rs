@@ -171,6 +171,14 @@ pub(super) fn weight(arguments: &[Bytes]) -> usize {
     arguments.iter().map(|it| it.len() + ARGUMENT_BYTES).sum()
 }
 
+/// Returns an argument for keeping. A large one shares its memory with everything that was read with it.
+pub(super) fn detached(argument: &Bytes) -> Bytes {
+    if argument.len() < COPIED_BYTES {
+        return argument.clone();
+    }
+    Bytes::copy_from_slice(argument)
+}
+
 fn take(read: &mut BytesMut, length: usize) -> Bytes {
     if length >= COPIED_BYTES {
         return read.split_to(length).freeze();

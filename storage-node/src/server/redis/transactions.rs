@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::arguments::Arguments;
 use super::call::{Call, OnData};
-use super::decode::{MAX_COMMAND_BYTES, weight};
+use super::decode::{MAX_COMMAND_BYTES, detached, weight};
 use super::failure::{Answered, Failure};
 use super::reply::Reply;
 use super::session::Session;
@@ -62,6 +62,17 @@ pub(super) enum Queued {
 }
 
 impl Queued {
+    /// Lets go of the connection's read buffer, which may be much larger than what is counted for the command.
+    fn detach(&mut self) {
+        match self {
+            Self::Data { words, .. } => {
+                *words = Arguments::new(words.iter().map(detached).collect());
+            }
+            Self::Known(Reply::Bytes(echo)) => *echo = detached(echo),
+            Self::Known(_) => {}
+        }
+    }
+
     /// Whether the command makes several changes, each of which depends on the result of the previous one.
     pub(super) fn is_by_parts(&self) -> bool {
         match self {
@@ -131,7 +142,7 @@ impl Queue {
         Ok(Reply::OK)
     }
 
-    fn add(&self, queued: Queued, bytes: usize) -> Answered {
+    fn add(&self, mut queued: Queued, bytes: usize) -> Answered {
         let mut state = self.0.lock();
         let (held, is_flawed) = (state.bytes + bytes, state.flaw.is_some());
         let commands = state.commands.as_mut().filter(|_| !is_flawed);
@@ -145,6 +156,7 @@ impl Queue {
                 format!("a transaction has at most {MOST_COMMANDS} commands of {MOST_BYTES} bytes");
             return Err(Failure::new(&message));
         }
+        queued.detach();
         commands.push(queued);
         state.bytes = held;
         Ok(Reply::Status("QUEUED"))
@@ -325,5 +337,26 @@ mod tests {
         assert!(queue.take().is_err() && !queue.is_open());
         assert_eq!(queue.open(), Ok(Reply::OK));
         assert!(queue.take().is_ok_and(|(commands, _)| commands.is_empty()));
+    }
+
+    #[test]
+    fn a_queued_command_does_not_keep_what_was_read_with_it_in_memory() {
+        let (queue, read) = (Queue::default(), Bytes::from(vec![b'v'; 1 << 20]));
+        let words = Arguments::new(vec!["set".into(), "k".into(), read.slice(..4096)]);
+        let command = table::find(&words[0]).unwrap();
+        let Run::Data(run) = command.run else {
+            panic!("it has to do with data");
+        };
+        let set = Queued::Data {
+            command,
+            run,
+            words,
+        };
+        let echo = Queued::Known(Reply::Bytes(read.slice(..4096)));
+        assert_eq!(queue.open(), Ok(Reply::OK));
+        for queued in [set, echo] {
+            assert!(queue.add(queued, 4096).is_ok());
+        }
+        assert!(read.is_unique());
     }
 }
