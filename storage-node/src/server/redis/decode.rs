@@ -28,6 +28,9 @@ const ARGUMENT_BYTES: usize = 64;
 /// memory.
 const COPIED_BYTES: usize = 4 << 10;
 
+/// Size in bytes above which a read buffer is replaced once most of it has been parsed.
+const LARGE_BUFFER_BYTES: usize = 64 << 10;
+
 const LINE_END: &[u8] = b"\r\n";
 
 /// A parsed request.
@@ -73,11 +76,25 @@ pub(super) struct Decoder {
     /// Bytes that the arguments read so far take.
     held: usize,
     refusal: Option<Refusal>,
+    /// Most bytes that the read buffer has held since it was replaced.
+    fullest: usize,
 }
 
 impl Decoder {
     /// Parses the next request from the received bytes; `None` if it is not complete yet.
     pub(super) fn next(&mut self, read: &mut BytesMut) -> Result<Option<Request>, ProtocolError> {
+        self.fullest = self.fullest.max(read.len());
+        let request = self.parse(read);
+        // Limits count only the bytes that are left, but these would keep the whole buffer in memory.
+        if self.fullest > LARGE_BUFFER_BYTES && read.len() + self.held <= self.fullest / 4 {
+            *read = BytesMut::from(&read[..]);
+            self.arguments = self.arguments.iter().map(detached).collect();
+            self.fullest = read.len();
+        }
+        request
+    }
+
+    fn parse(&mut self, read: &mut BytesMut) -> Result<Option<Request>, ProtocolError> {
         while self.missing == 0 {
             match read.first() {
                 None => return Ok(None),
@@ -329,6 +346,20 @@ mod tests {
         let refused = Request::Refused(Refusal::TooLarge);
         assert_eq!(decoder.next(&mut read), Ok(Some(refused)));
         assert_eq!(decoder.next(&mut read), Ok(Some(command(&["ping"]))));
+    }
+
+    #[test]
+    fn the_beginning_of_a_command_does_not_keep_a_large_one_before_it_in_memory() {
+        let argument = |length| format!("${length}\r\n{}\r\n", "v".repeat(length));
+        for beginning in ["*".to_owned(), format!("*2\r\n{}", argument(COPIED_BYTES))] {
+            let sent = format!("*1\r\n{}{beginning}", argument(1 << 20));
+            let (mut decoder, mut read) = (Decoder::default(), BytesMut::from(sent.as_bytes()));
+            let Ok(Some(Request::Command(large))) = decoder.next(&mut read) else {
+                panic!("the first command is whole");
+            };
+            assert_eq!(decoder.next(&mut read), Ok(None));
+            assert!(large[0].is_unique());
+        }
     }
 
     #[test]
