@@ -59,7 +59,6 @@ mod moves;
 mod node;
 mod partition;
 mod placement;
-mod preference_list;
 mod quorum_safety;
 mod reassignment;
 mod share;
@@ -81,7 +80,6 @@ pub use partition::{
     InvalidPartitionCount, InvalidReplicationFactor, PartitionCount, PartitionId, ReplicationFactor,
 };
 pub use placement::{MAX_MOVES, MAX_NODES, Placement, PlacementError};
-pub use preference_list::Fallbacks;
 pub use quorum_safety::partitions_below;
 pub use slot::{SLOTS, SLOTTED, has_slots, slot_of};
 pub use token::{HashSeed, Token};

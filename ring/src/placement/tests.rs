@@ -177,24 +177,6 @@ fn accessors_agree_with_the_lists() {
     );
 }
 
-#[test]
-fn fallbacks_are_the_other_active_nodes_new_zones_first() {
-    let placement = placement();
-    let of = |partition| -> Vec<u16> {
-        placement
-            .fallbacks(PartitionId(partition))
-            .map(|index| index.0)
-            .collect()
-    };
-    assert_eq!(of(0), [3, 1], "zone c has no owner yet, zone a has");
-    assert_eq!(of(3), [3, 0]);
-    let mut draining = document();
-    draining.nodes[3].state = NodeState::Draining;
-    let placement = Placement::try_from(draining).unwrap();
-    let left: Vec<_> = placement.fallbacks(PartitionId(0)).collect();
-    assert_eq!(left, [NodeIndex(1)]);
-}
-
 /// The API server takes objects up to 1.5 MiB; the largest placement stays far below.
 #[test]
 fn the_largest_document_is_far_below_a_mebibyte() {
