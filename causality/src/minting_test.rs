@@ -218,15 +218,6 @@ fn epochs_from_before_an_unclean_start_are_not_used_on() {
 }
 
 #[test]
-fn epochs_are_not_used_on_after_a_lost_local_write() {
-    let mut me = vnode(ME);
-    let sent_but_lost = blind(&mut me, None, 1);
-    me.distrust_epochs();
-    let next = blind(&mut me, Some(&sent_but_lost.state), 2);
-    assert!(next.dot.actor.epoch > sent_but_lost.dot.actor.epoch);
-}
-
-#[test]
 fn vnode_that_is_told_of_own_events_it_forgot_adds_an_event_without_value() {
     let mut me = vnode(ME);
     let first = blind(&mut me, None, 1);

@@ -219,12 +219,6 @@ impl VnodeClock {
         }
     }
 
-    /// Ends all epochs used so far, as an unclean restart would (V5). Call it when a write may have left the process
-    /// without reaching this vnode's disk, for example after a failed fsync or a lost batch.
-    pub fn distrust_epochs(&mut self) {
-        self.min_valid_epoch = self.next_key_epoch;
-    }
-
     fn record(&self) -> VnodeRecord {
         VnodeRecord {
             vnode_id: self.vnode_id,
