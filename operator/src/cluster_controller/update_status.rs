@@ -17,7 +17,7 @@ use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::repairs::repairs_needed;
 use crate::cluster_controller::write_error::{WriteError, namespace_ends};
 use crate::context::Context;
-use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase};
+use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase, int64};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeClient, NodeReport};
 use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
@@ -167,7 +167,7 @@ async fn update_nodes<N>(
         new.certificates_used = went_by(view).map(|issue| issue.to_string());
         new.served_revision = view.served_revision().map(str::to_owned);
         let repairs = view.id().map(|id| repairs_needed(id, world));
-        new.repairs_needed = signed(repairs.unwrap_or_default());
+        new.repairs_needed = int64(repairs.unwrap_or_default());
         // The node that knows of the need may be restarting.
         let needs_repairs =
             new.repairs_needed > 0 || (old.repairs_since.is_some() && is_any_unheard);
@@ -263,12 +263,12 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
     KVNodeStatus {
         address,
         phase: report.phase,
-        ring_epoch: report.holds.map_or(0, |held| signed(held.epoch.0)),
+        ring_epoch: report.holds.map_or(0, |held| int64(held.epoch.0)),
         vnodes: i64::from(report.vnodes),
         vnodes_unsound: i64::from(report.health.unsound),
         data_bytes: coarse(report.data_bytes, old.data_bytes, MIB_64),
         disk_free_bytes: coarse(report.disk_free_bytes, old.disk_free_bytes, GIB),
-        generation: signed(report.generation),
+        generation: int64(report.generation),
         version: report.version.clone(),
         served_revision: None,
         machine_gone_since: None,
@@ -285,19 +285,15 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
 /// Rounds a size down to whole units. If it is less than a unit away from the last value, that is returned: otherwise a
 /// size that moves around a boundary would cause a write at each run.
 fn coarse(bytes: u64, old: i64, unit: u64) -> i64 {
-    if signed(bytes).abs_diff(old) < unit {
+    if int64(bytes).abs_diff(old) < unit {
         return old;
     }
-    signed(bytes / unit * unit)
-}
-
-fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+    int64(bytes / unit * unit)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{GIB, coarse, cut, signed};
+    use super::{GIB, coarse, cut, int64};
 
     #[test]
     fn a_text_is_cut_between_characters() {
@@ -310,9 +306,9 @@ mod tests {
     #[test]
     fn a_size_that_swings_around_a_boundary_stays_as_it_was_said() {
         let said = coarse(5 * GIB + 1, 0, GIB);
-        assert_eq!(said, signed(5 * GIB));
+        assert_eq!(said, int64(5 * GIB));
         assert_eq!(coarse(5 * GIB - 1, said, GIB), said);
-        assert_eq!(coarse(6 * GIB, said, GIB), signed(6 * GIB));
-        assert_eq!(coarse(4 * GIB - 1, said, GIB), signed(3 * GIB));
+        assert_eq!(coarse(6 * GIB, said, GIB), int64(6 * GIB));
+        assert_eq!(coarse(4 * GIB - 1, said, GIB), int64(3 * GIB));
     }
 }

@@ -16,7 +16,7 @@ use crate::cluster_controller::sites::valid_sites;
 use crate::cluster_controller::units::{bytes, duration};
 use crate::crd::{
     Approval, Backups, ClientEncryption, ClientService, Consistency, ImagePullPolicy, KVCluster,
-    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Rollout, Sites, Traces,
+    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Rollout, Sites, Traces, int64,
 };
 use crate::names;
 
@@ -373,7 +373,7 @@ fn valid_ring(cluster: &KVCluster, nodes: usize) -> Result<(u8, u32), InvalidSpe
     if nodes > MAX_NODES {
         return Err(InvalidSpec::Number {
             field: "pools[].nodes",
-            value: i64::try_from(nodes).unwrap_or(i64::MAX),
+            value: int64(nodes),
             expected: "at most 1024 in all pools together",
         });
     }

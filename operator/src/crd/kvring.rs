@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::{int32, int64};
+
 /// The placement of a cluster at one epoch.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[kube(
@@ -175,9 +177,9 @@ impl From<&Placement> for KVRingSpec {
     fn from(placement: &Placement) -> Self {
         Self {
             cluster_id: placement.cluster_id().to_string(),
-            epoch: saturating(placement.epoch().0),
+            epoch: int64(placement.epoch().0),
             hash_seed: format!("{:016x}", placement.hash_seed().0),
-            partitions: narrow(placement.partitions().get()),
+            partitions: int32(placement.partitions().get()),
             replication_factor: i32::from(placement.replication_factor().get()),
             nodes: placement.nodes().iter().map(RingNode::from).collect(),
             owners: owners_text(placement),
@@ -228,7 +230,7 @@ impl From<&Node> for RingNode {
             id: node.id.to_string(),
             name: node.name.clone(),
             zone: node.zone.0.clone(),
-            capacity: narrow(node.capacity.get()),
+            capacity: int32(node.capacity.get()),
             state: match node.state {
                 NodeState::Active => RingNodeState::Active,
                 NodeState::Draining => RingNodeState::Draining,
@@ -310,7 +312,7 @@ impl From<&Move> for RingMove {
             add: mv.add.map(|node| i32::from(node.0)),
             remove: mv.remove.map(|node| i32::from(node.0)),
             stage: mv.stage.to_string(),
-            since: saturating(mv.since.0),
+            since: int64(mv.since.0),
             lost: mv.lost,
         }
     }
@@ -352,12 +354,4 @@ fn bad(field: &'static str, value: impl ToString) -> RingDocumentError {
         field,
         value: value.to_string(),
     }
-}
-
-fn narrow(value: u32) -> i32 {
-    i32::try_from(value).unwrap_or(i32::MAX)
-}
-
-fn saturating(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }

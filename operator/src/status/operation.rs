@@ -6,7 +6,7 @@ use annulus_ring_control::{Kind, Moving, Phase, PlanSummary};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::crd::{Operation, OperationPlan, OperationType};
+use crate::crd::{Operation, OperationPlan, OperationType, int64};
 use crate::status::facts::{Facts, listed};
 use crate::status::reason::Reason;
 
@@ -70,11 +70,11 @@ fn changing(moving: &Moving, old: Option<&Operation>, now: &Time) -> Operation {
     let waited = old.filter(|old| awaits_approval(old));
     let still_waits = waited.filter(|_| is_awaited);
     let total = |left: i64, before: Option<i64>| before.unwrap_or_default().max(left);
-    let left = signed(moving.remaining.moves);
+    let left = int64(moving.remaining.moves);
     let partitions = total(left, old.and_then(|old| old.partitions_total));
     let bytes_left = still_waits
         .and_then(|old| Some(old.bytes_total? - old.bytes_done?))
-        .unwrap_or_else(|| i64::try_from(moving.remaining.bytes).unwrap_or(i64::MAX));
+        .unwrap_or_else(|| int64(moving.remaining.bytes));
     let bytes = total(bytes_left, old.and_then(|old| old.bytes_total));
     let started = match waited.filter(|_| !is_awaited) {
         Some(waited) => started_without_wait(waited, now),
@@ -168,17 +168,13 @@ fn described(id: String, summary: &PlanSummary) -> OperationPlan {
     let pairs = summary.pairs.iter().take(SHOWN_PAIRS);
     OperationPlan {
         id,
-        moves: Some(signed(summary.moves)),
-        bytes: Some(i64::try_from(summary.bytes).unwrap_or(i64::MAX)),
-        seconds: Some(i64::try_from(summary.duration.as_secs()).unwrap_or(i64::MAX)),
+        moves: Some(int64(summary.moves)),
+        bytes: Some(int64(summary.bytes)),
+        seconds: Some(int64(summary.duration.as_secs())),
         pairs: pairs
             .map(|(from, to, count)| format!("{from} -> {to}: {count}"))
             .collect(),
     }
-}
-
-fn signed(number: usize) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 fn kind(kind: Kind) -> OperationType {

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::crd::{KVClusterStatus, PoolStatus};
+use crate::crd::{KVClusterStatus, PoolStatus, int32, int64};
 use crate::names;
 use crate::status::conditions::conditions;
 use crate::status::facts::Facts;
@@ -19,17 +19,14 @@ pub(crate) fn report(
 ) -> KVClusterStatus {
     let unknown = KVClusterStatus::default();
     let old = old.unwrap_or(&unknown);
-    let ring_epoch = facts
-        .ring
-        .as_ref()
-        .map(|ring| i64::try_from(ring.epoch.0).unwrap_or(i64::MAX));
+    let ring_epoch = facts.ring.as_ref().map(|ring| int64(ring.epoch.0));
     let conditions = conditions(facts, &old.conditions, now);
     let summary = summary(facts, &conditions);
     KVClusterStatus {
         observed_generation: facts.generation,
         conditions,
-        nodes: count(facts.nodes.len()),
-        ready_nodes: count(facts.ready.len()),
+        nodes: int32(facts.nodes.len()),
+        ready_nodes: int32(facts.ready.len()),
         ready: format!("{}/{}", facts.ready.len(), facts.nodes.len()),
         summary,
         selector: names::pod_selector_text(cluster),
@@ -69,8 +66,4 @@ fn summary(facts: &Facts, conditions: &[Condition]) -> String {
         Some(_) => "Ready",
     };
     word.to_owned()
-}
-
-fn count(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster_controller::build::{NodeSource, cluster_owner, node_meta};
 use crate::cluster_controller::validate::ValidCluster;
-use crate::crd::{KVNode, KVNodeSpec};
+use crate::crd::{KVNode, KVNodeSpec, int32};
 
 pub(super) fn node(cluster: &ValidCluster, source: &NodeSource<'_>) -> KVNode {
     let mut metadata = node_meta(cluster, source);
@@ -11,7 +11,7 @@ pub(super) fn node(cluster: &ValidCluster, source: &NodeSource<'_>) -> KVNode {
         cluster: cluster.name.clone(),
         pool: source.seat.pool.clone(),
         ordinal: source.seat.ordinal,
-        capacity: i32::try_from(source.seat.capacity).unwrap_or(i32::MAX),
+        capacity: int32(source.seat.capacity),
         image: source.record.image.clone(),
         revision: Some(source.record.revision.clone()).filter(|it| !it.is_empty()),
         desired_state: source.record.desired_state,

@@ -11,10 +11,11 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::cluster_controller::build::cluster_meta;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::validate::ValidCluster;
+use crate::crd::int32;
 use crate::names;
 
 pub(super) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptionBudget {
-    let stay = i32::try_from(evictions.must_stay()).unwrap_or(i32::MAX);
+    let stay = int32(evictions.must_stay());
     let members = LabelSelectorRequirement {
         key: names::NODE_LABEL.to_owned(),
         operator: "In".to_owned(),
