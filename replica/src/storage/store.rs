@@ -1,7 +1,8 @@
 //! An open store: the storage engine, the findings about the last run, the high-water mark, and the disk's free
 //! space.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::data_dir::DataDir;
@@ -70,6 +71,9 @@ impl Store {
     ) -> Result<Self, StoreError> {
         // This comes first, because it may free the space that opening the database needs.
         let free_space = FreeSpace::of(data_dir.path(), options.free_space);
+        if free_space.is_short() {
+            release_log_space(&data_dir.database());
+        }
         let engine = RocksEngine::open(&data_dir.database(), options)?;
         let mark = Self::high_water_mark(data_dir);
         let high_water = match HighWater::open(&mark, engine.sequence()) {
@@ -137,5 +141,16 @@ impl Store {
     /// Returns the findings about the last run.
     pub fn recovered(&self) -> Recovered {
         self.recovered
+    }
+}
+
+/// Frees the space that a crashed run had allocated behind the ends of its log files. RocksDB does that only after it
+/// has written their content to tables, which needs space. The database must be closed. Errors are left to its opening.
+fn release_log_space(database: &Path) {
+    let files = fs::read_dir(database).into_iter().flatten().flatten();
+    let paths = files.map(|file| file.path());
+    for log in paths.filter(|path| path.extension().is_some_and(|kind| kind == "log")) {
+        let opened = File::options().write(true).open(log);
+        let _ = opened.and_then(|log| log.set_len(log.metadata()?.len()));
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::cluster::{SOON, until, until_within};
 use crate::mending::{VICTIM, damage_database, set_aside};
-use crate::process::Process;
+use crate::process::{FREE_SPACE, Process};
 use crate::trio::Trio;
 
 const DISK_BYTES: u64 = 96 << 20;
@@ -153,6 +153,30 @@ async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
     node.found().await;
     let answer = Client::of(&node, &reqwest::Client::new()).put(0).await;
     assert!(matches!(answer, Some((200, _))), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crashed_node_starts_in_the_space_that_its_log_had_allocated() {
+    let Some(disk) = SmallDisk::mount(256 << 20) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    // Without a reserve, and with a memtable that holds all that is written.
+    let config = format!("storage: {{{FREE_SPACE}}}");
+    let mut node = Process::start_on(disk.file("data"), &config).await;
+    node.found().await;
+    let http = reqwest::Client::new();
+    for number in 0..50 {
+        assert_eq!(Client::of(&node, &http).put(number).await.unwrap().0, 200);
+    }
+    node.kill().await;
+    fill(&disk.file("filler"), u64::MAX);
+    node.restart().await;
+    node.until_ready().await;
+    for number in 0..50 {
+        let found = Client::of(&node, &http).get(number).await;
+        assert_eq!(found, Some((200, value(number).into())), "k{number}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
