@@ -28,11 +28,12 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 use self::unfinished::Messages;
+pub(super) use self::unfinished::PREFIX_BYTES;
 use crate::config::Limits;
 use crate::telemetry::RequestMetrics;
 
 /// Path of the only call whose body has no size limit.
-const STREAM: &str = "/annulus.kv.v1.KeyValue/Batch";
+pub(super) const STREAM: &str = "/annulus.kv.v1.KeyValue/Batch";
 
 /// Limit on the bytes of request bodies in memory. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -8,8 +8,7 @@ use annulus_proto::model::RequestError;
 use annulus_proto::write_status;
 use axum::Router;
 use axum::extract::Request;
-use axum::response::{IntoResponse as _, Response};
-use tonic::body::Body;
+use axum::response::Response;
 use tower::ServiceExt as _;
 
 use super::answer_bytes::AnswerPlaces;
@@ -46,7 +45,7 @@ const OPEN_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct Served {
     router: Router,
-    /// Answers calls of `KeyValue`. The router would find the same service, but takes a while for each call.
+    /// Answers calls of `KeyValue`. The router serves no batches, and takes a while for each call.
     key_value: Option<KeyValueCalls>,
     clients: Option<Arc<OfClients>>,
     callers: Option<Arc<Callers>>,
@@ -155,8 +154,7 @@ impl Served {
         if let Some(key_value) = self.key_value
             && request.uri().path().starts_with(KEY_VALUE)
         {
-            let Ok(response) = key_value.oneshot(request.map(Body::new)).await;
-            return response.into_response();
+            return key_value.answer(request).await;
         }
         let routed = async |request| {
             let Ok(response) = self.router.oneshot(request).await;

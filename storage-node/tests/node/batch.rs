@@ -220,3 +220,15 @@ async fn requests_of_a_batch_keep_their_timeouts() {
         "200 writes on two disks take more than a millisecond"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_batch_is_refused_before_anything_is_read() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let mut call = tonic::Request::new(futures::stream::pending());
+    let gzip = "gzip".parse().unwrap();
+    call.metadata_mut().insert("grpc-encoding", gzip);
+    let refused = ring.grpc(0).await.batch(call).await.unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::Unimplemented);
+    let accepted = refused.metadata().get("grpc-accept-encoding");
+    assert_eq!(accepted.unwrap(), "identity");
+}

@@ -7,14 +7,16 @@ use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::key_value_server::KeyValue;
 use annulus_proto::model::{FieldRefused, Key, RequestError};
 use annulus_proto::write_status;
+use axum::body::Body;
 use futures::stream::BoxStream;
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::batch;
 use super::decode::{self, Decoded};
 use super::timeout::timeout;
+use super::{MAX_MESSAGE_BYTES, batch, framing};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 
@@ -28,6 +30,20 @@ pub(crate) struct KeyValueService {
 impl KeyValueService {
     pub(super) fn new(edge: ClientEdge, drain: CancellationToken) -> Self {
         Self { edge, drain }
+    }
+
+    /// Answers a call of `Batch`, with [`framing`] of our own.
+    pub(super) fn serve_batch(self, call: http::Request<Body>) -> http::Response<Body> {
+        // The client enforces the deadline of the whole stream; each request has its own.
+        let edge = self.edge.asked_in(call.headers(), call.extensions());
+        let requests = framing::messages(call.into_body(), MAX_MESSAGE_BYTES);
+        let rooms = StreamRooms::default();
+        let answers = batch::answers(edge, requests, self.drain, rooms.clone());
+        let mut response = http::Response::new(framing::body(answers));
+        let headers = response.headers_mut();
+        headers.insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        response.extensions_mut().insert(rooms);
+        response
     }
 
     /// Returns the client edge for the caller of this call.
@@ -92,16 +108,12 @@ impl KeyValue for KeyValueService {
 
     type BatchStream = BoxStream<'static, Result<pb::BatchResponse, Status>>;
 
+    /// Not called: [`KeyValueService::serve_batch`] gets these calls before tonic does.
     async fn batch(
         &self,
-        call: Request<Streaming<pb::BatchRequest>>,
+        _: Request<Streaming<pb::BatchRequest>>,
     ) -> Result<Response<Self::BatchStream>, Status> {
-        // The client enforces the deadline of the whole stream; each request has its own.
-        let (edge, rooms) = (self.edge(&call), StreamRooms::default());
-        let answers = batch::answers(edge, call.into_inner(), self.drain.clone(), rooms.clone());
-        let mut response = Response::new(answers);
-        response.extensions_mut().insert(rooms);
-        Ok(response)
+        Err(Status::unimplemented("this port serves no batches"))
     }
 }
 

@@ -9,6 +9,7 @@
 mod batch;
 mod cluster;
 mod decode;
+mod framing;
 mod health;
 mod key_value;
 mod keyspaces;
@@ -25,9 +26,13 @@ use annulus_proto::kv::v1::types_server::TypesServer;
 use annulus_replica::keyspace::MAX_VALUE_BYTES;
 use annulus_ring::RingEpoch;
 use axum::Router;
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
+use tower::ServiceExt as _;
 
 use self::cluster::ClusterService;
 use self::health::UntilDrain;
@@ -38,10 +43,14 @@ use self::types::TypesService;
 use super::client_edge::ClientEdge;
 use super::overview::Overview;
 use super::reflection::{self, MAX_OPEN_MESSAGE_BYTES};
+use super::request_bytes::STREAM;
 use super::unserved;
 
 /// Bytes allowed in a message in addition to the value: for the other fields, and a context of the largest size.
 const BESIDE_VALUE_BYTES: usize = 512 << 10;
+
+/// Largest message with values that is read, in bytes.
+const MAX_MESSAGE_BYTES: usize = 2 * MAX_VALUE_BYTES + BESIDE_VALUE_BYTES;
 
 /// Name of the `Cluster` service. It has no health status of its own, because it also answers before the node serves
 /// requests.
@@ -56,12 +65,29 @@ pub(crate) const SERVICES: [&str; 4] = [
 ];
 
 /// The service `KeyValue` with its limits.
-pub(crate) type KeyValueCalls = KeyValueServer<KeyValueService>;
+#[derive(Clone)]
+pub(crate) struct KeyValueCalls {
+    single: KeyValueServer<KeyValueService>,
+    batches: KeyValueService,
+}
+
+impl KeyValueCalls {
+    /// Answers one call.
+    pub(super) async fn answer(self, call: Request) -> Response {
+        // tonic refuses compressed calls before anything is read.
+        let encoding = call.headers().get("grpc-encoding");
+        if call.uri().path() == STREAM && encoding.is_none_or(|name| name == "identity") {
+            return self.batches.serve_batch(call);
+        }
+        let Ok(response) = self.single.oneshot(call.map(Body::new)).await;
+        response.into_response()
+    }
+}
 
 /// Returns the router with everything that is served to clients over gRPC. Also returns the service `KeyValue` alone.
 ///
 /// Values up to twice the largest size that any keyspace can allow are read, and refused with our own error details.
-/// Larger ones are refused by tonic (`OUT_OF_RANGE`).
+/// Larger ones end their call (`OUT_OF_RANGE`).
 pub(crate) fn router(
     edge: ClientEdge,
     overview: Overview,
@@ -70,18 +96,19 @@ pub(crate) fn router(
     drain: CancellationToken,
 ) -> (Router, KeyValueCalls) {
     let types = TypesServer::new(TypesService::new(edge.clone()))
-        .max_decoding_message_size(2 * MAX_VALUE_BYTES + BESIDE_VALUE_BYTES)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(usize::MAX);
     let keyspaces = KeyspacesServer::new(KeyspacesService::for_clients(edge.clone()));
     let cluster = ClusterServer::new(ClusterService::new(edge.clone(), overview));
     let ring = RingService::new(edge.clone(), coordinator, brought);
     let health = UntilDrain(health, drain.clone());
-    let key_value = KeyValueServer::new(KeyValueService::new(edge, drain.clone()))
-        .max_decoding_message_size(2 * MAX_VALUE_BYTES + BESIDE_VALUE_BYTES)
+    let batches = KeyValueService::new(edge, drain.clone());
+    let single = KeyValueServer::new(batches.clone())
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(usize::MAX);
     let services = [&SERVICES[..], &[CLUSTER, "grpc.health.v1.Health"]].concat();
     let routes = reflection::until_drain(&services, drain)
-        .add_service(key_value.clone())
+        .add_service(single.clone())
         .add_service(types)
         .add_service(RingServer::new(ring))
         .add_service(keyspaces)
@@ -89,5 +116,5 @@ pub(crate) fn router(
         .add_service(HealthServer::new(health).max_decoding_message_size(MAX_OPEN_MESSAGE_BYTES));
     let served = "the services that reflection lists";
     let router = unserved::refuse_others(routes.into_axum_router(), served);
-    (router, key_value)
+    (router, KeyValueCalls { single, batches })
 }

@@ -15,7 +15,7 @@ use tokio::time::{Sleep, sleep};
 use super::{BodyRefused, RequestBytes, Room, too_late};
 
 /// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
-const PREFIX_BYTES: usize = 5;
+pub(in crate::server) const PREFIX_BYTES: usize = 5;
 
 /// Largest message that needs no room while it arrives, in bytes: one frame of HTTP/2.
 const NEGLIGIBLE_BYTES: usize = 16 << 10;
