@@ -43,7 +43,7 @@ pub(super) fn messages<M: Message + Default>(
 
 struct Reader {
     frames: BodyDataStream,
-    /// What is left of the last frame.
+    /// Bytes of the last frame that no message has taken yet.
     rest: Bytes,
 }
 
@@ -106,9 +106,9 @@ pub(super) fn body<M: Message + 'static>(messages: BoxStream<'static, Result<M, 
 }
 
 struct Writer<M> {
-    /// `None` once they have ended.
+    /// Messages that are still to be written; `None` once they have ended.
     messages: Option<BoxStream<'static, Result<M, Status>>>,
-    /// How they have ended, until that is sent.
+    /// Status with which the messages have ended, until it is sent.
     status: Option<Status>,
 }
 
