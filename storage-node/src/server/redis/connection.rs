@@ -499,9 +499,6 @@ impl Talk {
         if waits && ((self.running.is_empty() && !is_untaken) || self.read.len() >= most) {
             return false;
         }
-        if self.read.is_empty() && self.read.try_reclaim(FREE_BYTES + 1) {
-            self.read = BytesMut::new();
-        }
         let next = self.next.as_ref().map_or(0, |next| next.bytes);
         let queued = self.session.queue.bytes();
         let bytes = self.read.len() + self.decoder.held() + next + self.held + queued;

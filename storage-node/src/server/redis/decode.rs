@@ -28,8 +28,8 @@ const ARGUMENT_BYTES: usize = 64;
 /// memory.
 const COPIED_BYTES: usize = 4 << 10;
 
-/// Size in bytes above which a read buffer is replaced once most of it has been parsed.
-const LARGE_BUFFER_BYTES: usize = 64 << 10;
+/// Size in bytes above which a read buffer is replaced once little of it is in use: that of two reads.
+const LARGE_BUFFER_BYTES: usize = 32 << 10;
 
 const LINE_END: &[u8] = b"\r\n";
 
@@ -76,20 +76,20 @@ pub(super) struct Decoder {
     /// Bytes that the arguments read so far take.
     held: usize,
     refusal: Option<Refusal>,
-    /// Most bytes that the read buffer has held since it was replaced.
-    fullest: usize,
+    /// Largest capacity of the read buffer since it was replaced. The present one leaves out what was parsed.
+    largest: usize,
 }
 
 impl Decoder {
     /// Parses the next request from the received bytes; `None` if it is not complete yet.
     pub(super) fn next(&mut self, read: &mut BytesMut) -> Result<Option<Request>, ProtocolError> {
-        self.fullest = self.fullest.max(read.len());
+        self.largest = self.largest.max(read.capacity());
         let request = self.parse(read);
         // Limits count only the bytes that are left, but these would keep the whole buffer in memory.
-        if self.fullest > LARGE_BUFFER_BYTES && read.len() + self.held <= self.fullest / 4 {
+        if self.largest > LARGE_BUFFER_BYTES && read.len() + self.held <= self.largest / 4 {
             *read = BytesMut::from(&read[..]);
             self.arguments = self.arguments.iter().map(detached).collect();
-            self.fullest = read.len();
+            self.largest = read.len();
         }
         request
     }
