@@ -3,12 +3,11 @@
 //!
 //! A message is assembled before any handler sees it, so bytes are counted as they arrive, and held until the request
 //! is answered. Batch streams are not counted here as a whole, but request by request; a stream is not read further
-//! while there is no room for its next request. Their messages that are still arriving have a limit of their own.
+//! while there is no room for its next request. Their messages that are still arriving have a limit of their own
+//! (`grpc::framing`).
 //!
 //! Leaves to others: how long one body may be (`http`, `grpc`), and how many requests there are
 //! (`client_edge`).
-
-mod unfinished;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,8 +26,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-use self::unfinished::Messages;
-pub(super) use self::unfinished::PREFIX_BYTES;
 use crate::config::Limits;
 use crate::telemetry::RequestMetrics;
 
@@ -46,8 +43,6 @@ struct Parts {
     read_timeout: Duration,
     retry_after: Duration,
     metrics: RequestMetrics,
-    /// Limit on the messages of batch streams that are still arriving; `None`: these requests are no batches.
-    unfinished: Option<RequestBytes>,
 }
 
 /// Memory reserved for a request's bytes; released when this is dropped.
@@ -77,18 +72,13 @@ pub(super) fn too_late() -> RequestError {
 
 impl RequestBytes {
     pub(crate) fn new(limits: &Limits, metrics: &RequestMetrics) -> Self {
-        let of = |limit, unfinished| {
-            Self(Arc::new(Parts {
-                free: Arc::new(Semaphore::new(limit)),
-                limit,
-                read_timeout: limits.body_read_timeout,
-                retry_after: limits.overload_retry_after,
-                metrics: metrics.clone(),
-                unfinished,
-            }))
-        };
-        let unfinished = of(limits.max_request_bytes / 2, None);
-        of(limits.max_request_bytes, Some(unfinished))
+        Self(Arc::new(Parts {
+            free: Arc::new(Semaphore::new(limits.max_request_bytes)),
+            limit: limits.max_request_bytes,
+            read_timeout: limits.body_read_timeout,
+            retry_after: limits.overload_retry_after,
+            metrics: metrics.clone(),
+        }))
     }
 
     /// Returns a separate limit for other requests: this many bytes, with the same timeouts.
@@ -99,8 +89,12 @@ impl RequestBytes {
             read_timeout: self.0.read_timeout,
             retry_after: self.0.retry_after,
             metrics: self.0.metrics.clone(),
-            unfinished: None,
         }))
+    }
+
+    /// Returns the time in which a body or a message must arrive.
+    pub(super) fn read_timeout(&self) -> Duration {
+        self.0.read_timeout
     }
 
     /// Reserves memory, or returns the error `overloaded` if there is too little.
@@ -152,15 +146,8 @@ impl RequestBytes {
     /// Wraps a request so that its body is counted as it arrives, and must arrive in time. The reserved memory is
     /// released when the returned `Held` is dropped; it is `None` for requests that are not counted.
     pub(super) fn count(&self, request: Request) -> (Request, Option<Held>) {
-        if request.body().is_end_stream() {
+        if request.body().is_end_stream() || request.uri().path() == STREAM {
             return (request, None);
-        }
-        if let Some(bytes) = &self.0.unfinished
-            && request.uri().path() == STREAM
-        {
-            let messages =
-                |body| Body::new(Messages::new(body, bytes.clone(), self.0.read_timeout));
-            return (request.map(messages), None);
         }
         let room = Arc::new(Mutex::new(None));
         let held = Held(room.clone());

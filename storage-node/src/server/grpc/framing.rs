@@ -3,11 +3,13 @@
 //! tonic does this with two buffers for each stream, which never shrink: an idle stream would keep its largest request
 //! and its largest answer in memory, outside of every limit.
 //!
-//! Invariant: between messages, a stream holds at most the rest of one frame of HTTP/2.
+//! Invariants: between messages, a stream holds at most the rest of one frame of HTTP/2; a large message is read only
+//! once there is room for it; a message that has begun must arrive in time.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
+use annulus_proto::write_status;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::stream::BoxStream;
@@ -16,21 +18,31 @@ use http::HeaderMap;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::server::request_bytes::PREFIX_BYTES;
+use crate::server::request_bytes::{RequestBytes, too_late};
+
+/// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
+const PREFIX_BYTES: usize = 5;
+
+/// Largest message that needs no room while it arrives, in bytes: one frame of HTTP/2.
+const NEGLIGIBLE_BYTES: usize = 16 << 10;
 
 /// Size in bytes from which a frame is sent although more messages are ready.
 const FULL_FRAME_BYTES: usize = 32 << 10;
 
 /// Returns the messages in the body of a request. An error is the last item; so is a message above `most_bytes`.
+/// Messages count towards `unfinished` while they arrive.
 pub(super) fn messages<M: Message + Default>(
     body: Body,
     most_bytes: usize,
+    unfinished: RequestBytes,
 ) -> impl Stream<Item = Result<M, Status>> {
     let reader = Reader {
         frames: body.into_data_stream(),
         rest: Bytes::new(),
+        unfinished,
     };
     stream::try_unfold(reader, move |mut reader| async move {
         match reader.message(most_bytes).await {
@@ -45,6 +57,7 @@ struct Reader {
     frames: BodyDataStream,
     /// Bytes of the last frame that no message has taken yet.
     rest: Bytes,
+    unfinished: RequestBytes,
 }
 
 impl Reader {
@@ -78,10 +91,22 @@ impl Reader {
         Ok(true)
     }
 
+    /// Returns the next bytes. If some have yet to arrive, they need room, and must do so in time.
     async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
         if self.rest.len() >= length {
             return Ok(self.rest.split_to(length));
         }
+        let _room = if length > NEGLIGIBLE_BYTES {
+            self.unfinished.wait_for(length).await
+        } else {
+            None
+        };
+        let within = self.unfinished.read_timeout();
+        let gathered = timeout(within, self.gather(length)).await;
+        gathered.unwrap_or_else(|_| Err(write_status(&too_late())))
+    }
+
+    async fn gather(&mut self, length: usize) -> Result<Bytes, Status> {
         let mut taken = BytesMut::with_capacity(length);
         while taken.len() < length {
             if !self.has_more().await? {
@@ -156,14 +181,26 @@ mod tests {
     use futures::executor::block_on;
     use http_body_util::BodyExt as _;
     use proptest::prelude::*;
+    use tokio::runtime::Builder;
+    use tokio::time::Instant;
 
     use super::*;
+    use crate::config::Limits;
+    use crate::telemetry::Metrics;
+
+    /// Returns a limit with room for one message of 1 MiB.
+    fn unfinished() -> RequestBytes {
+        let metrics = Metrics::complete(Metrics::registry(), ".".as_ref()).requests;
+        RequestBytes::new(&Limits::default(), &metrics).apart(1 << 20)
+    }
 
     fn read(sent: &[u8], piece: usize) -> Vec<Result<Bytes, Code>> {
         let pieces: Vec<_> = sent.chunks(piece).map(Bytes::copy_from_slice).collect();
         let body = Body::from_stream(stream::iter(pieces).map(Ok::<_, Infallible>));
-        let read = messages(body, 100).map(|read| read.map_err(|status| status.code()));
-        block_on(read.collect())
+        let read = messages(body, 100, unfinished());
+        let read = read.map(|read| read.map_err(|status| status.code()));
+        let runtime = Builder::new_current_thread().enable_time().build();
+        runtime.unwrap().block_on(read.collect())
     }
 
     proptest! {
@@ -216,8 +253,23 @@ mod tests {
         let rest = Bytes::from([&frame[1000..], &[0, 0]].concat());
         let frames = stream::iter([frame.slice(..1000), rest]).chain(stream::pending());
         let sent = Body::from_stream(frames.map(Ok::<_, Infallible>));
-        let mut read = Box::pin(messages::<Bytes>(sent, usize::MAX));
+        let mut read = Box::pin(messages::<Bytes>(sent, usize::MAX, unfinished()));
         let message = read.next().await.unwrap().unwrap();
         assert!(message.len() == 1 << 20 && message.is_unique());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_without_their_last_byte_take_turns_and_are_given_up() {
+        let (bytes, began) = (unfinished(), Instant::now());
+        let given_up_after = async || {
+            let begun = Bytes::from_static(&[0, 0, 0x10, 0, 0, 7]); // of 1 MiB
+            let body = stream::iter([Ok::<_, Infallible>(begun)]).chain(stream::pending());
+            let read = messages::<Bytes>(Body::from_stream(body), usize::MAX, bytes.clone());
+            assert!(Box::pin(read).next().await.unwrap().is_err());
+            began.elapsed()
+        };
+        let (first, second) = tokio::join!(biased; given_up_after(), given_up_after());
+        let within = bytes.read_timeout();
+        assert_eq!((first, second), (within, 2 * within));
     }
 }

@@ -19,24 +19,33 @@ use super::timeout::timeout;
 use super::{MAX_MESSAGE_BYTES, batch, framing};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
+use crate::server::request_bytes::RequestBytes;
 
 /// The service for reads and writes by key. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyValueService {
     edge: ClientEdge,
     drain: CancellationToken,
+    /// Limit on the messages of all batch streams that are still arriving.
+    unfinished: RequestBytes,
 }
 
 impl KeyValueService {
     pub(super) fn new(edge: ClientEdge, drain: CancellationToken) -> Self {
-        Self { edge, drain }
+        let bytes = edge.limits().max_request_bytes / 2;
+        let unfinished = edge.request_bytes().apart(bytes);
+        Self {
+            edge,
+            drain,
+            unfinished,
+        }
     }
 
     /// Answers a call of `Batch`, with [`framing`] of our own.
     pub(super) fn serve_batch(self, call: http::Request<Body>) -> http::Response<Body> {
         // The client enforces the deadline of the whole stream; each request has its own.
         let edge = self.edge.asked_in(call.headers(), call.extensions());
-        let requests = framing::messages(call.into_body(), MAX_MESSAGE_BYTES);
+        let requests = framing::messages(call.into_body(), MAX_MESSAGE_BYTES, self.unfinished);
         let rooms = StreamRooms::default();
         let answers = batch::answers(edge, requests, self.drain, rooms.clone());
         let mut response = http::Response::new(framing::body(answers));
