@@ -71,7 +71,7 @@ pub struct HotKey {
 #[derive(Debug)]
 struct Counted {
     keyspace: KeyspaceName,
-    /// A copy: the key of a request shares its memory with the whole request.
+    /// Buffer that the counter's keys are copied into: the key of a request would keep the whole request in memory.
     key: Vec<u8>,
     /// Count that the counter had when this key took it over.
     inherited: u32,
@@ -117,20 +117,21 @@ impl Window {
             self.counts[at] = self.counts[at].saturating_add(1);
             return;
         }
-        let counted = |inherited| Counted {
-            keyspace: keyspace.clone(),
-            key: key.as_bytes().to_vec(),
-            inherited,
-        };
         let at = if used < COUNTERS {
-            self.keys.push(counted(0));
+            self.keys.push(Counted {
+                keyspace: keyspace.clone(),
+                key: Vec::new(),
+                inherited: 0,
+            });
             used
         } else {
             let rarest = (0..COUNTERS).min_by_key(|at| self.counts[*at]);
-            let at = rarest.unwrap_or_default();
-            self.keys[at] = counted(self.counts[at]);
-            at
+            rarest.unwrap_or_default()
         };
+        let counted = &mut self.keys[at];
+        counted.keyspace.clone_from(keyspace);
+        key.as_bytes().clone_into(&mut counted.key);
+        counted.inherited = self.counts[at];
         self.hashes[at] = hash;
         self.counts[at] = self.counts[at].saturating_add(1);
     }
@@ -143,16 +144,16 @@ impl Window {
     }
 
     /// Returns the hot keys of a window that lasted for `took`, in no order.
-    fn hot(&self, took: Duration, used: Use) -> impl Iterator<Item = HotKey> {
+    fn into_hot(self, took: Duration, used: Use) -> impl Iterator<Item = HotKey> {
         let seconds = took.as_secs_f64().max(f64::EPSILON);
         let requests = self.requests as f64;
         let average = requests / self.distinct().max(1.0);
-        let keys = self.keys.iter().zip(self.counts);
+        let keys = self.keys.into_iter().zip(self.counts);
         keys.filter_map(move |(counted, count)| {
             let count = f64::from(count - counted.inherited);
             let hot = HotKey {
-                keyspace: counted.keyspace.clone(),
-                key: Key::new(counted.key.clone()).ok()?,
+                keyspace: counted.keyspace,
+                key: Key::new(counted.key).ok()?,
                 used,
                 per_second: count / seconds,
                 times_average: count / average,
@@ -191,7 +192,7 @@ impl Heat {
         let mut hot = Vec::new();
         for used in [Use::Read, Use::Write] {
             let ended = std::mem::take(&mut *self.window(used).lock());
-            hot.extend(ended.hot(took, used));
+            hot.extend(ended.into_hot(took, used));
         }
         hot.sort_by(|one: &HotKey, other| other.per_second.total_cmp(&one.per_second));
         let hot: Arc<[HotKey]> = hot.into();

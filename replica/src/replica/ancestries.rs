@@ -46,7 +46,7 @@ fn bytes_of(write: &Ancestry) -> usize {
 }
 
 /// Returns the same state in memory of its own.
-fn copied(state: &KeyState) -> Option<Arc<KeyState>> {
+fn detached(state: &KeyState) -> Option<Arc<KeyState>> {
     KeyState::decode(&state.encode()).ok().map(Arc::new)
 }
 
@@ -89,7 +89,7 @@ impl Ancestries {
         let has_siblings = keyspace.conflict == ConflictPolicy::Siblings && !keyspace.is_cache();
         if has_siblings && bytes_of(&write) <= LARGEST {
             if is_of_group {
-                write.found = write.found.as_deref().and_then(copied);
+                write.found = write.found.as_deref().and_then(detached);
             }
             let write = (address.leaf(), address.stored().clone(), write);
             self.0.lock().recent.push(write);

@@ -132,14 +132,14 @@ impl Lists {
             {
                 *pushes = self.used;
                 if let Some(first) = first {
-                    *first = element.copied();
+                    *first = element.detached();
                 }
             }
             if came
                 .as_ref()
                 .is_none_or(|came| is_beyond(element, came, is_back))
             {
-                *came = Some(element.copied());
+                *came = Some(element.detached());
             }
         }
     }

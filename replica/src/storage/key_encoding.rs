@@ -54,7 +54,7 @@ impl Member {
 
     /// Returns a copy for keeping. A member from another node shares its memory with the whole message.
     #[must_use]
-    pub fn copied(&self) -> Self {
+    pub fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
 }
