@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::address::KeyAddress;
 use crate::hash_tree::Leaf;
-use crate::keyspace::ConflictPolicy;
+use crate::keyspace::{ConflictPolicy, Keyspace};
 
 /// Most writes that are remembered of all keys, and as many of keys with concurrent values.
 const MOST_WRITES: usize = 1024;
@@ -82,12 +82,15 @@ impl Writes {
 }
 
 impl Ancestries {
+    /// Whether the writes of a keyspace are remembered: only if it keeps concurrent values.
+    pub(super) fn are_kept_for(keyspace: &Keyspace) -> bool {
+        keyspace.conflict == ConflictPolicy::Siblings && !keyspace.is_cache()
+    }
+
     /// Remembers a write of a keyspace that keeps concurrent values. `is_of_group`: what it found was left by an
     /// earlier operation of its group. Such values share their memory with whole messages, however large these are.
     pub(super) fn minted(&self, address: &KeyAddress, mut write: Ancestry, is_of_group: bool) {
-        let keyspace = address.keyspace();
-        let has_siblings = keyspace.conflict == ConflictPolicy::Siblings && !keyspace.is_cache();
-        if has_siblings && bytes_of(&write) <= LARGEST {
+        if bytes_of(&write) <= LARGEST {
             if is_of_group {
                 write.found = write.found.as_deref().and_then(detached);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use annulus_causality::{Ancestry, Received};
 use tokio::sync::oneshot;
 
+use super::ancestries::Ancestries;
 use super::before::Before;
 use super::caches::is_forgotten;
 use super::commit_batch::CommitBatch;
@@ -46,15 +47,17 @@ impl Committer {
         let record = Record::of(address.stored(), &state);
         if !transition.replayed {
             witness::minted(write.request_id, transition.dot);
-            let is_of_group = batch.state(address.stored()).is_some();
+            if Ancestries::are_kept_for(address.keyspace()) {
+                let is_of_group = batch.state(address.stored()).is_some();
+                let write = Ancestry {
+                    dot: transition.dot,
+                    seen: write.context.clone(),
+                    found: local.clone(),
+                };
+                self.ancestries.minted(address, write, is_of_group);
+            }
             let bytes = record.bytes().clone();
             batch.put(vnode, address, local.as_deref(), state.clone(), bytes);
-            let write = Ancestry {
-                dot: transition.dot,
-                seen: write.context.clone(),
-                found: local,
-            };
-            self.ancestries.minted(address, write, is_of_group);
             self.ancestries.changed(address, &state);
         }
         Ok(Some(Minted {
