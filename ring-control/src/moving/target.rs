@@ -247,7 +247,7 @@ impl TargetBuilder<'_> {
         if self.newcomer(&member.name, seat, seen) {
             self.target.now.nodes.push(displaced(member));
         } else if self.desired.nodes.len() > usize::from(self.target.replication_factor.get())
-            && self.had_time_to_start(seen)
+            && seen.is_none_or(|node| self.had_time_to_start(node))
         {
             self.target.now.gone.insert(member.id);
         } else {
@@ -257,12 +257,9 @@ impl TargetBuilder<'_> {
 
     /// Whether a node on the existing claim has had enough time to start. A node whose machine is gone has not: it gets
     /// another claim first.
-    fn had_time_to_start(&self, seen: Option<&ObservedNode>) -> bool {
-        if seen.is_some_and(|node| node.machine_gone_since.is_some()) {
-            return false;
-        }
-        let made = seen.and_then(|node| node.claim_made);
-        made.is_none_or(|made| elapsed(made, self.observed) >= self.desired.replace_after)
+    fn had_time_to_start(&self, node: &ObservedNode) -> bool {
+        let is_old = |made| elapsed(made, self.observed) >= self.desired.replace_after;
+        node.machine_gone_since.is_none() && node.claim_made.is_none_or(is_old)
     }
 
     /// Decides about members that the spec does not ask for: they leave. A member that was replaced stays until the
@@ -364,7 +361,7 @@ impl TargetBuilder<'_> {
         let target = &self.target;
         let starts = |name: &&String| {
             let seen = self.observed.nodes.get(*name);
-            seen.is_none() || !self.had_time_to_start(seen)
+            seen.is_none_or(|node| !self.had_time_to_start(node))
         };
         let joins =
             |node: &&Node| node.state == NodeState::Draining && target.joining.contains(&node.name);
