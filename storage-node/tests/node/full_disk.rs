@@ -104,6 +104,16 @@ impl<'a> Client<'a> {
         }
     }
 
+    /// Whether the node says that it has room for values. One that has ended says nothing.
+    async fn has_room_for_values(&self) -> bool {
+        let url = format!("http://{}/v1/status", self.node.addresses().admin);
+        let Ok(answer) = self.http.get(url).send().await else {
+            return false;
+        };
+        let status = answer.json::<Value>().await;
+        status.is_ok_and(|status| status["disk_room"] != "no_values")
+    }
+
     async fn delete(&self, number: u32) -> bool {
         let url = self.node.data(&format!("k{number}"));
         let answer = self.http.delete(url).send().await;
@@ -204,7 +214,8 @@ async fn fill_to_the_last_byte(is_killed: bool) {
     assert!(Client::of(&node, &http).delete(0).await, "deletes go on");
     acknowledged.remove(&0);
     fill(&disk.file("filler"), u64::MAX);
-    sleep(Duration::from_millis(200)).await; // paced: a measurement from before a log was deleted has to grow old
+    // The node may still go by a measurement that it took just after it had deleted a log.
+    until(async || !Client::of(&node, &http).has_room_for_values().await).await;
     if let Some(answer) = Client::of(&node, &http).put(1_000_000).await {
         assert_disk_full(&answer);
     }
