@@ -1,7 +1,9 @@
 //! Tests of typed values: several owners change them at the same time, and exchange their states later.
 
 mod churn;
+mod lists;
 mod overtaken;
+mod reclaiming;
 mod stamps;
 
 use std::sync::Arc;
@@ -18,8 +20,7 @@ use crate::clock::Clock as _;
 use crate::keyspace::{ConflictPolicy, Keyspace};
 use crate::replica::recent::MOST_KEYS;
 use crate::replica::{
-    Applied, Apply, Crowd, Elements, KeyAddress, MembersWanted, PlacedStep, Reclaim, ReclaimStep,
-    Reclaimed, Seen, Unsure, digest_together,
+    Applied, Apply, Crowd, Elements, KeyAddress, MembersWanted, PlacedStep, Seen, Unsure,
 };
 use crate::storage::ScanLimit;
 use crate::types::{
@@ -380,30 +381,6 @@ async fn pop(owner: &Fixture, list: &KeyAddress, end: End, most: usize) -> Vec<S
 }
 
 #[tokio::test]
-async fn a_list_keeps_its_order_and_gives_each_element_once() {
-    let (one, other, list) = two(vec![push(End::Right, &["b", "c"])]).await;
-    update(&one, &list, push(End::Left, &["a", "0"])).await;
-    // Elements that another owner pushes at the same time stay together.
-    update(&one, &list, push(End::Right, &["d", "e"])).await;
-    update(&other, &list, push(End::Right, &["x", "y"])).await;
-    exchange(&one, &other).await;
-    assert_eq!(pop(&one, &list, End::Left, 3).await, ["0", "a", "b"]);
-    exchange(&one, &other).await;
-    let mut rest = pop(&other, &list, End::Left, 9).await;
-    assert_eq!(rest.remove(0), "c");
-    assert!(
-        rest == ["d", "e", "x", "y"] || rest == ["x", "y", "d", "e"],
-        "{rest:?}"
-    );
-    assert_eq!(pop(&other, &list, End::Right, 1).await, [""; 0]);
-    // New ids at the ends of the list are found even if only deleted elements are left there.
-    update(&other, &list, push(End::Left, &["new"])).await;
-    update(&other, &list, push(End::Right, &["newest"])).await;
-    assert_eq!(pop(&other, &list, End::Right, 1).await, ["newest"]);
-    assert_eq!(pop(&other, &list, End::Right, 1).await, ["new"]);
-}
-
-#[tokio::test]
 async fn a_condition_holds_for_what_a_read_showed() {
     let (one, _, key) = two(vec![set(text("a"))]).await;
     let version = one.replica.digest(&key).await.unwrap().unwrap();
@@ -414,69 +391,6 @@ async fn a_condition_holds_for_what_a_read_showed() {
     assert!(try_update(&one, append("ab")).await.is_ok());
     let refused = try_update(&one, append("ac")).await;
     assert_eq!(refused, Err(Refusal::NotMet));
-}
-
-#[tokio::test]
-async fn an_element_is_in_one_of_two_lists_whatever_happens() {
-    let one = Fixture::new().await;
-    let [from, to] = ["{t}from", "{t}to"].map(|name| key(&one, name));
-    let (end, most) = (End::Right, 1);
-    let move_one = |to: &KeyAddress| {
-        let push = Change::PushPopped { end: End::Left };
-        vec![step(&from, Change::Pop { end, most }), step(to, push)]
-    };
-    assert!(!try_update(&one, move_one(&to)).await.unwrap()[1].existed);
-    assert_eq!(show(&one, &to).await.0, None, "there was nothing to move");
-    update(&one, &from, push(end, &["a", "b", "c"])).await;
-    for moved in ["c", "b"] {
-        let answers = try_update(&one, move_one(&to)).await.unwrap();
-        assert_eq!(answers[0].members[0].value, Some(text(moved)));
-    }
-    assert_eq!(pop(&one, &to, End::Left, 9).await, ["b", "c"]);
-    update(&one, &to, set(text("no list"))).await;
-    let refused = try_update(&one, move_one(&to)).await;
-    assert_eq!(refused, Err(Refusal::WrongType(Kind::Text)));
-    update(&one, &from, push(end, &["z"])).await;
-    try_update(&one, move_one(&from)).await.unwrap();
-    assert_eq!(pop(&one, &from, End::Left, 9).await, ["z", "a"]);
-    // An element that one step adds can be removed by the next one.
-    let steps = vec![
-        step(&from, push(end, &["x", "y"])),
-        step(
-            &from,
-            Change::Pop {
-                end: End::Left,
-                most,
-            },
-        ),
-    ];
-    let answers = try_update(&one, steps).await.unwrap();
-    assert_eq!(answers[1].members[0].value, Some(text("x")));
-}
-
-#[tokio::test]
-async fn steps_take_elements_behind_those_of_earlier_ones() {
-    let one = Fixture::new().await;
-    let list = key(&one, "list");
-    let (left, right) = (End::Left, End::Right);
-    update(&one, &list, push(right, &["a", "b", "c", "d"])).await;
-    let take = |end| step(&list, Change::Pop { end, most: 1 });
-    let bring = |end, value: &str| step(&list, push(end, &[value]));
-    let steps = vec![
-        take(left),
-        bring(left, "x"),
-        take(left),
-        take(left),
-        bring(right, "y"),
-        take(right),
-        take(right),
-        take(left),
-        take(left),
-    ];
-    let answers = try_update(&one, steps).await.unwrap();
-    let taken = answers.into_iter().flat_map(|answer| answer.members);
-    let taken: Vec<Scalar> = taken.filter_map(|taken| taken.value).collect();
-    assert_eq!(taken, ["a", "x", "b", "y", "d", "c"].map(text));
 }
 
 #[tokio::test]
@@ -574,104 +488,6 @@ async fn an_update_may_change_more_emptied_keys_than_a_vnode_counts() {
         let answers = try_update(&owner, steps.collect()).await;
         assert_eq!(answers.unwrap().len(), keys.len());
     }
-}
-
-/// Removes the owner's present record of a key in both phases, if that is allowed.
-async fn reap(owner: &Fixture, address: &KeyAddress) -> Reclaimed {
-    let state = owner.replica.read(address).await.unwrap().unwrap();
-    let digest = state.record_digest();
-    match reclaim(owner, address, ReclaimStep::Confirm { digest }).await {
-        Reclaimed::Same { vnode } => {
-            reclaim(owner, address, ReclaimStep::Remove { digest, vnode }).await
-        }
-        other => other,
-    }
-}
-
-#[tokio::test]
-async fn a_deleted_counter_that_one_owner_has_forgotten_adds_nothing_to_a_new_value() {
-    let (one, other, counter) = two(vec![Change::Add(100), Change::Delete]).await;
-    for owner in [&one, &other] {
-        owner.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
-    }
-    let reaped = reap(&other, &counter).await;
-    assert!(matches!(reaped, Reclaimed::Same { .. }), "{reaped:?}");
-    update(&other, &counter, set(Scalar::Number(5))).await;
-    exchange(&one, &other).await;
-    let shown = show(&one, &counter).await.0;
-    assert_eq!(shown, Some(Whole::One(Scalar::Number(5))));
-}
-
-async fn reclaim(owner: &Fixture, address: &KeyAddress, step: ReclaimStep) -> Reclaimed {
-    let reclaim = Reclaim {
-        address: address.clone(),
-        through: None,
-        step,
-        deadline: soon(),
-        fence: EPOCH,
-    };
-    owner.replica.reclaim(reclaim).await.unwrap()
-}
-
-#[tokio::test]
-async fn the_members_of_a_deleted_key_go_before_its_own_record() {
-    let (one, _, set) = two(vec![members(Kind::Set, [put("old")]), Change::Delete]).await;
-    let old = member_named(HashSeed(1), Kind::Set, b"old");
-    let old = set.clone().with_member(old);
-    one.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
-    assert_eq!(reap(&one, &set).await, Reclaimed::Other);
-    assert_eq!(reap(&one, &old).await, Reclaimed::Other, "it has a value");
-    let dropped = reclaim(&one, &old, ReclaimStep::DropExpired).await;
-    assert!(
-        matches!(dropped, Reclaimed::Dropped { values: 1, .. }),
-        "{dropped:?}"
-    );
-    for gone in [&old, &set] {
-        let reaped = reap(&one, gone).await;
-        assert!(matches!(reaped, Reclaimed::Same { .. }), "{reaped:?}");
-        assert_eq!(one.replica.read(gone).await, Ok(None));
-    }
-    update(&one, &set, members(Kind::Set, [put("new")])).await;
-    assert_eq!(show(&one, &set).await.1, ["new"]);
-}
-
-#[tokio::test]
-async fn what_a_queue_leaves_behind_goes_at_once() {
-    let (one, _, list) = two(vec![push(End::Right, &["a", "b", "c"])]).await;
-    assert_eq!(pop(&one, &list, End::Left, 3).await, ["a", "b", "c"]);
-    let now_ms = NOW_MS + 2 * 24 * 3600 * 1000;
-    one.clock.set_wall_ms(now_ms);
-    let all = ScanLimit {
-        entries: 100,
-        bytes: 1 << 20,
-    };
-    let page = one
-        .replica
-        .scan_for_reclaiming(list.partition(), None, all, now_ms, |_| false);
-    let page = page.await.unwrap();
-    let gone = page.findings.iter();
-    let gone = gone.filter_map(|it| Some((it.member.as_ref()?, it.state.record_digest())));
-    let gone: Vec<_> = gone.collect();
-    let [(first, _), _, (last, _)] = gone[..] else {
-        panic!("three elements were taken: {gone:?}");
-    };
-    let digest = digest_together(gone.iter().copied());
-    let step = |step| {
-        one.replica.reclaim(Reclaim {
-            address: list.clone().with_member(Some(first.clone())),
-            through: Some(last.clone()),
-            step,
-            deadline: soon(),
-            fence: EPOCH,
-        })
-    };
-    let confirmed = step(ReclaimStep::Confirm { digest }).await.unwrap();
-    let Reclaimed::Same { vnode } = confirmed else {
-        panic!("{confirmed:?}");
-    };
-    let remove = ReclaimStep::Remove { digest, vnode };
-    assert_eq!(step(remove).await, Ok(confirmed));
-    assert_eq!(step(remove).await, Ok(Reclaimed::Absent { vnode }));
 }
 
 /// The owner may have missed that the whole key was deleted, which the member's record does not show.

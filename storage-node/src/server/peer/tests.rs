@@ -1,10 +1,10 @@
 //! Nodes that talk over real connections on loopback.
 
+mod addresses;
 mod encrypted;
 mod stalled;
+mod versions;
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,32 +13,25 @@ use annulus_causality::{
 };
 use annulus_cluster::coordinator::tests::{Ask, TestNode};
 use annulus_cluster::net::{Network, Resolver};
-use annulus_cluster::peer::{
-    Call, ClusterName, PeerCallError, TonicTransport, Transport as _, wire,
-};
+use annulus_cluster::peer::{Call, ClusterName, PeerCallError, TonicTransport, Transport as _};
 use annulus_cluster::placement::examples::document_of;
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_proto::peer::v1::peer_client::PeerClient;
-use annulus_proto::peer::v1::peer_server::{Peer, PeerServer};
 use annulus_proto::peer::v1::{
-    AskDisk, Hello, InstallPlacement, KeyRef, Merge, MergeReason, PeerError, ReadDigest, Reply,
-    ReplyFrame, Request, RequestFrame, Welcome, Write, reply, request,
+    Hello, KeyRef, Merge, MergeReason, ReadDigest, Request, RequestFrame, Write, reply, request,
 };
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::entropy::SystemRandomness;
 use annulus_replica::versions::PEER;
-use annulus_ring::{NodeId, Placement, PlacementDocument, RingEpoch};
+use annulus_ring::{Placement, PlacementDocument, RingEpoch};
 use futures::StreamExt as _;
 use futures::future::join_all;
-use futures::stream::BoxStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::service::Routes;
-use tonic::{Response, Status, Streaming};
 
 use super::PeerService;
 use crate::config::Limits;
@@ -215,49 +208,6 @@ async fn many_requests_and_large_values_share_a_stream() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_dns_does_not_know_is_found_where_it_calls_from() {
-    let (mut document, mut listeners) = listen(2).await;
-    let moved = &mut document.nodes[1].addresses.peer;
-    *moved = moved.replace("127.0.0.1", "moved.invalid");
-    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
-    let peer = document.nodes[1].id;
-    assert!(!stayed.transport.reach(peer, soon()).await);
-    let moved = Server::start(&document, 1, listeners.remove(0)).await;
-    eventually("it is reached", async || {
-        stayed.transport.reach(peer, soon()).await
-    })
-    .await;
-    let ask = Ask::key("key").w("all");
-    stayed.node.put(&ask, "value").await.unwrap();
-    assert_eq!(moved.node.values(&ask).await, ["value"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_attempt_at_a_silent_old_address_does_not_hold_up_the_new_one() {
-    let (mut document, mut listeners) = listen(2).await;
-    let new = listeners[1].address().unwrap();
-    let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
-    // A socket whose backlog is full does not answer, like the address of a pod that is gone.
-    let silent = TcpSocket::new_v4().unwrap();
-    silent.bind(old).unwrap();
-    let _silent = silent.listen(0).unwrap();
-    let _backlog = TcpSocket::new_v4().unwrap().connect(old).await.unwrap();
-    // This form is left to the system's resolver, like a name.
-    document.nodes[1].addresses.peer = format!("127.2:{}", new.port());
-    let _moved = Server::start(&document, 1, listeners.remove(1)).await;
-    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
-    let peer = document.nodes[1].id;
-    let calls = eventually("the first attempt ends", async || {
-        stayed.transport.called_from(peer, new.ip());
-        false
-    });
-    tokio::select! {
-        is_reached = stayed.transport.reach(peer, soon()) => assert!(is_reached),
-        () = calls => {}
-    }
-}
-
 fn servers_next(turn: usize) -> usize {
     (turn + 1) % 3
 }
@@ -330,35 +280,6 @@ async fn a_new_write_by_a_clock_that_is_behind_is_refused() {
         let taken = matches!(answer, reply::Body::Merge(_));
         assert_eq!(taken, is_taken, "{stamped_ms_ago}: {answer:?}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_node_at_a_peers_address_is_never_asked() {
-    let (mut document, listeners) = listen(3).await;
-    let [second, third] = [1, 2].map(|node| document.nodes[node].addresses.peer.clone());
-    (
-        document.nodes[1].addresses.peer,
-        document.nodes[2].addresses.peer,
-    ) = (third, second);
-    let mut servers = Vec::new();
-    for (number, listener) in listeners.into_iter().enumerate() {
-        servers.push(Server::start(&document, number, listener).await);
-    }
-    let node = document.nodes[1].id;
-    let asked = servers[0].transport.call(node, question(), soon()).await;
-    assert!(
-        matches!(asked, Err(PeerCallError::NotSent { .. })),
-        "{asked:?}"
-    );
-    let error = servers[0]
-        .node
-        .put(&Ask::key("k"), "value")
-        .await
-        .unwrap_err();
-    assert_eq!(
-        (error.code, error.outcome),
-        (ErrorCode::QuorumUnavailable, Outcome::Rejected)
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -590,21 +511,6 @@ async fn a_frame_takes_no_more_than_its_caller_may_ask_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_a_peer_of_the_next_version_the_present_one_is_spoken() {
-    let (document, _servers) = start(3).await;
-    let address = format!("http://{}", document.nodes[0].addresses.peer);
-    let mut client = PeerClient::connect(address).await.unwrap();
-    for (theirs, both) in [(0, 1), (PEER, PEER), (PEER + 1, PEER)] {
-        let mut greeting = greeting(&document);
-        greeting.hello.as_mut().unwrap().speaks = theirs;
-        let frames = futures::stream::iter([greeting]);
-        let mut replies = client.exchange(frames).await.unwrap().into_inner();
-        let first = replies.message().await.unwrap().unwrap();
-        assert_eq!(first.welcome.unwrap().speaks, both, "{theirs}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_the_ring_in_another_cluster_is_refused() {
     let (document, _servers) = start(3).await;
     let greet = async |name: &str| {
@@ -616,172 +522,4 @@ async fn a_copy_of_the_ring_in_another_cluster_is_refused() {
     let refused = greet("staging/orders").await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
     assert!(refused.message().contains("are copies"), "{refused}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_only_later_versions_know_is_told_from_what_is_wrong_and_ends_no_stream() {
-    let (document, _servers) = start(3).await;
-    let placement = Placement::try_from(document.clone()).unwrap();
-    let mut later = annulus_proto::ring::v1::Placement::from(&placement);
-    (later.epoch, later.format) = (2, later.format + 1);
-    let install = InstallPlacement {
-        placement: Some(later),
-    };
-    let asks = |id, body| Request {
-        id,
-        epoch: 1,
-        deadline_ms: 2_000,
-        body,
-        ..Request::default()
-    };
-    let requests = vec![
-        asks(1, None), // all that is read of a kind that is not known
-        asks(2, Some(request::Body::InstallPlacement(install))),
-        asks(3, Some(request::Body::Digest(ReadDigest { key: None }))),
-        asks(4, Some(request::Body::AskDisk(AskDisk {}))),
-    ];
-    let asked = RequestFrame {
-        requests,
-        ..RequestFrame::default()
-    };
-    let address = format!("http://{}", document.nodes[0].addresses.peer);
-    let mut client = PeerClient::connect(address).await.unwrap();
-    let frames = futures::stream::iter([greeting(&document), asked]);
-    let mut replies = client.exchange(frames).await.unwrap().into_inner();
-    let mut answers = BTreeMap::new();
-    while let Some(frame) = replies.message().await.unwrap() {
-        answers.extend(frame.replies.into_iter().map(|reply| {
-            let Some(reply::Body::Error(error)) = reply.body else {
-                return (reply.id, "done".to_owned());
-            };
-            (reply.id, format!("{}, {}", error.code, error.outcome))
-        }));
-    }
-    let answers: Vec<String> = answers.into_values().collect();
-    let expected = [
-        "unsupported, rejected",
-        "unsupported, rejected",
-        "invalid_argument, rejected",
-        "done",
-    ];
-    assert_eq!(answers, expected);
-}
-
-/// A node of an earlier version, which knows none of the requests that it gets.
-#[derive(Debug)]
-struct EarlierNode(NodeId);
-
-#[tonic::async_trait]
-impl Peer for EarlierNode {
-    type ExchangeStream = BoxStream<'static, Result<ReplyFrame, Status>>;
-
-    async fn exchange(
-        &self,
-        requests: tonic::Request<Streaming<RequestFrame>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let welcome = Welcome {
-            node_id: self.0.to_string(),
-            ..Welcome::default()
-        };
-        let welcome = ReplyFrame {
-            welcome: Some(welcome),
-            ..ReplyFrame::default()
-        };
-        let refuse = |request: Request| Reply {
-            id: request.id,
-            body: Some(reply::Body::Error(PeerError {
-                code: "unsupported".into(),
-                outcome: "rejected".into(),
-                ..PeerError::default()
-            })),
-        };
-        let refusals = requests.into_inner().map(move |frame| {
-            frame.map(|frame| ReplyFrame {
-                replies: frame.requests.into_iter().map(refuse).collect(),
-                ..ReplyFrame::default()
-            })
-        });
-        let replies = futures::stream::iter([Ok(welcome)]).chain(refusals);
-        Ok(Response::new(replies.boxed()))
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_asks_an_earlier_node_what_it_does_not_know_goes_on_without_it() {
-    let (document, mut listeners) = listen(3).await;
-    let earlier = document.nodes[2].id;
-    let router = Routes::new(PeerServer::new(EarlierNode(earlier))).into_axum_router();
-    let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
-    let listener = listeners.pop().unwrap();
-    tokio::spawn(listener.serve(router, Limits::default(), metrics, Stop::default()));
-    let mut servers = Vec::new();
-    for (number, listener) in listeners.into_iter().enumerate() {
-        servers.push(Server::start(&document, number, listener).await);
-    }
-    for _ in 0..2 {
-        let asked = servers[0].transport.call(earlier, question(), soon());
-        let answer = asked.await;
-        let Ok(reply::Body::Error(error)) = answer else {
-            panic!("{answer:?}");
-        };
-        let error = wire::read_peer_error(error);
-        assert_eq!(error.code, ErrorCode::Unsupported);
-        assert_eq!(error.outcome, Outcome::Rejected);
-    }
-    for number in 0..20 {
-        let ask = Ask::key(&format!("key-{number}"));
-        servers[number % 2].node.put(&ask, "value").await.unwrap();
-        assert_eq!(servers[1].node.values(&ask).await, ["value"]);
-    }
-}
-
-/// Life of a stream that counts as a success, even if its caller hears the greeting as late as it may.
-const STREAM_LIFE: Duration = Duration::from_millis(2_300);
-
-/// A node that ends each stream soon after it has come to count as a success, as new certificates do.
-#[derive(Debug)]
-struct EndsStreams(EarlierNode);
-
-#[tonic::async_trait]
-impl Peer for EndsStreams {
-    type ExchangeStream = BoxStream<'static, Result<ReplyFrame, Status>>;
-
-    async fn exchange(
-        &self,
-        requests: tonic::Request<Streaming<RequestFrame>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let replies = self.0.exchange(requests).await?.into_inner();
-        let end = sleep(STREAM_LIFE); // paced: the life of a stream
-        Ok(Response::new(replies.take_until(end).boxed()))
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_called_back_is_not_looked_for_at_its_old_address_again() {
-    let (mut document, mut listeners) = listen(2).await;
-    let (peer, listener) = (document.nodes[1].id, listeners.remove(1));
-    let new = listener.address().unwrap();
-    let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
-    let silent = TcpSocket::new_v4().unwrap();
-    silent.bind(old).unwrap();
-    let _silent = silent.listen(0).unwrap();
-    let _backlog = TcpSocket::new_v4().unwrap().connect(old).await.unwrap();
-    document.nodes[1].addresses.peer = format!("127.2:{}", new.port());
-    let router = Routes::new(PeerServer::new(EndsStreams(EarlierNode(peer)))).into_axum_router();
-    let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
-    tokio::spawn(listener.serve(router, Limits::default(), metrics, Stop::default()));
-    let stayed = Server::start(&document, 0, listeners.remove(0)).await;
-    let links = &stayed.transport;
-    let first = links.reach(peer, soon());
-    links.called_from(peer, old.ip());
-    assert!(!first.await);
-    sleep(Duration::from_millis(300)).await; // paced: the next attempt is under way
-    links.called_from(peer, new.ip());
-    eventually("it is reached", async || links.reach(peer, soon()).await).await;
-    let end = SystemClock.now() + STREAM_LIFE + Duration::from_millis(700);
-    eventually("its stream was made anew", async || {
-        assert!(links.reach(peer, soon()).await);
-        SystemClock.now() > end
-    })
-    .await;
 }

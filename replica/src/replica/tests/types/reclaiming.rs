@@ -1,0 +1,102 @@
+//! Tests of the removal of what deleted keys and members leave behind.
+
+use super::*;
+use crate::replica::{Reclaim, ReclaimStep, Reclaimed, digest_together};
+
+/// Removes the owner's present record of a key in both phases, if that is allowed.
+async fn reap(owner: &Fixture, address: &KeyAddress) -> Reclaimed {
+    let state = owner.replica.read(address).await.unwrap().unwrap();
+    let digest = state.record_digest();
+    match reclaim(owner, address, ReclaimStep::Confirm { digest }).await {
+        Reclaimed::Same { vnode } => {
+            reclaim(owner, address, ReclaimStep::Remove { digest, vnode }).await
+        }
+        other => other,
+    }
+}
+
+async fn reclaim(owner: &Fixture, address: &KeyAddress, step: ReclaimStep) -> Reclaimed {
+    let reclaim = Reclaim {
+        address: address.clone(),
+        through: None,
+        step,
+        deadline: soon(),
+        fence: EPOCH,
+    };
+    owner.replica.reclaim(reclaim).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_deleted_counter_that_one_owner_has_forgotten_adds_nothing_to_a_new_value() {
+    let (one, other, counter) = two(vec![Change::Add(100), Change::Delete]).await;
+    for owner in [&one, &other] {
+        owner.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
+    }
+    let reaped = reap(&other, &counter).await;
+    assert!(matches!(reaped, Reclaimed::Same { .. }), "{reaped:?}");
+    update(&other, &counter, set(Scalar::Number(5))).await;
+    exchange(&one, &other).await;
+    let shown = show(&one, &counter).await.0;
+    assert_eq!(shown, Some(Whole::One(Scalar::Number(5))));
+}
+
+#[tokio::test]
+async fn the_members_of_a_deleted_key_go_before_its_own_record() {
+    let (one, _, set) = two(vec![members(Kind::Set, [put("old")]), Change::Delete]).await;
+    let old = member_named(HashSeed(1), Kind::Set, b"old");
+    let old = set.clone().with_member(old);
+    one.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
+    assert_eq!(reap(&one, &set).await, Reclaimed::Other);
+    assert_eq!(reap(&one, &old).await, Reclaimed::Other, "it has a value");
+    let dropped = reclaim(&one, &old, ReclaimStep::DropExpired).await;
+    assert!(
+        matches!(dropped, Reclaimed::Dropped { values: 1, .. }),
+        "{dropped:?}"
+    );
+    for gone in [&old, &set] {
+        let reaped = reap(&one, gone).await;
+        assert!(matches!(reaped, Reclaimed::Same { .. }), "{reaped:?}");
+        assert_eq!(one.replica.read(gone).await, Ok(None));
+    }
+    update(&one, &set, members(Kind::Set, [put("new")])).await;
+    assert_eq!(show(&one, &set).await.1, ["new"]);
+}
+
+#[tokio::test]
+async fn what_a_queue_leaves_behind_goes_at_once() {
+    let (one, _, list) = two(vec![push(End::Right, &["a", "b", "c"])]).await;
+    assert_eq!(pop(&one, &list, End::Left, 3).await, ["a", "b", "c"]);
+    let now_ms = NOW_MS + 2 * 24 * 3600 * 1000;
+    one.clock.set_wall_ms(now_ms);
+    let all = ScanLimit {
+        entries: 100,
+        bytes: 1 << 20,
+    };
+    let page = one
+        .replica
+        .scan_for_reclaiming(list.partition(), None, all, now_ms, |_| false);
+    let page = page.await.unwrap();
+    let gone = page.findings.iter();
+    let gone = gone.filter_map(|it| Some((it.member.as_ref()?, it.state.record_digest())));
+    let gone: Vec<_> = gone.collect();
+    let [(first, _), _, (last, _)] = gone[..] else {
+        panic!("three elements were taken: {gone:?}");
+    };
+    let digest = digest_together(gone.iter().copied());
+    let step = |step| {
+        one.replica.reclaim(Reclaim {
+            address: list.clone().with_member(Some(first.clone())),
+            through: Some(last.clone()),
+            step,
+            deadline: soon(),
+            fence: EPOCH,
+        })
+    };
+    let confirmed = step(ReclaimStep::Confirm { digest }).await.unwrap();
+    let Reclaimed::Same { vnode } = confirmed else {
+        panic!("{confirmed:?}");
+    };
+    let remove = ReclaimStep::Remove { digest, vnode };
+    assert_eq!(step(remove).await, Ok(confirmed));
+    assert_eq!(step(remove).await, Ok(Reclaimed::Absent { vnode }));
+}
