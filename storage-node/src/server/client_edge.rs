@@ -67,7 +67,7 @@ pub(crate) struct Parts {
     pub(crate) overload: Overload,
     pub(crate) request_bytes: RequestBytes,
     pub(crate) answer_bytes: AnswerBytes,
-    /// Tasks of requests from batch streams. They continue while their client is slow to read answers.
+    /// Tasks of requests from batch streams, and of changes of keyspaces. They continue whatever their client does.
     pub(crate) requests: TaskTracker,
 }
 
@@ -277,17 +277,24 @@ impl ClientEdge {
             Change::Delete { name, .. } => ("delete", name),
             Change::Voters => return self.0.agreement.change(change, deadline).await,
         };
-        let (access, deed) = (&self.0.access, format!("{verb} keyspace {name}"));
+        let deed = format!("{verb} keyspace {name}");
         // The user may have been removed by the time the change is done.
-        let who = access.name(self.1.as_deref());
-        let changed = self.0.agreement.change(change, deadline).await;
-        let outcome = match &changed {
-            Ok(()) => "ok",
-            Err(error) => error.code.as_str(),
-        };
-        let audit = access.store.audit();
-        audit.tell(&who, &deed, outcome, self.0.clock.now());
-        changed
+        let who = self.0.access.name(self.1.as_deref());
+        let (parts, change) = (self.0.clone(), change.clone());
+        // The change goes on if its client goes away, so its line in the log must not depend on the client either.
+        let changing = self.0.requests.spawn(async move {
+            let changed = parts.agreement.change(&change, deadline).await;
+            let outcome = match &changed {
+                Ok(()) => "ok",
+                Err(error) => error.code.as_str(),
+            };
+            let audit = parts.access.store.audit();
+            audit.tell(&who, &deed, outcome, parts.clock.now());
+            changed
+        });
+        changing
+            .await
+            .expect("changing does not panic and nobody aborts it")
     }
 
     /// Returns the hot keys: those that clients of this node recently requested far more often than others. Only keys

@@ -20,6 +20,8 @@ use annulus_tls::{Authority, Issued};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -345,20 +347,60 @@ async fn hot_keys_are_named_only_to_those_who_may_read_them() {
     assert_eq!(hot_keys(LOGIN).await, Vec::<serde_json::Value>::new());
 }
 
+/// Writes the audit log of this thread into a file, until the result is dropped.
+fn hear_audit(log: &Path) -> (tracing::subscriber::DefaultGuard, tracing::Dispatch) {
+    let lines = tracing_subscriber::fmt()
+        .with_env_filter("audit=info")
+        .with_ansi(false)
+        .with_writer(std::fs::File::create(log).unwrap())
+        .finish();
+    // A second subscriber is needed: with only one, log lines that another test's thread reaches first would be
+    // disabled for all threads.
+    let another = tracing::Dispatch::new(tracing_subscriber::registry());
+    (tracing::subscriber::set_default(lines), another)
+}
+
+/// Runs on one thread, together with the node, so that the client can hang up between two steps of the node.
+#[tokio::test]
+async fn who_hangs_up_after_asking_for_a_deletion_is_told_in_the_log() {
+    const ORDERS: &str = "/v1/keyspaces/orders";
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let _heard = hear_audit(&log);
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    until(async || {
+        ring.send(0, "PUT", ORDERS, "{}").await;
+        ring.get(0, ORDERS).await.status == 200
+    })
+    .await;
+
+    // The client stays a step longer each time, until the node has just begun.
+    let request = format!("DELETE {ORDERS} HTTP/1.1\r\nhost: orders\r\n\r\n");
+    let mut steps = 0;
+    until(async || {
+        steps += 1;
+        let mut client = TcpStream::connect(ring.addresses(0).http).await.unwrap();
+        client.write_all(request.as_bytes()).await.unwrap();
+        for _ in 0..steps {
+            tokio::task::yield_now().await;
+        }
+        drop(client);
+        // Changes take turns, so this one ends after the deletion.
+        ring.send(0, "PUT", "/v1/keyspaces/next", "{}").await;
+        ring.get(0, ORDERS).await.status == 404
+    })
+    .await;
+
+    let deed = r#"deed="delete keyspace orders""#;
+    until(async || std::fs::read_to_string(&log).unwrap().contains(deed)).await;
+}
+
 /// Runs on one thread, together with the node, so that only this node's log is captured.
 #[tokio::test]
 async fn who_did_what_is_told_in_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter("audit=info")
-        .with_ansi(false)
-        .with_writer(std::fs::File::create(&log).unwrap())
-        .finish();
-    // A second subscriber is needed: with only one, log lines that another test's thread reaches first would be
-    // disabled for all threads.
-    let _another = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _heard = tracing::subscriber::set_default(lines);
+    let _heard = hear_audit(&log);
 
     let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
     let ring = guarded(dir.path(), &authority, &kept).await;
