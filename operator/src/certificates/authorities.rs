@@ -17,7 +17,8 @@ use annulus_tls::{
     Subject,
 };
 use jiff::{SignedDuration, Timestamp};
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Lifetime of an authority's certificate: ten years. It is replaced after half of that, at `AUTHORITY_REPLACED_AFTER`.
@@ -45,9 +46,25 @@ pub(crate) struct Authorities {
     /// Random identifier that tells these authorities from those of an earlier Secret that was lost.
     lineage: String,
     /// Number of the first authority in the list.
+    #[serde(deserialize_with = "small_number")]
     first: u32,
     /// The authorities: one, or two while the first is being replaced.
+    #[serde(deserialize_with = "at_least_one")]
     all: Vec<Kept>,
+}
+
+/// Reads a number from which steps can be counted on without overflow.
+fn small_number<'de, D: Deserializer<'de>>(stored: D) -> Result<u32, D::Error> {
+    u16::deserialize(stored).map(u32::from)
+}
+
+/// Reads a list of authorities, and refuses an empty one.
+fn at_least_one<'de, D: Deserializer<'de>>(stored: D) -> Result<Vec<Kept>, D::Error> {
+    let all = Vec::<Kept>::deserialize(stored)?;
+    if all.is_empty() {
+        return Err(D::Error::custom("it lists no authority"));
+    }
+    Ok(all)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,6 +316,19 @@ mod tests {
         let last = both.without_former();
         assert_eq!(target(&last), 3);
         assert_eq!(last.with_next(Some("y"), NOW).unwrap(), None);
+    }
+
+    #[test]
+    fn stored_authorities_are_not_read_if_there_are_none_or_their_number_is_absurd() {
+        let first = Authorities::found("a".into(), None, NOW).unwrap();
+        let stored = serde_json::to_value(&first).unwrap();
+        let read = |stored| serde_json::from_value::<Authorities>(stored).ok();
+        assert_eq!(read(stored.clone()), Some(first));
+        for (field, value) in [("all", serde_json::json!([])), ("first", u32::MAX.into())] {
+            let mut edited = stored.clone();
+            edited[field] = value;
+            assert!(read(edited).is_none(), "{field}");
+        }
     }
 
     #[test]

@@ -73,7 +73,7 @@ fn changing(moving: &Moving, old: Option<&Operation>, now: &Time) -> Operation {
     let left = int64(moving.remaining.moves);
     let partitions = total(left, old.and_then(|old| old.partitions_total));
     let bytes_left = still_waits
-        .and_then(|old| Some(old.bytes_total? - old.bytes_done?))
+        .and_then(|old| old.bytes_total?.checked_sub(old.bytes_done?))
         .unwrap_or_else(|| int64(moving.remaining.bytes));
     let bytes = total(bytes_left, old.and_then(|old| old.bytes_total));
     let started = match waited.filter(|_| !is_awaited) {
@@ -353,6 +353,21 @@ mod tests {
         assert_eq!(paused.eta, None);
         let resumed = next(&facts("a", 30, 1_000), &paused, 7_200);
         assert_eq!(resumed.eta, Some(at(7_210)));
+    }
+
+    #[test]
+    fn the_last_status_may_hold_any_numbers() {
+        let mut awaiting = facts("a", 40, 4_000);
+        awaiting.moving.as_mut().unwrap().phase = Phase::AwaitingApproval;
+        let mut old = operation(&awaiting, None, &at(0)).unwrap();
+        let numbers = [i64::MIN, -1, 0, 1, i64::MAX];
+        for total in numbers {
+            for done in numbers {
+                (old.bytes_total, old.bytes_done) = (Some(total), Some(done));
+                let next = operation(&awaiting, Some(&old), &at(9)).unwrap();
+                assert!(next.bytes_done >= Some(0), "{done} of {total}");
+            }
+        }
     }
 
     #[test]
