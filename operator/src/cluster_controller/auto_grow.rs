@@ -98,9 +98,9 @@ fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Dis
             has: granted(claim)?.0,
             asks: bytes(&asked_size(claim)?.0)?,
             full: view.report.as_ref().and_then(|report| {
-                let free = report.disk_free_bytes.saturating_mul(100);
-                let free = free.checked_div(report.disk_total_bytes)?;
-                100_u64.checked_sub(free)
+                let free = u128::from(report.disk_free_bytes) * 100;
+                let free = free.checked_div(u128::from(report.disk_total_bytes))?;
+                100_u64.checked_sub(u64::try_from(free).ok()?)
             }),
             can_grow: view.report.is_some() && !is_given_up(claim),
         })

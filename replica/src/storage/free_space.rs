@@ -127,12 +127,7 @@ impl FreeSpace {
     pub fn of(path: &Path, steps: FreeSpaceSteps) -> Self {
         let reserve = Reserve::in_directory(path, steps.reserve_bytes);
         let path = path.to_owned();
-        let probe = move || {
-            let disk = disk_space(&path).ok()?;
-            disk.free_bytes
-                .saturating_mul(100)
-                .checked_div(disk.total_bytes)
-        };
+        let probe = move || disk_space(&path).ok()?.free_percent();
         let space = Self {
             reserve: Some(reserve),
             ..Self::probed_with(steps, probe)
@@ -214,6 +209,13 @@ impl DiskSpace {
             free_bytes: available.saturating_mul(block_bytes),
             total_bytes: usable.saturating_mul(block_bytes),
         }
+    }
+
+    /// Returns the free share in percent; `None` for a file system without a size.
+    fn free_percent(self) -> Option<u64> {
+        // File systems without a limit say that they have exbibytes.
+        let free = u128::from(self.free_bytes) * 100;
+        u64::try_from(free.checked_div(u128::from(self.total_bytes))?).ok()
     }
 }
 
@@ -306,6 +308,15 @@ mod tests {
     fn space_that_is_kept_from_users_is_neither_free_nor_used() {
         let disk = DiskSpace::of_blocks([250, 220, 45], 1000);
         assert_eq!((disk.free_bytes, disk.total_bytes), (45_000, 75_000));
+    }
+
+    #[test]
+    fn a_file_system_without_a_limit_is_not_taken_for_a_full_one() {
+        // Amazon EFS says that it has 8 EiB, in blocks of 1 MiB.
+        let all = (1 << 43) - 1;
+        let percent = |free| DiskSpace::of_blocks([all, free, free], 1 << 20).free_percent();
+        assert_eq!(percent(all), Some(100));
+        assert_eq!(percent(all - 1), Some(99));
     }
 
     #[test]

@@ -512,7 +512,8 @@ fn row(node: &NodeStatus) -> [String; 13] {
 /// Describes what a node no longer does because its disk is filling up, before this is a problem of the node.
 fn disk(node: &NodeStatus) -> Option<String> {
     let report = node.report.as_ref()?;
-    let free = report.disk_free_bytes * 100 / report.disk_total_bytes.max(1);
+    let free =
+        u128::from(report.disk_free_bytes) * 100 / u128::from(report.disk_total_bytes.max(1));
     (report.disk_room == "low").then(|| format!("{free} % of the disk free: takes no more vnodes"))
 }
 
