@@ -128,11 +128,10 @@ extraEnv: []
 # -- More arguments.
 extraArgs: []
 
-# -- Pod security; meets the restricted standard.
+# -- Pod security; meets the restricted standard. The user is the image's, 65532: OpenShift refuses
+# a pod that names one outside the range of its namespace.
 podSecurityContext:
   runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
   seccompProfile:
     type: RuntimeDefault
 # -- Container security; meets the restricted standard.

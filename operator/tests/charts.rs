@@ -95,6 +95,18 @@ fn the_operator_runs_restricted_and_small() {
 
 #[test]
 #[ignore = "needs helm: HELM_BIN"]
+fn the_user_of_the_operator_is_left_to_its_image_or_to_openshift() {
+    let objects = rendered("annulus-operator", &[]);
+    let pod = &only(&objects, "Deployment")["spec"]["template"]["spec"];
+    for owner in [pod, &pod["containers"][0]] {
+        for field in ["runAsUser", "runAsGroup", "fsGroup"] {
+            assert!(owner["securityContext"][field].is_null(), "{field}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs helm: HELM_BIN"]
 fn images_come_from_tags_or_digests() {
     let digest = format!("sha256:{}", "a".repeat(64));
     let set_digest = format!("image.digest={digest}");
