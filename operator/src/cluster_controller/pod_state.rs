@@ -57,15 +57,17 @@ pub(crate) fn is_late(pod: &Pod, now: Timestamp) -> bool {
     is_late && pod.metadata.deletion_timestamp.is_none()
 }
 
-/// Whether nothing runs in the pod, for example because its image cannot be pulled, its process ends at once, or its
-/// machine refuses it. Nothing is lost by deleting it.
+/// Whether the node does not run in the pod, so that nothing is lost by deleting it.
+///
+/// For example, its image cannot be pulled, its process ends at once, or its machine refuses it. Containers that a
+/// webhook has added may run all the same.
 pub(crate) fn is_idle(pod: &Pod) -> bool {
     let Some(status) = &pod.status else {
         return false;
     };
     let pending = status.phase.as_deref() == Some("Pending");
-    let containers = containers(status);
-    let waiting = !containers.is_empty() && containers.iter().all(|it| waits_for(it).is_some());
+    let mut containers = containers(status).iter();
+    let waiting = containers.any(|it| it.name == names::CONTAINER && waits_for(it).is_some());
     (pending || waiting || is_refused(pod)) && pod.metadata.deletion_timestamp.is_none()
 }
 
@@ -117,13 +119,23 @@ pub(crate) fn problem(pod: &Pod) -> Option<String> {
         return Some(format!("no machine takes its pod: {}", quoted(why)));
     }
     let is_kept = !is_over(pod) && pod.metadata.deletion_timestamp.is_none();
-    let mut crashed = containers(status).iter().filter_map(crashed_again);
-    if let Some(ended) = crashed.next().filter(|_| is_kept) {
+    let init = status.init_container_statuses.iter().flatten();
+    containers(status).iter().chain(init).find_map(|container| {
+        let (name, text) = (&container.name, problem_of(container, is_kept)?);
+        Some(if name == names::CONTAINER {
+            text
+        } else {
+            format!("its container {name}: {text}")
+        })
+    })
+}
+
+/// Returns the reason why a container does not run. `is_kept`: its pod has not ended, and is not being deleted.
+fn problem_of(container: &ContainerStatus, is_kept: bool) -> Option<String> {
+    if let Some(ended) = crashed_again(container).filter(|_| is_kept) {
         return Some(last_end(Some(ended)));
     }
-    let (container, reason) = containers(status)
-        .iter()
-        .find_map(|it| Some((it, waits_for(it)?)))?;
+    let reason = waits_for(container)?;
     let words = message(container).unwrap_or_default();
     match reason {
         "ContainerCreating" | "PodInitializing" => None,
@@ -253,6 +265,46 @@ mod tests {
                 .unwrap()
                 .ends_with("0/3 nodes are available")
         );
+    }
+
+    fn container(name: &str, state: &serde_json::Value) -> serde_json::Value {
+        json!({
+            "name": name, "image": "some:1", "imageID": "", "ready": false, "restartCount": 0, "state": state,
+        })
+    }
+
+    #[test]
+    fn a_sidecar_that_runs_does_not_hide_that_the_node_does_not() {
+        let runs = json!({"running": {}});
+        let waits = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        let with = |proxy, node| {
+            let all = [container("proxy", proxy), container("node", node)];
+            pod(&json!({"phase": "Running", "containerStatuses": all}))
+        };
+        assert!(is_idle(&with(&runs, &waits)));
+        assert!(!is_idle(&with(&waits, &runs)));
+    }
+
+    #[test]
+    fn an_init_container_that_fails_is_named() {
+        let after = |state: serde_json::Value| {
+            let node = container("node", &json!({"waiting": {"reason": "PodInitializing"}}));
+            pod(&json!({
+                "phase": "Pending",
+                "initContainerStatuses": [container("mesh-init", &state)],
+                "containerStatuses": [node],
+            }))
+        };
+        for reason in ["CrashLoopBackOff", "ImagePullBackOff"] {
+            let pod = after(json!({"waiting": {"reason": reason}}));
+            let text = problem(&pod).unwrap_or_default();
+            assert!(
+                text.contains("mesh-init") && text.contains(reason),
+                "{text}"
+            );
+            assert!(is_idle(&pod) && !waits_for_volumes(&pod));
+        }
+        assert_eq!(problem(&after(json!({"running": {}}))), None);
     }
 
     #[test]
