@@ -38,6 +38,8 @@ struct State {
     owners_are_guarded: bool,
     /// Whether claims can't ask for another size than before.
     disks_are_fixed: bool,
+    /// Most pods that may exist without having ended; `None` for no quota.
+    pod_quota: Option<usize>,
     /// Kinds that the operator may not read.
     hidden: BTreeSet<String>,
     /// Documents that are no objects, by their paths.
@@ -145,6 +147,11 @@ impl FakeApi {
         self.0.lock().disks_are_fixed = true;
     }
 
+    /// Refuses further pods from now on while there are this many that have not ended, as a quota does.
+    pub(crate) fn limit_pods(&self, pods: usize) {
+        self.0.lock().pod_quota = Some(pods);
+    }
+
     /// Refuses to let objects of a kind be read from now on.
     pub(crate) fn hide(&self, plural: &str) {
         self.0.lock().hidden.insert(plural.to_owned());
@@ -239,6 +246,9 @@ impl State {
         {
             return failure(*code, "Refused");
         }
+        if *method == Method::POST && key.0 == "pods" && self.is_full_of_pods() {
+            return failure(StatusCode::FORBIDDEN, "exceeded quota");
+        }
         let resizes = found.as_ref().is_some_and(|old| resizes(old, &body));
         if (self.disks_are_fixed && resizes) || self.forbids(method, &key, &body) {
             return failure(StatusCode::FORBIDDEN, "Refused");
@@ -289,6 +299,13 @@ impl State {
         self.stamp(&mut object);
         self.objects.insert(key, object.clone());
         (StatusCode::OK, object)
+    }
+
+    fn is_full_of_pods(&self) -> bool {
+        let pods = self.objects.iter().filter(|((kind, _), _)| kind == "pods");
+        let phases = pods.map(|(_, pod)| pod["status"]["phase"].as_str());
+        let counted = phases.filter(|phase| !matches!(phase, Some("Failed" | "Succeeded")));
+        self.pod_quota.is_some_and(|quota| counted.count() >= quota)
     }
 
     /// Whether a write is forbidden for the moment, or for the owners that it names.

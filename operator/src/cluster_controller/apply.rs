@@ -33,6 +33,7 @@ use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::given_up::gives_up;
 use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
+use crate::cluster_controller::new_nodes::needs_its_share;
 use crate::cluster_controller::ownership::is_foreign;
 use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room, waits_for_volumes};
 use crate::cluster_controller::restored_pods::is_locked_out;
@@ -84,8 +85,12 @@ pub(crate) async fn apply<N: NodeClient>(
     };
     let key_made = matches!(key, Ok(Created::Now));
     errors.extend(key.err());
-    for (name, seat) in &seats {
+    let is_member = |name: &String| evictions.members.contains(name);
+    let (members, others): (Vec<_>, Vec<_>) = seats.iter().partition(|(name, _)| is_member(name));
+    let mut is_share_needed = false;
+    for (name, seat) in members.into_iter().chain(others) {
         let view = world.nodes.entry(name.clone()).or_default();
+        view.gives_way = is_share_needed && !is_member(name);
         view.outdated = view
             .pod
             .as_deref()
@@ -105,6 +110,7 @@ pub(crate) async fn apply<N: NodeClient>(
                 }
             }
         }
+        is_share_needed |= is_member(name) && needs_its_share(view, &told, world.seen);
         errors.extend(told);
     }
     errors.extend(make_room(&rollout, world, evictions, context).await.err());
@@ -506,7 +512,7 @@ impl Applier<'_> {
         now: Timestamp,
     ) -> Result<(), WriteError> {
         let Some(live) = view.pod.as_deref() else {
-            return if can_run(node, view) {
+            return if can_run(node, view) && !view.gives_way {
                 self.create_pod(desired).await
             } else {
                 Ok(())

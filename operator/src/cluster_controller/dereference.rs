@@ -84,6 +84,8 @@ pub(crate) struct NodeView {
     pub(crate) moves: Option<MovesReport>,
     /// Whether the node's pod was built from another revision than the present spec asks for. Set by the apply step.
     pub(crate) outdated: bool,
+    /// Whether the node gets no pod now, because it is new and a member comes first. Set by the apply step.
+    pub(crate) gives_way: bool,
     /// The operator's own certificate, and the identity that it expects at the node's address, if the pod has a
     /// certificate.
     pub(crate) encryption: Option<(Dialer, Target)>,

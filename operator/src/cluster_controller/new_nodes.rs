@@ -5,7 +5,8 @@
 //! machine or a quota for it: that wait is short.
 //!
 //! But if it is the turn of a new node to get the revision, and Kubernetes refuses its pod, the rollout stays there. A
-//! member that was restarted would free its share of a quota, and could lose it to the new node.
+//! member that was restarted would free its share of a quota, and could lose it to the new node. Members also restart
+//! for other reasons, so no new node gets a pod while a member is between two of them.
 
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -18,6 +19,27 @@ use crate::cluster_controller::write_error::WriteError;
 
 /// Time in which a new node has to answer or to fail. After it, members no longer wait for the node.
 const TRIED_WITHIN: SignedDuration = SignedDuration::from_secs(120);
+
+/// Time around the deadline of a pod's deletion in which its successor is expected. On a machine that is down, a pod
+/// may never end.
+const ENDS_WITHIN: SignedDuration = SignedDuration::from_secs(120);
+
+/// Whether a member is about to need its share of a quota again, so that new nodes get no pods now.
+///
+/// A quota stops counting a pod when it has ended, before the next one can be made. `told` are the errors of the
+/// member's objects in this run.
+pub(super) fn needs_its_share(view: &NodeView, told: &[WriteError], now: Timestamp) -> bool {
+    let Some(pod) = view.pod.as_deref() else {
+        return told.iter().any(|error| {
+            matches!(error, WriteError::Refused { object, message }
+                if object.starts_with("Pod ") && message.contains("exceeded quota"))
+        });
+    };
+    match &pod.metadata.deletion_timestamp {
+        Some(deadline) => now.duration_since(deadline.0).abs() < ENDS_WITHIN,
+        None => is_over(pod) && !view.loses_disk_with_pod(),
+    }
+}
 
 /// Whether members wait for a new node that has not answered with the revision `id`.
 ///

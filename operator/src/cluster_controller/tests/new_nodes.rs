@@ -211,3 +211,43 @@ async fn a_member_that_does_not_serve_gets_what_may_mend_it_though_a_new_node_fa
     lab.run_beside(&waiting("ImagePullBackOff"), 2).await;
     assert_eq!(lab.images()[1], "node:2");
 }
+
+#[tokio::test]
+async fn a_new_node_does_not_take_the_quota_of_a_member_that_restarts() {
+    const MEMBER: &str = "orders-default-1";
+    // The names of these pools come before and after that of the members' pool.
+    for pool in ["added", "fast"] {
+        let lab = Lab::ready(3).await;
+        let new = names::node("orders", pool, 0);
+        let has_pod = |name: &str| lab.api.get("pods", name).is_some();
+        lab.api.limit_pods(3);
+        lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool(pool, 1)));
+        let _ = lab.run().await;
+
+        let mut pod = lab.api.get("pods", MEMBER).unwrap();
+        pod["metadata"]["deletionTimestamp"] = now();
+        pod["status"] = json!({"phase": "Succeeded"});
+        lab.api.put("pods", pod);
+        let _ = lab.run().await;
+        assert!(!has_pod(&new), "{pool}: the member's pod has just ended");
+        lab.api.remove("pods", MEMBER);
+        let _ = lab.run().await;
+        assert!(has_pod(MEMBER) && !has_pod(&new), "{pool}");
+
+        lab.api.limit_pods(4);
+        let _ = lab.run().await;
+        assert!(has_pod(&new), "{pool}: there is room now");
+    }
+}
+
+#[tokio::test]
+async fn a_member_whose_pod_never_ends_keeps_no_new_node_away() {
+    let lab = Lab::ready(3).await;
+    let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
+    pod["metadata"]["deletionTimestamp"] = now();
+    lab.api.put("pods", pod);
+    pass(120);
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    let _ = lab.run().await;
+    assert!(lab.api.get("pods", NEW).is_some());
+}
