@@ -169,18 +169,19 @@ impl Reaper {
             self.pass().await;
             let next_pass = self.parts.clock.now() + self.pace.interval;
             loop {
-                let due = match self.unfinished.first() {
-                    Some(_) => Some(self.parts.clock.now()),
-                    None => self.rounds.front().map(|round| round.not_before),
+                let is_finished = self.unfinished.first().is_none();
+                let due = if is_finished {
+                    self.rounds.front().map(|round| round.not_before)
+                } else {
+                    Some(self.parts.clock.now())
                 };
                 let due = due.filter(|due| *due < next_pass);
                 tokio::select! {
                     biased;
                     // The data of a deleted keyspace should leave the disks soon, so a deletion starts the next pass at
-                    // once. It looks at all keys, also at those that an unfinished scan has passed.
-                    () = keyspaces.deletions_after(seen) => {
+                    // once. Unfinished scans end first: they would never get far if keyspaces were deleted often.
+                    () = keyspaces.deletions_after(seen), if is_finished => {
                         seen = keyspaces.deletions();
-                        self.unfinished.begin_again();
                         break;
                     }
                     () = sleep_until(due.unwrap_or(next_pass)) => {}

@@ -40,11 +40,6 @@ impl Unfinished {
         let left = at.and_then(|at| self.0.remove(at));
         left.map(|(_, progress)| progress).unwrap_or_default()
     }
-
-    /// Makes all scans begin again.
-    pub(super) fn begin_again(&mut self) {
-        self.0.clear();
-    }
 }
 
 #[cfg(test)]
@@ -88,7 +83,5 @@ mod tests {
             let progress = unfinished.take(expected);
             unfinished.leave(expected, progress);
         }
-        unfinished.begin_again();
-        assert_eq!(unfinished.first(), None);
     }
 }

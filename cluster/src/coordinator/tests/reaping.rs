@@ -1,8 +1,12 @@
 //! Requests that meet a deleted key in the middle of its removal, or after it; and what removals wait for.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
-use annulus_proto::model::TimeToLive;
+use annulus_proto::model::{KeyspaceName, TimeToLive};
+use annulus_replica::keyspace::change::{Change, Ring};
+use annulus_replica::keyspace::document::Document;
+use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_ring::PartitionId;
 
 use super::ask::put_of;
@@ -186,6 +190,42 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     .await;
     assert!(keeps_any(&cluster, &many).await, "it had to wait");
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
+}
+
+/// Returns a document with `kv` and another keyspace, and the one that deletes the other.
+fn before_and_after_a_deletion(cluster: &Cluster) -> [Document; 2] {
+    let name = KeyspaceName::new("scratch").unwrap();
+    let both = [KeyspaceName::kv(), name.clone()].map(|it| (it, KeyspaceRules::default()));
+    let before = Document::first([cluster.nodes[0].id].into(), both);
+    let manager = String::new();
+    let ring = Ring::of(&cluster.placement(1), Levels::QUORUM);
+    let after = before.after(&Change::Delete { name, manager }, &ring);
+    [before, after.unwrap().unwrap()]
+}
+
+#[tokio::test]
+async fn a_scan_reaches_the_end_of_its_partition_however_often_keyspaces_are_deleted() {
+    let cluster = Cluster::start_forgetful(3).await;
+    // The keys fill two pages of the scan, which is left after each page. Both have some of the deleted ones.
+    let asks = keys_in(&cluster, PartitionId(0), 900);
+    let (gone, live) = asks.split_at(30);
+    for ask in live {
+        cluster.nodes[0].put(ask, "value").await.unwrap();
+    }
+    for ask in gone {
+        deleted(&cluster, ask).await;
+    }
+    let documents = before_and_after_a_deletion(&cluster);
+    let keyspaces = cluster.nodes[0].keyspaces.clone();
+    let mut reaping = Box::pin(cluster.reaper(0, AT_ONCE).run());
+    // A keyspace is deleted whenever the reaper has waited, and so during each pass.
+    tokio::spawn(poll_fn(move |context| {
+        for document in &documents {
+            keyspaces.follow(document, Levels::QUORUM);
+        }
+        reaping.as_mut().poll(context)
+    }));
+    until("all keys go", async || !keeps_any(&cluster, gone).await).await;
 }
 
 #[tokio::test]
