@@ -19,6 +19,7 @@
 //! does no harm, and an addition must not be retried at a second vnode.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::cut::Cut;
 use crate::dot::Dot;
@@ -88,9 +89,10 @@ impl KeyState {
         let base = self.base(sight.cut);
         let ended = base.is_some_and(|base| base.is_expired(sight.now_ms));
         let is_value = |base: &&Sibling| !ended && matches!(base.content, Content::Value(_));
+        let noted = self.noted(base, sight.cut);
         let added = self.sums().filter_map(|(sibling, sum)| {
             let over = is_over(sibling, base, sight);
-            let added = (!over).then(|| self.added_since(sibling.dot, sum, sight.cut));
+            let added = (!over).then(|| noted.added_since(sibling.dot, sum));
             Some((added.flatten()?, &sum.label))
         });
         let added = added.reduce(|(all, label), (one, _)| (all.wrapping_add(one), label));
@@ -149,8 +151,9 @@ impl KeyState {
             now_ms: u64::MAX,
         };
         let base = self.base(&nothing);
+        let noted = self.noted(base, &nothing);
         self.sums().all(|(sibling, sum)| {
-            is_over(sibling, base, sight) || self.added_since(sibling.dot, sum, &nothing).is_none()
+            is_over(sibling, base, sight) || noted.added_since(sibling.dot, sum).is_none()
         })
     }
 
@@ -186,33 +189,48 @@ impl KeyState {
     /// those that have ended.
     fn still_counted(&self, sight: Sight<'_>) -> Vec<(Dot, i64)> {
         let base = self.base(sight.cut);
+        let noted = self.noted(base, sight.cut);
         let counted = self.sums().filter_map(|(sibling, sum)| {
             if is_over(sibling, base, sight) {
                 return Some((sibling.dot, sum.total));
             }
-            self.noted(sibling.dot, sum, sight.cut)
+            noted.latest(sibling.dot, sum)
         });
         counted.collect()
     }
 
-    /// Returns the latest amount of a sum that the value has noted, or a deletion beside it; `None` if none has.
-    fn noted(&self, dot: Dot, sum: &Sum, cut: &Cut) -> Option<(Dot, i64)> {
+    /// Returns what the value that counts has noted, and the deletions beside it.
+    fn noted<'a>(&'a self, base: Option<&'a Sibling>, cut: &Cut) -> Noted<'a> {
         let deletions = self.siblings.iter().filter(|it| {
             let is_deletion = it.content == Content::Tombstone && it.expires_at_ms.is_none();
             is_deletion && !cut.covers(it.dot.actor.vnode, it.stamp)
         });
-        let notes = deletions
-            .chain(self.base(cut))
-            .filter_map(|it| it.notes.as_ref());
-        notes
-            .flat_map(|notes| notes.counted.iter().copied())
-            .filter(|(seen, _)| seen.actor == dot.actor && seen.counter >= sum.since)
+        let notes = deletions.chain(base).filter_map(|it| it.notes.as_deref());
+        Noted(notes.collect())
+    }
+}
+
+/// The notes that decide how much of each sum is left.
+///
+/// They are gathered once for all sums: an old register has hundreds, one for each vnode that ever added to it.
+struct Noted<'a>(SmallVec<[&'a Notes; 2]>);
+
+impl Noted<'_> {
+    /// Returns the latest amount of a sum that was noted; `None` if none was.
+    fn latest(&self, dot: Dot, sum: &Sum) -> Option<(Dot, i64)> {
+        let amounts = self.0.iter().filter_map(|notes| {
+            let counted = &notes.counted;
+            let at = counted.binary_search_by_key(&dot.actor, |(seen, _)| seen.actor);
+            at.ok().map(|at| counted[at])
+        });
+        amounts
+            .filter(|(seen, _)| seen.counter >= sum.since)
             .max_by_key(|(seen, _)| seen.counter)
     }
 
     /// Returns how much a sum has grown since it was noted; `None` if nothing was added since.
-    fn added_since(&self, dot: Dot, sum: &Sum, cut: &Cut) -> Option<i64> {
-        match self.noted(dot, sum, cut) {
+    fn added_since(&self, dot: Dot, sum: &Sum) -> Option<i64> {
+        match self.latest(dot, sum) {
             Some((seen, _)) if seen.counter >= dot.counter => None,
             Some((_, before)) => Some(sum.total.wrapping_sub(before)),
             None => Some(sum.total),
