@@ -18,7 +18,7 @@ use crate::wire::{Reader, put_clock, put_len};
 
 /// Largest number of actors in a client's context.
 ///
-/// A clock has one actor per owner, and one more per owner for each unclean start after which it wrote the key. Actors
+/// A clock has one actor per owner that ever wrote the key, and one more for each unclean start after which it did. Actors
 /// are never removed from a clock, and a client that was given a context has to be able to write with it. So the limit
 /// only bounds the work for input that is not a real context.
 pub const MAX_CONTEXT_ACTORS: usize = 16_384;

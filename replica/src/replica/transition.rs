@@ -20,7 +20,7 @@ const MOST_VALUE_BYTES: usize = 3 * MAX_VALUE_BYTES + 2 * KEY_BYTES_MAX;
 /// Number of siblings up to which a merge may let a key grow. Each owner accepts 64 from clients.
 const MOST_SIBLINGS: usize = 1 << 12;
 
-/// Length up to which a merge may let a key's clock grow. Only unclean starts of an owner add an actor.
+/// Length up to which a merge may let a key's clock grow. New owners and unclean starts of an owner add actors.
 const MOST_ACTORS: usize = 1 << 14;
 
 /// Length of a cached key's clock above which the next write starts it anew.
