@@ -163,6 +163,17 @@ impl Exchange {
         }
     }
 
+    /// Leaves out the leaves before the one with this number.
+    #[must_use]
+    pub fn starting_at(self, next_leaf: u32) -> Self {
+        Self { next_leaf, ..self }
+    }
+
+    /// Returns the number of the first leaf that no finished round has covered, and what was found so far.
+    pub fn so_far(&self) -> (u32, Outcome) {
+        (self.next_leaf, self.outcome)
+    }
+
     /// Reports that the roots of both trees are equal. This answers the comparison of the root.
     pub fn same_roots(&mut self) -> Step {
         self.outcome.blocks += 1;

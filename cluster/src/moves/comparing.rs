@@ -78,12 +78,37 @@ impl Moves {
         copy.map_or_else(T::default, |copy| table.about(&job.mv, copy.vnode_id, what))
     }
 
+    /// Compares with a node until all leaves are as wanted. Leaves that an earlier attempt has found so are left out.
+    ///
+    /// Differences that nobody repairs, such as the writes that a leaver no longer gets, can be in every leaf. A
+    /// comparison then reads the whole partition, and might never end if each failed request made it begin again.
     async fn compare_until(
         &self,
         job: &Job,
         node: NodeId,
         purpose: Purpose,
-        wanted: impl Fn(&Outcome) -> bool,
+        wanted: fn(&Outcome) -> bool,
+    ) -> Result<(), Obstacle> {
+        let (replica, partition) = (&self.0.parts.replica, job.mv.partition());
+        let vnode = replica.vnode(partition).map(|copy| copy.vnode_id);
+        let first = self.known(job, |found| found.next_leaves.get(&node).copied());
+        let mut first = first.unwrap_or(0);
+        let compared = self.compare_from(job, (node, &mut first), purpose, wanted);
+        let compared = compared.await;
+        if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
+            self.found(job, |found| {
+                found.next_leaves.insert(node, first);
+            });
+        }
+        compared
+    }
+
+    async fn compare_from(
+        &self,
+        job: &Job,
+        (node, first): (NodeId, &mut u32),
+        purpose: Purpose,
+        wanted: fn(&Outcome) -> bool,
     ) -> Result<(), Obstacle> {
         let Inner { parts, .. } = &*self.0;
         let peers = parts.peers.in_session(job.mv.id);
@@ -105,8 +130,8 @@ impl Moves {
         };
         for _ in 0..ROUNDS {
             let pace = self.0.pace.towards(direction);
-            let (limit, pause) = (RoundLimit::default(), self.0.options.confirm_after);
-            let outcome = comparison.run(limit, pause, &pace).await;
+            let rounds = (RoundLimit::default(), self.0.options.confirm_after);
+            let outcome = comparison.run_from(first, wanted, rounds, &pace).await;
             let outcome = outcome.map_err(|error| Obstacle::Comparison { node, error })?;
             if wanted(&outcome) {
                 return Ok(());

@@ -25,6 +25,8 @@ pub(super) struct Findings {
     pub(super) verified: BTreeSet<NodeId>,
     /// Nodes that lack nothing of the replica.
     pub(super) drained: BTreeSet<NodeId>,
+    /// For each node, the number of the leaf with which the next comparison begins. The leaves before it are done.
+    pub(super) next_leaves: BTreeMap<NodeId, u32>,
     /// Why the last attempt failed; `None`: it did not.
     obstacle: Option<String>,
 }
@@ -36,6 +38,7 @@ impl Findings {
             self.since = mv.since;
             self.verified.clear();
             self.drained.clear();
+            self.next_leaves.clear();
             self.obstacle = None;
         }
     }

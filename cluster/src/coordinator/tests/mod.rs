@@ -36,6 +36,8 @@ mod lists;
 #[cfg(test)]
 mod long_clocks;
 #[cfg(test)]
+mod long_drains;
+#[cfg(test)]
 mod made_again;
 #[cfg(test)]
 mod missed_expiry;

@@ -47,6 +47,8 @@ pub enum Fault {
     HangsOnMerges,
     /// One more merge reaches it. Then it is like [`Self::Refuses`].
     RefusesAfterOneMerge,
+    /// Every third request for the keys of leaves never reaches it.
+    RefusesSomeListings,
     /// Requests arrive and are carried out, and the connection breaks before the reply.
     LosesReplies,
 }
@@ -64,6 +66,8 @@ pub struct Network {
     pub(super) traffic: Mutex<(usize, usize)>,
     /// Number of requests that were made to wait.
     pub(super) stuck: Mutex<usize>,
+    /// Number of requests for the keys of leaves that met [`Fault::RefusesSomeListings`].
+    listings: Mutex<usize>,
 }
 
 impl Network {
@@ -135,7 +139,8 @@ impl Network {
         deadline: Instant,
     ) -> Result<(), PeerCallError> {
         match fault {
-            Some(Fault::Down | Fault::Refuses) => {
+            Some(Fault::RefusesSomeListings) if !self.is_third_listing(body) => {}
+            Some(Fault::Down | Fault::Refuses | Fault::RefusesSomeListings) => {
                 return Err(PeerCallError::NotSent {
                     node: to,
                     why: "it is down",
@@ -179,6 +184,16 @@ impl Network {
             Some(Fault::LosesReplies | Fault::RefusesMerges) | None => {}
         }
         Ok(())
+    }
+
+    /// Counts a request for the keys of leaves, and returns whether it is a third one.
+    fn is_third_listing(&self, body: &request::Body) -> bool {
+        if !matches!(body, request::Body::ReadLeaves(_)) {
+            return false;
+        }
+        let mut listings = self.listings.lock();
+        *listings = (*listings + 1) % 3;
+        *listings == 0
     }
 
     async fn hold(&self, to: NodeId, fault: Fault, deadline: Instant) -> Result<(), PeerCallError> {
