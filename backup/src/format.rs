@@ -4,6 +4,7 @@
 //! objects/<BLAKE3 of the content>          keys with their states: a `KeyRecords` of admin.proto
 //! backups/<id>/partitions/<number>.json    which objects hold the partition's keys: a `PartitionList`
 //! backups/<id>/manifest.json               a `Manifest`, written last: without it there is no backup
+//! deletes/objects-<random>                 a notice: objects that are being deleted
 //! ```
 //! All backups in a place share their objects. Files written by a newer program are refused, never treated as damaged.
 //!

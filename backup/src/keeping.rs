@@ -3,11 +3,10 @@
 //! Invariants: a backup's manifest is deleted first, so that the rest never looks like a backup. An object is never
 //! deleted if a backup names it, or if a backup in progress may be about to name it. So no object younger than
 //! [`SETTLED`] is deleted, and none at all while another backup younger than that has no manifest, or while something
-//! can't be read. A backup that has not written any list yet is not seen; it looks for its objects before it ends.
-//! Deleting stops as soon as it is seen. There is no lock, so the deletes between two looks can still hit it.
+//! can't be read. A backup that has not written any list yet is not seen. Deleting stops as soon as it is; it waits for
+//! the deletes that [`notices`] announce, and looks for its objects before it ends.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use anyhow::bail;
 use uuid::Uuid;
@@ -15,10 +14,8 @@ use uuid::Uuid;
 use crate::catalogue::Catalogue;
 use crate::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, PartitionList};
 use crate::mistake::Mistake;
-use crate::store::{Store, UNFINISHED};
-
-/// Time after which no backup is still in progress.
-const SETTLED: Duration = Duration::from_secs(24 * 60 * 60);
+use crate::notices::{self, SETTLED};
+use crate::store::{Found, Store, UNFINISHED};
 
 /// Deletes after which a sweep looks for new backups again. Buckets charge for each listing.
 const DELETES_PER_LOOK: usize = 32;
@@ -57,7 +54,8 @@ async fn remove(
         removed.push(id.clone());
         remove_lists(store, id).await?;
     }
-    sweep(store).await
+    sweep(store).await?;
+    notices::remove_settled(store).await
 }
 
 /// Removes the objects that no backup uses.
@@ -106,21 +104,34 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
         file.age >= SETTLED && !is_used
     });
     for files in unused.chunks(DELETES_PER_LOOK) {
-        if has_another(store, &catalogue).await? {
-            break; // it may count on these objects: the next backup removes what is left
-        }
-        for file in files {
-            store.delete(&format!("{OBJECTS}/{}", file.name)).await?;
+        if !notices::deleting(store, files, delete_if_alone(store, &catalogue, files)).await? {
+            break; // the next backup removes what is left
         }
     }
     Ok(())
 }
 
-/// Returns whether a backup has appeared since the catalogue was read.
-async fn has_another(store: &Store, seen: &Catalogue) -> anyhow::Result<bool> {
-    let mut ids = store.folders(BACKUPS).await?;
-    ids.retain(|id| !seen.unfinished.contains(id) && seen.ids().all(|it| it != id.as_str()));
-    Ok(!ids.is_empty())
+/// Deletes objects, unless another backup may count on them. Returns whether it has.
+async fn delete_if_alone(
+    store: &Store,
+    seen: &Catalogue,
+    objects: &[Found],
+) -> anyhow::Result<bool> {
+    for id in store.folders(BACKUPS).await? {
+        // The lists of unfinished backups were removed. If one has any now, it is under way after all.
+        let is_another = if seen.unfinished.contains(&id) {
+            !store.files(&PartitionList::folder(&id)).await?.is_empty()
+        } else {
+            seen.ids().all(|it| it != id.as_str())
+        };
+        if is_another {
+            return Ok(false);
+        }
+    }
+    for file in objects {
+        store.delete(&format!("{OBJECTS}/{}", file.name)).await?;
+    }
+    Ok(true)
 }
 
 async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
@@ -142,7 +153,7 @@ mod tests {
     use crate::encryption::Keys;
     use crate::format::{FORMAT, Object, Page};
     use crate::memory::Memory;
-    use crate::store::{Files, Found};
+    use crate::store::Files;
 
     const CLUSTER: u128 = 1;
 

@@ -11,6 +11,7 @@
 //! | `store` | reading and writing files |
 //! | `keyspaces` | which keyspace a key belongs to, and the rules of keyspaces (pure) |
 //! | `catalogue`, `keeping` | the backups in a place; removing old ones |
+//! | `notices` | how commands that use a place at the same time learn of each other |
 //! | `reading`, `restoring` | reading a backup, even if it is damaged; merging it into a cluster |
 //! | `nodes` | the cluster's nodes, with retries |
 //! | `rate`, `watcher` | rate limit; progress reports |
@@ -38,6 +39,7 @@ mod memory;
 mod merging;
 mod mistake;
 mod nodes;
+mod notices;
 mod objects;
 mod partition;
 mod rate;

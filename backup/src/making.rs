@@ -17,7 +17,7 @@ use crate::partition::{Copying, Finds};
 use crate::rate::Rate;
 use crate::reading::Reading;
 use crate::store::Store;
-use crate::{AT_ONCE, keyspaces};
+use crate::{AT_ONCE, keyspaces, notices};
 
 /// A backup that is to be made.
 #[derive(Debug)]
@@ -72,6 +72,7 @@ impl Making<'_> {
             };
             reading.before_sealing().await?;
         }
+        notices::wait_for_deletes(store, |name| objects.contains_key(name), nodes.watcher).await?;
         if !Mistake::SealedWithoutObjects.is_made() {
             check_there(store, &objects).await?;
         }
@@ -181,7 +182,7 @@ async fn check_lists(store: &Store, manifest: &Manifest) -> anyhow::Result<()> {
 fn removed(path: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "{path} was removed while the backup was made, maybe by another backup into the same place: run the command \
-         again, and only one at a time"
+         again"
     )
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> C
         schedule: asked.schedule.clone(),
         time_zone: Some("Etc/UTC".to_owned()),
         suspend: Some(asked.suspended),
-        // Two backups at a time could remove files that the other one needs.
+        // Two backups at a time would read the same data twice, and keep each other from removing unused files.
         concurrency_policy: Some("Forbid".to_owned()),
         job_template: JobTemplateSpec {
             metadata: None,

@@ -1,6 +1,6 @@
 //! A place for backups that is slow, and whose requests fail before or after they have had their effect.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use annulus_backup::{Files, Found, Memory};
@@ -21,6 +21,8 @@ pub(super) struct Place {
     pub(super) loses: AtomicU64,
     /// How many of the next objects are refused.
     pub(super) refuses_objects: AtomicU64,
+    /// Whether deletes of objects are held up on their way.
+    pub(super) holds_deletes: AtomicBool,
 }
 
 impl Place {
@@ -30,6 +32,7 @@ impl Place {
             chance: Chance::new(seed, "place"),
             loses: AtomicU64::new(0),
             refuses_objects: AtomicU64::new(0),
+            holds_deletes: AtomicBool::new(false),
         }
     }
 
@@ -76,6 +79,11 @@ impl Files for Place {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<()>> {
-        self.ask(|| self.memory.delete(name))
+        Box::pin(async move {
+            while name.starts_with("objects/") && self.holds_deletes.load(Ordering::Relaxed) {
+                sleep(Duration::from_millis(SLOWEST_MS)).await;
+            }
+            self.ask(|| self.memory.delete(name)).await
+        })
     }
 }

@@ -174,6 +174,31 @@ fn what_a_running_backup_counts_on_is_not_removed() {
 }
 
 #[test]
+fn deletes_that_are_on_their_way_hit_no_complete_backup() {
+    let scenario = |run: &mut Run| {
+        run.write(0, &keys(0..40), "x")?;
+        let (id, place) = (run.back_up()?.unwrap().id, run.tool.place.clone());
+        let manifest = format!("backups/{id}/manifest.json");
+        let given_up = place.memory.delete(&manifest).now_or_never();
+        given_up.expect("memory does not wait").unwrap();
+        place.memory.age(DAYS);
+        place.holds_deletes.store(true, Ordering::Relaxed);
+        let sweep = run.group.spawn(run.tool.clone().keep(1));
+        run.group.wait(100 * MOMENT)?;
+        let beside = run.tool.clone().back_up(run.group.world.now(), None);
+        let beside = run.group.spawn(beside);
+        run.group.wait(100 * MOMENT)?;
+        place.holds_deletes.store(false, Ordering::Relaxed);
+        run.group.join(sweep)?;
+        let _may_fail = run.group.join(beside)?;
+        run.check()?;
+        run.back_up()?.unwrap();
+        run.check().map(drop)
+    };
+    group::check(&[], |made| Run::of(scenario, THREE, (made, None)));
+}
+
+#[test]
 fn a_restored_cluster_mints_no_dot_that_the_old_one_has() {
     let scenario = |run: &mut Run| {
         let (backed_up, later) = (keys(0..1), keys(1..100));

@@ -1,0 +1,132 @@
+//! Notices: small files by which the commands that use a place at the same time learn of each other.
+//!
+//! Each side writes first and looks then, so at least one of two sees the other. The place needs no conditional writes.
+//!
+//! | one side | the other side |
+//! |---|---|
+//! | a sweep posts the objects that it will delete, and looks for new backups | a backup writes its lists, and looks for such notices |
+//!
+//! Invariants: a notice is never changed, and counts only until it is [`SETTLED`]. So a command that is killed needs
+//! nobody to clean up, and clocks may differ by hours. Waits are measured by the clock of the one who waits.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::format::ObjectName;
+use crate::nodes::PAUSE;
+use crate::store::{Found, Store};
+use crate::watcher::Watcher;
+
+/// Time after which no backup is still in progress, and no notice counts.
+pub(crate) const SETTLED: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Name of the folder with the notices of sweeps. Each has the names of some objects, one in a line.
+const DELETES: &str = "deletes";
+
+/// Time after which a sweep gives up the deletes of a notice. Backups wait twice as long, for requests on their way.
+const LONGEST_DELETES: Duration = Duration::from_secs(5 * 60);
+
+/// Runs `delete` under a notice that names these objects. It has to look for new backups before it deletes any.
+pub(crate) async fn deleting<T>(
+    store: &Store,
+    objects: &[Found],
+    delete: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let names: Vec<&str> = objects.iter().map(|file| file.name.as_str()).collect();
+    let path = post(store, DELETES, "objects", names.join("\n").into()).await?;
+    // After a failure the notice stays: the request may still have its effect.
+    let done = timeout(LONGEST_DELETES, delete).await;
+    let done = done.context("the place takes too long to delete objects")??;
+    store.delete(&path).await?;
+    Ok(done)
+}
+
+/// Waits until no sweep deletes objects that a backup needs. Its lists must be written, so that no further one begins.
+pub(crate) async fn wait_for_deletes(
+    store: &Store,
+    is_needed: impl Fn(&ObjectName) -> bool,
+    watcher: &dyn Watcher,
+) -> anyhow::Result<()> {
+    let spares_all = |notice: &[u8]| {
+        let text = String::from_utf8_lossy(notice);
+        let mut names = text
+            .lines()
+            .map(|line| ObjectName::try_from(line.to_owned()));
+        !names.any(|name| name.is_ok_and(|name| is_needed(&name)))
+    };
+    let since = clock::now();
+    for name in current(store, DELETES).await? {
+        let path = format!("{DELETES}/{name}");
+        let notice = store.get(&path).await?;
+        // A notice that can't be opened may name any object.
+        if notice.is_none_or(|notice| notice.is_ok_and(|notice| spares_all(&notice.content))) {
+            continue;
+        }
+        watcher.say("waiting for another backup, whose --keep removes files that this one needs");
+        while since.elapsed() < 2 * LONGEST_DELETES && store.get(&path).await?.is_some() {
+            sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the notices that don't count any more.
+pub(crate) async fn remove_settled(store: &Store) -> anyhow::Result<()> {
+    for notice in store.files(DELETES).await? {
+        if notice.age >= SETTLED {
+            store.delete(&format!("{DELETES}/{}", notice.name)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a notice under a new name that begins with `subject`. Returns its path.
+async fn post(
+    store: &Store,
+    folder: &str,
+    subject: &str,
+    content: Bytes,
+) -> anyhow::Result<String> {
+    let path = format!(
+        "{folder}/{subject}-{:016x}",
+        u64::from_le_bytes(clock::random())
+    );
+    store.put(&path, content).await?;
+    Ok(path)
+}
+
+/// Returns the names of the notices in a folder that count.
+async fn current(store: &Store, folder: &str) -> anyhow::Result<Vec<String>> {
+    let notices = store.files(folder).await?.into_iter();
+    let notices = notices.filter(|notice| notice.age < SETTLED);
+    Ok(notices.map(|notice| notice.name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::Memory;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_killed_sweep_holds_up_only_backups_with_its_objects_and_not_for_ever() {
+        let memory = Memory::default();
+        let store = Store::at(&memory);
+        let name = String::from(ObjectName::of(b"unused"));
+        post(&store, DELETES, "objects", name.into()).await.unwrap();
+        let waits = async |is_needed: bool| {
+            let since = clock::now();
+            wait_for_deletes(&store, |_| is_needed, &()).await.unwrap();
+            since.elapsed()
+        };
+        assert_eq!(waits(false).await, Duration::ZERO);
+        assert!(waits(true).await > LONGEST_DELETES);
+        memory.age(SETTLED);
+        assert_eq!(waits(true).await, Duration::ZERO);
+        remove_settled(&store).await.unwrap();
+        assert!(store.files(DELETES).await.unwrap().is_empty());
+    }
+}
