@@ -29,7 +29,7 @@ pub struct Removed {
     pub problem: Option<anyhow::Error>,
 }
 
-/// Removes a cluster's backups except for the newest `keep`, and the objects that no backup uses.
+/// Removes a cluster's backups except for the newest `keep` and those being restored, and the objects that no backup uses.
 ///
 /// A problem is no failure of the new backup. If the command failed, it would be run again, and each further backup
 /// would push out an older one.
@@ -50,9 +50,15 @@ async fn remove(
     let catalogue = Catalogue::read(store).await?;
     for manifest in catalogue.of(cluster).skip(keep) {
         let id = &manifest.id;
+        if notices::is_restored(store, id).await? {
+            continue;
+        }
         store.delete(&Manifest::path(id)).await?;
         removed.push(id.clone());
-        remove_lists(store, id).await?;
+        // A restore that has begun just now has read the manifest, and needs only the rest.
+        if !notices::is_restored(store, id).await? {
+            remove_lists(store, id).await?;
+        }
     }
     sweep(store).await?;
     notices::remove_settled(store).await
@@ -68,6 +74,9 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
         );
     }
     for id in &catalogue.unfinished {
+        if notices::is_restored(store, id).await? {
+            return Ok(()); // its objects are in use, though no manifest says so
+        }
         let lists = store.files(&PartitionList::folder(id)).await?;
         if lists.iter().any(|list| list.age < SETTLED) && !Mistake::PurgedBesideBackup.is_made() {
             // If each night's first attempt fails, this happens every time, so people have to learn of it.

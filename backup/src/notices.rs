@@ -5,19 +5,21 @@
 //! | one side | the other side |
 //! |---|---|
 //! | a sweep posts the objects that it will delete, and looks for new backups | a backup writes its lists, and looks for such notices |
+//! | a restore posts its backup, and looks for the manifest | `--keep` deletes the manifest, and looks for such notices before it deletes the rest |
 //!
 //! Invariants: a notice is never changed, and counts only until it is [`SETTLED`]. So a command that is killed needs
 //! nobody to clean up, and clocks may differ by hours. Waits are measured by the clock of the one who waits.
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
-use crate::format::ObjectName;
+use crate::format::{Manifest, ObjectName};
 use crate::nodes::PAUSE;
+use crate::reading::Reading;
 use crate::store::{Found, Store};
 use crate::watcher::Watcher;
 
@@ -29,6 +31,53 @@ const DELETES: &str = "deletes";
 
 /// Time after which a sweep gives up the deletes of a notice. Backups wait twice as long, for requests on their way.
 const LONGEST_DELETES: Duration = Duration::from_secs(5 * 60);
+
+/// Name of the folder with the notices of restores. They are empty, and named after their backup.
+const RESTORES: &str = "restores";
+
+/// Time after which a restore posts its next notice.
+const RENEWAL: Duration = Duration::from_secs(60 * 60);
+
+impl Reading<'_> {
+    /// Runs `work`, and keeps the backup from being removed until a day after its last notice.
+    ///
+    /// The notices stay, because a restore is often continued, or followed by another one of the same backup. If the place
+    /// takes none, this warns and goes on.
+    pub async fn keeping<T>(
+        &self,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let id = &self.manifest.id;
+        let announce = async || {
+            if let Err(error) = post(self.store, RESTORES, id, Bytes::new()).await {
+                self.watcher.say(&format!(
+                    "warning: a backup with --keep may remove {id} while it is restored, for that can't be noted in \
+                     the place: {error:#}"
+                ));
+            }
+        };
+        announce().await;
+        let is_there = self.store.get(&Manifest::path(id)).await?.is_some();
+        ensure!(is_there, "the backup {id} has just been removed");
+        let renew = async {
+            loop {
+                sleep(RENEWAL).await;
+                announce().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = renew => never,
+        }
+    }
+}
+
+/// Returns whether a restore needs a backup.
+pub(crate) async fn is_restored(store: &Store, id: &str) -> anyhow::Result<bool> {
+    let notices = current(store, RESTORES).await?;
+    Ok(notices.iter().any(|name| name.starts_with(id)))
+}
 
 /// Runs `delete` under a notice that names these objects. It has to look for new backups before it deletes any.
 pub(crate) async fn deleting<T>(
@@ -76,9 +125,11 @@ pub(crate) async fn wait_for_deletes(
 
 /// Removes the notices that don't count any more.
 pub(crate) async fn remove_settled(store: &Store) -> anyhow::Result<()> {
-    for notice in store.files(DELETES).await? {
-        if notice.age >= SETTLED {
-            store.delete(&format!("{DELETES}/{}", notice.name)).await?;
+    for folder in [DELETES, RESTORES] {
+        for notice in store.files(folder).await? {
+            if notice.age >= SETTLED {
+                store.delete(&format!("{folder}/{}", notice.name)).await?;
+            }
         }
     }
     Ok(())
@@ -128,5 +179,33 @@ mod tests {
         assert_eq!(waits(true).await, Duration::ZERO);
         remove_settled(&store).await.unwrap();
         assert!(store.files(DELETES).await.unwrap().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restore_keeps_its_backup_however_long_it_takes_and_not_for_ever() {
+        let memory = Memory::default();
+        let store = Store::at(&memory);
+        let reading = Reading {
+            store: &store,
+            manifest: &Manifest::empty("t1", uuid::Uuid::nil()),
+            keyspace: None,
+            rate: &crate::rate::Rate::new(None),
+            watcher: &(),
+        };
+        let gone = reading.keeping(async { anyhow::Ok(()) }).await;
+        assert!(gone.is_err(), "it has no manifest");
+        store
+            .put(&Manifest::path("t1"), Bytes::new())
+            .await
+            .unwrap();
+        let long = async {
+            memory.age(SETTLED);
+            sleep(2 * RENEWAL).await;
+            is_restored(&store, "t1").await
+        };
+        assert!(reading.keeping(long).await.unwrap());
+        assert!(!is_restored(&store, "t2").await.unwrap());
+        memory.age(SETTLED);
+        assert!(!is_restored(&store, "t1").await.unwrap());
     }
 }

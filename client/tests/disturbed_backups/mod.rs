@@ -132,6 +132,24 @@ async fn a_restore_that_goes_on_reads_no_finished_partition_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_kept_while_it_is_restored() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [old, new, place] = dirs.each_ref().map(tempfile::TempDir::path);
+    let (old, to) = (DevRing::start(old, 1, &SHAPE), place.to_str().unwrap());
+    old.annulus(1, &["keyspace", "create", "orders"]).ok();
+    fill(&old, "orders").await;
+    let create = ["backup", "create", to, "--keep=1", "-o", "json"];
+    let first = old.annulus(1, &create).ok().json();
+    let new = DevRing::start(new, 1, &SHAPE);
+    restore_all_but_one(&new, place);
+    old.annulus(1, &create).ok();
+    let id = first["id"].as_str().unwrap();
+    let go_on = ["backup", "restore", to, "--continue", "--backup", id];
+    new.annulus(1, &go_on).ok();
+    assert_eq!(orders_in(&new), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_does_not_claim_a_keyspace_that_was_made_again_meanwhile() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let dirs @ [.., place] = dirs.each_ref().map(tempfile::TempDir::path);

@@ -79,13 +79,25 @@ pub(super) async fn run(
         rate: &command.chosen.rate(),
         watcher: &Progress::default(),
     };
+    let work = Box::pin(bring_back((client, connection), format, &command, &reading));
+    reading.keeping(work).await
+}
+
+/// Restores what the command asks for, and reports how that ended.
+async fn bring_back(
+    (client, connection): (Client, &Connection),
+    format: Format,
+    command: &Restore,
+    reading: &Reading<'_>,
+) -> anyhow::Result<Exit> {
     if let Some(keyspace) = &command.keyspace {
-        return rewrite::run(&client, format, &reading, (keyspace, &command.rewrite)).await;
+        return rewrite::run(&client, format, reading, (keyspace, &command.rewrite)).await;
     }
+    let manifest = reading.manifest;
     let cluster = Reached::by(client.clone(), connection)?;
     let nodes = Nodes::of(cluster, reading.watcher).await?;
     nodes.check_willing().await?;
-    let vnodes = vnodes_of(client.ring().await?.as_ref(), &manifest).await?;
+    let vnodes = vnodes_of(client.ring().await?.as_ref(), manifest).await?;
     let has_keys = checkpoints::has_keys(&vnodes);
     let mark = marks::mark_of(&manifest.id)?;
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
@@ -101,7 +113,7 @@ pub(super) async fn run(
             Err(left) => error.context(left),
         });
     }
-    let damaged = fill(&client, (&reading, &nodes), &mark, &vnodes)
+    let damaged = fill(&client, (reading, &nodes), &mark, &vnodes)
         .await
         .context("not all is restored; the same command with --continue goes on")?;
     if damaged.is_empty() {
