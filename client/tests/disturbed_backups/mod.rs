@@ -132,7 +132,7 @@ async fn a_restore_that_goes_on_reads_no_finished_partition_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_kept_while_it_is_restored() {
+async fn a_restore_goes_on_with_its_backup_after_a_newer_one_was_made() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let [old, new, place] = dirs.each_ref().map(tempfile::TempDir::path);
     let (old, to) = (DevRing::start(old, 1, &SHAPE), place.to_str().unwrap());
@@ -143,9 +143,8 @@ async fn a_backup_is_kept_while_it_is_restored() {
     let new = DevRing::start(new, 1, &SHAPE);
     restore_all_but_one(&new, place);
     old.annulus(1, &create).ok();
-    let id = first["id"].as_str().unwrap();
-    let go_on = ["backup", "restore", to, "--continue", "--backup", id];
-    new.annulus(1, &go_on).ok();
+    let go_on = ["backup", "restore", to, "--continue", "-o", "json"];
+    assert_eq!(new.annulus(1, &go_on).ok().json()["id"], first["id"]);
     assert_eq!(orders_in(&new), 200);
 }
 

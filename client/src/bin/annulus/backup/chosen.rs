@@ -25,13 +25,19 @@ pub(super) struct Chosen {
 
 impl Chosen {
     /// Opens the place, and reads the manifest of the chosen backup.
-    pub(super) async fn open(&self) -> anyhow::Result<(Store, Manifest)> {
+    ///
+    /// If none is named, one whose restore `is_begun` comes before the newest.
+    pub(super) async fn open(
+        &self,
+        is_begun: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<(Store, Manifest)> {
         let store = self.place.open()?;
         let catalogue = Catalogue::read(&store).await?;
-        let manifest = choose(catalogue, self.backup.as_deref())?;
+        let begun = catalogue.ids().find(|id| is_begun(id)).map(str::to_owned);
+        let manifest = choose(catalogue, self.backup.as_deref().or(begun.as_deref()))?;
         if self.backup.is_none() && manifest.key.is_none() && store.keys().fingerprint().is_some() {
             let why = format!(
-                "--backup: the newest one, {}, is not encrypted, so anybody may have written it; name the one you mean",
+                "--backup: {} is not encrypted, so anybody may have written it; name the one you mean",
                 manifest.id
             );
             return Err(UsageError(why).into());

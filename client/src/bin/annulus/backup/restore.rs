@@ -39,7 +39,8 @@ pub(super) struct Restore {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Goes on where the same command was interrupted, and skips the partitions that it had finished.
+    /// Goes on where the same command was interrupted, and skips the partitions that it had finished. It takes the
+    /// same backup, even if there is a newer one by now.
     #[arg(long = "continue", conflicts_with_all = ["keyspace", "target", "prefix", "overwrite"])]
     goes_on: bool,
 
@@ -66,7 +67,15 @@ pub(super) async fn run(
     format: Format,
     command: Restore,
 ) -> anyhow::Result<Exit> {
-    let (store, manifest) = command.chosen.open().await?;
+    let there = if command.goes_on {
+        keyspaces::all(&connection.client().await?).await?
+    } else {
+        Vec::new()
+    };
+    let is_begun = |id: &str| {
+        marks::mark_of(id).is_ok_and(|mark| there.iter().any(|it| it.name == mark.as_str()))
+    };
+    let (store, manifest) = command.chosen.open(is_begun).await?;
     let client = connection.client().await?;
     say(format_args!(
         "restoring {}, a backup of the cluster {}",

@@ -32,7 +32,7 @@ struct Answer {
 }
 
 pub(super) async fn run(format: Format, command: Verify) -> anyhow::Result<Exit> {
-    let (store, manifest) = command.chosen.open().await?;
+    let (store, manifest) = command.chosen.open(|_| false).await?;
     let reading = Reading {
         store: &store,
         manifest: &manifest,
