@@ -282,6 +282,43 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
         eval_time: 780m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusBackupMissing: one for which no Job is made counts, a suspended schedule does not'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Ready"}', values: '1x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Ready"}', values: '1x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="suspended",condition="Ready"}', values: '1x800'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="bad-backup"}', values: '0x800'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="bad-backup"}', values: '60x800'}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="shop",cronjob="bad-backup"}', values: '600x800'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="well-backup"}', values: '0x800'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="well-backup"}', values: '60x800'}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="shop",cronjob="well-backup"}', values: '86400x800'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="suspended-backup"}', values: '0x800'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="suspended-backup"}', values: '60x800'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
+        eval_time: 780m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusBackupMissing: a restart of the operator, or of kube-state-metrics, does not begin the hours anew'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="operator",condition="Ready",instance="a"}', values: '1x400 stale'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="operator",condition="Ready",instance="b"}', values: '_x403 1x400'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="metrics",condition="Ready"}', values: '1x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Ready"}', values: '1x800'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="operator-backup"}', values: '200x800'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="operator-backup"}', values: '60x800'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="metrics-backup",instance="a"}', values: '200x400 stale'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="metrics-backup",instance="a"}', values: '60x400 stale'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="metrics-backup",instance="b"}', values: '_x403 200x400'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="metrics-backup",instance="b"}', values: '_x403 60x400'}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="shop",cronjob="well-backup"}', values: '200x800'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="shop",cronjob="well-backup"}', values: '60x700 42000x100'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
+        eval_time: 780m
+        exp_samples: [{labels: '{kvcluster="operator"}', value: 1}, {labels: '{kvcluster="metrics"}', value: 1}]
   - name: 'AnnulusOperatorSilent: there is none'
     interval: 1m
     input_series:
@@ -328,6 +365,48 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusOperatorSilent",alertstate="firing"})'
         eval_time: 40m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: 'AnnulusOperatorSilent: one works, and that of another namespace is gone'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_leader{instance="a"}', values: '1x50'}
+      - {series: 'annulus_operator_last_success_timestamp_seconds{instance="a"}', values: '0+60x50'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="any",condition="Ready",instance="a"}', values: '1x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="any",pod="any-0"}', values: '4x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="bank",kvcluster="any",pod="any-0"}', values: '4x50'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusOperatorSilent",alertstate="firing"})'
+        eval_time: 40m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: 'AnnulusOperatorSilent: one works, and that of another namespace gets nothing done'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_leader{instance="a"}', values: '1x50'}
+      - {series: 'annulus_operator_last_success_timestamp_seconds{instance="a"}', values: '0+60x50'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="any",condition="Ready",instance="a"}', values: '1x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="any",pod="any-0"}', values: '4x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="bank",kvcluster="any",pod="any-0"}', values: '4x50'}
+      - {series: 'annulus_operator_leader{instance="b"}', values: '1x50'}
+      - {series: 'annulus_operator_last_success_timestamp_seconds{instance="b"}', values: '60x50'}
+      - {series: 'annulus_operator_cluster_condition{namespace="bank",kvcluster="any",condition="Ready",instance="b"}', values: '1x50'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusOperatorSilent",alertstate="firing"})'
+        eval_time: 40m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: 'AnnulusOperatorSilent: two work, each in its namespace'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_leader{instance="a"}', values: '1x50'}
+      - {series: 'annulus_operator_last_success_timestamp_seconds{instance="a"}', values: '0+60x50'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="any",condition="Ready",instance="a"}', values: '1x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="any",pod="any-0"}', values: '4x50'}
+      - {series: 'annulus_node_ring_epoch{namespace="bank",kvcluster="any",pod="any-0"}', values: '4x50'}
+      - {series: 'annulus_operator_leader{instance="b"}', values: '1x50'}
+      - {series: 'annulus_operator_last_success_timestamp_seconds{instance="b"}', values: '0+60x50'}
+      - {series: 'annulus_operator_cluster_condition{namespace="bank",kvcluster="any",condition="Ready",instance="b"}', values: '1x50'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusOperatorSilent",alertstate="firing"})'
+        eval_time: 40m
+        exp_samples: []
   - name: 'AnnulusDegraded: nodes do not answer the operator'
     interval: 1m
     input_series:

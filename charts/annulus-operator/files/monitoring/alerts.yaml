@@ -187,22 +187,31 @@ groups:
           description: 'Deleted keys could not be removed for a day, and take disk space. The label `reason` and `annulus status` say what holds them up.'
       - alert: AnnulusBackupMissing
         # Needs kube-state-metrics. A backup was due, and none has ended well since.
+        # The time of the last schedule stands still while no Job is made; the next one is then in the past.
+        # It looks back ten minutes, so that a restart of the operator or of kube-state-metrics does not begin the twelve hours anew.
         expr: |
-          label_replace(
-            kube_cronjob_status_last_schedule_time{cronjob=~".+-backup"} > (kube_cronjob_status_last_successful_time or kube_cronjob_created),
+          max by (namespace, kvcluster) (label_replace(
+            last_over_time(kube_cronjob_status_last_schedule_time{cronjob=~".+-backup"}[10m])
+                > (last_over_time(kube_cronjob_status_last_successful_time[10m]) or last_over_time(kube_cronjob_created[10m]))
+              or last_over_time(kube_cronjob_next_schedule_time{cronjob=~".+-backup"}[10m]) < time(),
             "kvcluster", "$1", "cronjob", "(.+)-backup"
-          ) and on (namespace, kvcluster) annulus_operator_cluster_condition
+          )) and on (namespace, kvcluster) last_over_time(annulus_operator_cluster_condition[10m])
         for: 12h
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the last backup has failed'
           description: 'A backup was due twelve hours ago, and none has ended well since. The log of its last Job says why.'
       - alert: AnnulusOperatorSilent
-        expr: absent(annulus_operator_leader == 1) or time() - max(annulus_operator_last_success_timestamp_seconds) > 600 and on () count(annulus_operator_cluster_condition or annulus_node_ring_epoch) > 0
+        # Each cluster needs an operator that gets on: there may be several. Without labels, `for` runs on through a crash loop.
+        expr: |
+          absent(annulus_operator_leader == 1) or count(
+            (annulus_operator_cluster_condition or annulus_node_ring_epoch) unless on (namespace, kvcluster)
+              (annulus_operator_cluster_condition and on (instance) time() - annulus_operator_last_success_timestamp_seconds <= 600)
+          )
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: No operator looks after the clusters
+          summary: No operator looks after some or all of the clusters
           description: 'No operator works, or nothing that it does succeeds. Clusters serve as before, but nothing heals or changes them. Look at the operator''s pod and its log, above all for refused rights. Restarting it touches no node.'
       - alert: AnnulusMetricsMissing
         expr: annulus_operator_cluster_condition{condition="Available"} == 1 unless on (namespace, kvcluster) annulus_node_ring_epoch
