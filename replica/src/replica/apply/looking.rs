@@ -233,6 +233,13 @@ impl Turn<'_> {
         let Some(version) = version else {
             return Ok(true);
         };
+        // A string or number has none. A count could starve: each addition to a bare counter drops it.
+        if version == MembersVersion::default()
+            && !self.has_written(address)
+            && matches!(self.look(address, false).whole, Some(Whole::One(_)))
+        {
+            return Ok(true);
+        }
         let known = self.crowd(address)?;
         let own = self.counted.get(address.stored());
         Ok(known.is_still(version) && own.is_some_and(|own| own.is_still(version)))

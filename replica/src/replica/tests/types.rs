@@ -1,6 +1,7 @@
 //! Tests of typed values: several owners change them at the same time, and exchange their states later.
 
 mod churn;
+mod conditions;
 mod lists;
 mod overtaken;
 mod reclaiming;

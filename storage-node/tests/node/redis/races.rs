@@ -267,3 +267,28 @@ async fn commands_for_strings_spare_a_set_that_has_taken_the_key() {
         std::mem::swap(&mut one, &mut other);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn getset_spares_a_set_that_has_taken_a_busy_key() {
+    let ring = &Cluster::start(1, EngineKind::Rocksdb).await;
+    let mut redis = client(ring, 0).await;
+    redis.talk(&[("sadd s x", "1"), ("set k v", "OK")]).await;
+    let is_over = &Cell::new(false);
+    let swap = |_: usize| async move {
+        let mut redis = client(ring, 0).await;
+        while !is_over.get() {
+            // The key is never absent, so nil would mean that the set was replaced.
+            let got = redis.at_last("getset k v").await;
+            assert!(got == "v" || got.starts_with("!WRONGTYPE"), "{got}");
+        }
+    };
+    let store = async {
+        for _ in 0..5 * ROUNDS {
+            // Meanwhile the others use up their first tries.
+            redis.talk(&[("set k v", "OK"); 4]).await;
+            assert_eq!(redis.ask("sunionstore k s").await, "1");
+        }
+        is_over.set(true);
+    };
+    tokio::join!(store, join_all((0..8).map(swap)));
+}

@@ -12,11 +12,13 @@ use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{Change, Expiry, Only, Scalar, Step, Store, Text};
 
-/// Number of tries in which a command changes only the very string that it has read. Then any value will do, so that
+/// Number of tries in which a command changes only the very string that it has read. Then any string will do, so that
 /// the command also ends on a busy counter.
 const EXACT_TRIES: usize = 2;
 
 /// Returns the condition for changing a string that was read: a collection may have taken its place since.
+///
+/// A collection meets [`Only::Present`], too, so that needs [`Store::only_if_text`] beside it.
 fn still(store: &Store, text: &Text, tries: usize) -> Only {
     if tries < EXACT_TRIES && store.has_slots() && !store.is_in_transaction() {
         Only::Unchanged(text.version)
@@ -110,8 +112,14 @@ async fn replace(
             (Only::Always, None) => Only::Absent,
             _ => only,
         };
-        let set = set_to(value.clone(), condition);
-        match store.change(key, set, expiry).await? {
+        let any_text = store.only_if_text(key);
+        let mut steps = Vec::from_iter(any_text.filter(|_| condition == Only::Present));
+        steps.push(Step {
+            expiry,
+            ..Step::new(key.clone(), set_to(value.clone(), condition))
+        });
+        let answers = store.update(steps).await?;
+        match answers.and_then(|mut answers| answers.pop()) {
             Some(answer) => return Ok(Reply::found(answer.value.map(|value| value.to_bytes()))),
             // What was read is the answer only if it is why the write was refused. Otherwise another client came between.
             None if only != Only::Always && old.is_some() == (only == Only::Absent) => {
@@ -143,23 +151,30 @@ pub(crate) async fn getdel(call: &Call) -> Answered {
 
 /// Deletes a string or sets its expiry, and returns it. A value of another type is not changed.
 async fn get_and_change(store: &Store, step: Step) -> Answered {
-    let mut tries = 0;
+    let (until, mut tries) = (store.patience(), 0);
     loop {
         let Some(text) = store.text(&step.key).await? else {
             return Ok(Reply::Null);
         };
         // Without a condition it would be made again after a lost answer, and find no value.
         let only = still(store, &text, tries);
-        let mut steps = Vec::from_iter(store.only_if(&step.key, only));
+        let any_text = store.only_if_text(&step.key);
+        let any_text = any_text.filter(|_| only == Only::Present);
+        let fails_only_if_absent = only == Only::Present && any_text.is_none();
+        let mut steps = Vec::from_iter(any_text.or_else(|| store.only_if(&step.key, only)));
         steps.push(step.clone());
         let answers = store.update(steps).await?;
-        if answers.is_some() || only == Only::Present {
+        if answers.is_some() || fails_only_if_absent {
             // Another client may have written this value since the read.
             let value = answers.and_then(|answers| answers.into_iter().find_map(|it| it.value));
             return Ok(Reply::found(value.map(|value| value.to_bytes())));
         }
-        store.drop_rooms();
-        tries += 1;
+        if only == Only::Present {
+            store.begin_again(until)?;
+        } else {
+            store.drop_rooms();
+            tries += 1;
+        }
     }
 }
 

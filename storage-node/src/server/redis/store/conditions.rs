@@ -1,6 +1,7 @@
 //! Conditions for commands that read before they write, so that they lose nothing that others write in between.
 
 use annulus_proto::model::Key;
+use annulus_replica::types::MembersVersion;
 
 use super::{Change, Kind, MemberChange, Only, Step, Store};
 use crate::server::redis::failure::Failure;
@@ -85,6 +86,18 @@ impl Store {
             members: None,
         };
         (!self.is_in_transaction()).then(|| Step::new(key.clone(), look))
+    }
+
+    /// Returns a step that refuses an update unless the key holds a string, whichever that is.
+    ///
+    /// `None` in transactions and scripts, and in keyspaces without collections.
+    pub(in crate::server::redis) fn only_if_text(&self, key: &Key) -> Option<Step> {
+        // A collection without members is absent.
+        let look = Change::Look {
+            only: Only::Present,
+            members: Some(MembersVersion::default()),
+        };
+        (self.has_slots() && !self.is_in_transaction()).then(|| Step::new(key.clone(), look))
     }
 
     /// Replaces the value of a key by the members that `make` reads from `sources`: atomically, unless there are more than
