@@ -60,7 +60,7 @@ impl Making<'_> {
             ..Manifest::empty(&id, nodes.cluster_id().await)
         };
         let (objects, found) = self.copy(&mut manifest).await?;
-        self.check_source(&manifest).await?;
+        self.check_source(&mut manifest).await?;
         manifest.ended_ms = clock::wall_ms();
         if self.verifies {
             let reading = Reading {
@@ -83,16 +83,27 @@ impl Making<'_> {
     }
 
     /// Fails if what was to be copied has gone meanwhile: the last partitions would lack their keys.
-    async fn check_source(&self, manifest: &Manifest) -> anyhow::Result<()> {
+    ///
+    /// A deleted keyspace that no earlier backup has is taken out of the manifest instead. Failing would save nothing
+    /// of it, and where keyspaces come and go all the time, hardly any backup would be made.
+    async fn check_source(&self, manifest: &mut Manifest) -> anyhow::Result<()> {
         let now = self.nodes.cluster.keyspaces().await?; // fails if a restore has begun
         self.nodes.check_cluster(manifest.cluster).await?;
-        for kept in &manifest.keyspaces {
+        for kept in std::mem::take(&mut manifest.keyspaces) {
+            if kept.rules.evict.is_some() || kept.is_among(&now) {
+                manifest.keyspaces.push(kept);
+                continue;
+            }
+            let (name, mut earlier) = (&kept.name, self.catalogue.of(manifest.cluster));
             anyhow::ensure!(
-                kept.rules.evict.is_some() || kept.is_among(&now),
-                "keyspace {} was deleted while it was copied, so no backup was made; if it is still needed, restore it \
-                 from an earlier one before you run this again",
-                kept.name
+                !earlier.any(|it| kept.is_among(&it.keyspaces)),
+                "keyspace {name} was deleted while it was copied, so no backup was made; if it is still needed, restore \
+                 it from an earlier one before you run this again"
             );
+            manifest.keys.remove(name);
+            self.nodes.watcher.say(&format!(
+                "warning: keyspace {name} was deleted while it was copied: neither this backup nor an earlier one has it"
+            ));
         }
         Ok(())
     }

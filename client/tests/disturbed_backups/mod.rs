@@ -26,8 +26,10 @@ async fn fill(ring: &DevRing, keyspace: &str) {
 async fn slow_backup(ring: &DevRing, keyspace: &str, place: &Path) -> JoinHandle<Answer> {
     fill(ring, keyspace).await;
     let (endpoint, to) = (ring.endpoint(1), place.to_str().unwrap().to_owned());
+    let begun = || std::fs::read_dir(place.join("backups")).map_or(0, Iterator::count);
+    let before = begun();
     let backup = spawn(move || annulus(&endpoint, &["backup", "create", &to, "--rate=20KiB"]));
-    eventually("a partition is copied", || place.join("backups").exists());
+    eventually("a partition is copied", || begun() > before);
     backup
 }
 
@@ -36,12 +38,34 @@ async fn a_backup_does_not_claim_a_keyspace_that_was_deleted_meanwhile() {
     let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let ring = DevRing::start(dir.path(), 1, &SHAPE);
     ring.annulus(1, &["keyspace", "create", "orders"]).ok();
+    let place = backups.path().to_str().unwrap();
+    ring.annulus(1, &["backup", "create", place]).ok();
     let backup = slow_backup(&ring, "orders", backups.path()).await;
     let delete = ["keyspace", "delete", "orders", "--yes"];
     ring.annulus(1, &delete).ok();
     let made = backup.join().unwrap();
     let is_named = made.stderr.contains("orders was deleted");
     assert!(made.code != 0 && is_named, "{made:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_lived_keyspace_does_not_cost_the_others_their_backup() {
+    let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let ring = DevRing::start(dir.path(), 1, &SHAPE);
+    ring.annulus(1, &["keyspace", "create", "scratch"]).ok();
+    let backup = slow_backup(&ring, "scratch", backups.path()).await;
+    let delete = ["keyspace", "delete", "scratch", "--yes"];
+    ring.annulus(1, &delete).ok();
+    let made = backup.join().unwrap();
+    let is_named = made.stderr.contains("scratch was deleted");
+    assert!(made.code == 0 && is_named, "{made:?}");
+
+    let mut folders = std::fs::read_dir(backups.path().join("backups")).unwrap();
+    let folder = folders.next().unwrap().unwrap().path();
+    let manifest = std::fs::read_to_string(folder.join("manifest.json")).unwrap();
+    assert!(!manifest.contains("scratch"), "{manifest}");
+    let place = backups.path().to_str().unwrap();
+    ring.annulus(1, &["backup", "verify", place]).ok();
 }
 
 #[tokio::test(flavor = "multi_thread")]
