@@ -9,6 +9,7 @@
 use std::collections::HashSet;
 
 use anyhow::bail;
+use futures::future::join_all;
 use uuid::Uuid;
 
 use crate::catalogue::Catalogue;
@@ -17,7 +18,9 @@ use crate::mistake::Mistake;
 use crate::notices::{self, SETTLED};
 use crate::store::{Found, Store, UNFINISHED};
 
-/// Deletes after which a sweep looks for new backups again. Buckets charge for each listing.
+/// Deletes that a sweep makes concurrently, and after which it looks for new backups again.
+///
+/// A large backup has millions of objects, and buckets charge for each listing.
 const DELETES_PER_LOOK: usize = 32;
 
 /// What was removed.
@@ -137,8 +140,9 @@ async fn delete_if_alone(
             return Ok(false);
         }
     }
-    for file in objects {
-        store.delete(&format!("{OBJECTS}/{}", file.name)).await?;
+    let delete = async |file: &Found| store.delete(&format!("{OBJECTS}/{}", file.name)).await;
+    for deleted in join_all(objects.iter().map(delete)).await {
+        deleted?;
     }
     Ok(true)
 }
@@ -154,6 +158,7 @@ async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use bytes::Bytes;
     use futures::future::LocalBoxFuture;
@@ -285,6 +290,53 @@ mod tests {
         put_backup(&store, "t1", &[]).await;
         assert!(removed(&store, 1).await.is_empty());
         assert!(store.get(&path).await.unwrap().is_some());
+    }
+
+    /// A place that counts how many round trips to it are made one after the other for deletes.
+    #[derive(Debug)]
+    struct Distant(Memory, AtomicUsize);
+
+    impl Files for Distant {
+        fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Answer<'a, ()> {
+            self.0.put(name, content)
+        }
+
+        fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Bytes>> {
+            self.0.get(name)
+        }
+
+        fn files<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<Found>> {
+            self.0.files(folder)
+        }
+
+        fn folders<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<String>> {
+            self.0.folders(folder)
+        }
+
+        fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+            Box::pin(async move {
+                let before = self.1.load(Ordering::Relaxed);
+                tokio::task::yield_now().await;
+                self.1.fetch_max(before + 1, Ordering::Relaxed);
+                self.0.delete(name).await
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sweep_does_not_take_a_round_trip_for_each_object() {
+        let place = Arc::new(Distant(Memory::default(), AtomicUsize::new(0)));
+        let store = Store::new(place.clone(), Keys::default());
+        for number in 0..200_u8 {
+            let path = ObjectName::of(&[number][..]).path();
+            store.put(&path, Bytes::new()).await.unwrap();
+        }
+        place.0.age(2 * SETTLED);
+        put_backup(&store, "t1", &[]).await;
+        assert!(removed(&store, 1).await.is_empty());
+        assert!(store.files(OBJECTS).await.unwrap().is_empty());
+        let round_trips = place.1.load(Ordering::Relaxed);
+        assert!(round_trips <= 50, "{round_trips} for 200 objects");
     }
 
     #[tokio::test]
