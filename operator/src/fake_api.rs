@@ -266,7 +266,9 @@ impl State {
                 if is_exact && held["resourceVersion"] != *asked {
                     return failure(StatusCode::CONFLICT, "Conflict");
                 }
-                Some(body)
+                let mut new = body;
+                new["metadata"]["uid"] = held["uid"].clone();
+                Some(new)
             }
             ("DELETE", Some(old)) => {
                 let asked = &body["preconditions"]["resourceVersion"];

@@ -55,6 +55,8 @@ pub const DESTROYED_ANNOTATION: &str = "annulus.dev/destroyed-disks";
 /// Annotation of a KVCluster for the operator's own use: the number of nodes in the only pool that has any, when
 /// `spec.nodes` was last the same.
 pub const POOL_NODES_ANNOTATION: &str = "annulus.dev/pool-nodes";
+/// Annotation of a KVNode for the operator's own use: the uid by which certificates name the cluster.
+pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
 /// Annotation of a KVNode: the value `true` has its data moved away.
 pub const DRAIN_ANNOTATION: &str = "annulus.dev/drain";
 
@@ -167,6 +169,11 @@ pub(crate) fn first_user(cluster: &str) -> String {
 /// Returns the name of the Secret with a cluster's authorities, in the operator's own namespace.
 pub(crate) fn authorities_secret(cluster_uid: &str) -> String {
     format!("annulus-authorities-{cluster_uid}")
+}
+
+/// Returns the name of the Secret that says which cluster had a KVRing last, in the operator's own namespace.
+pub(crate) fn ring_secret(ring_uid: &str) -> String {
+    format!("annulus-ring-{ring_uid}")
 }
 
 /// Returns the name of the nodes' service account.

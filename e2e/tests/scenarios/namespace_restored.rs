@@ -1,5 +1,6 @@
 //! All objects of a cluster with users come back as a backup of Kubernetes brings them: with new uids, and without owners
-//! and statuses. The operator takes them over, and applications get in.
+//! and statuses. The operator takes them over, and applications get in. It does so without a restart if only the KVCluster
+//! is made anew.
 
 use annulus_e2e::{
     application,
@@ -9,7 +10,8 @@ use annulus_e2e::{
     programs::call,
 };
 use anyhow::{Context, Result, ensure};
-use kube::ResourceExt as _;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
 
 /// The KVCluster comes last, which is as if the operator had been stopped meanwhile.
@@ -61,9 +63,35 @@ async fn a_cluster_whose_objects_were_restored_serves_its_users() -> Result<()> 
         .await?;
         let said = application::run(&cluster, "orders-app", &["get", "greeting"], |_| {}).await?;
         ensure!(said.trim() == "hello", "{said}");
-        Ok(())
+        orphans_are_taken_over(&cluster).await
     })
     .await
+}
+
+/// Deletes the KVCluster alone, and makes it again. Pods and passwords stay, and a pod that is made later fits in.
+async fn orphans_are_taken_over(cluster: &KvCluster) -> Result<()> {
+    let namespace = cluster.namespace();
+    let pods_and_password = async || {
+        let pods: Vec<_> = cluster.pods().await?.iter().map(|pod| pod.uid()).collect();
+        let secret = namespace.api::<Secret>().get("orders-app").await?;
+        let password = secret.data.unwrap_or_default().remove("ANNULUS_PASSWORD");
+        anyhow::Ok((pods, password.context("orders-app has a password")?))
+    };
+    let before = pods_and_password().await?;
+    let delete = ["delete", "kvcluster", "orders", "--cascade=orphan", "-n"];
+    call("kubectl", &[&delete[..], &[&namespace.name]].concat()).await?;
+    KvCluster::create(namespace, &three_secure_nodes("orders")).await?;
+    cluster.await_ready(FOUNDING).await?;
+    ensure!(pods_and_password().await? == before, "something is new");
+
+    let first = cluster.pods().await?[0].name_any();
+    cluster
+        .replace_pod(&first, &DeleteParams::default())
+        .await?;
+    cluster.await_ready(FOUNDING).await?;
+    let said = application::run(cluster, "orders-app", &["get", "greeting"], |_| {}).await?;
+    ensure!(said.trim() == "hello", "{said}");
+    Ok(())
 }
 
 fn as_restored(mut list: Value) -> Result<Value> {

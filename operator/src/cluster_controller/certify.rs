@@ -61,6 +61,7 @@ pub(crate) struct Certified {
 /// such pods.
 pub(crate) async fn look_up<N>(
     cluster: &KVCluster,
+    (certified_as, ring_uid): (&str, Option<&str>),
     nodes: &mut BTreeMap<String, NodeView>,
     context: &Context<N>,
 ) -> AuthoritiesView {
@@ -68,7 +69,7 @@ pub(crate) async fn look_up<N>(
         return AuthoritiesView::Unasked;
     }
     let uid = cluster.uid().unwrap_or_default();
-    let kept = match context.safe.read(&context.client, &uid).await {
+    let kept = match context.safe.find(&context.client, &uid, ring_uid).await {
         Ok(Some(kept)) => kept,
         Ok(None) => return AuthoritiesView::Read(None),
         Err(error) => return AuthoritiesView::Failed(error),
@@ -80,7 +81,7 @@ pub(crate) async fn look_up<N>(
     let tls = cluster.spec.tls.as_ref();
     let wish = tls.and_then(|tls| tls.authority.as_deref());
     let lowest = lowest.unwrap_or_else(|| authorities.target(wish, now));
-    let shown = authorities.own(&uid, lowest, now);
+    let shown = authorities.own(certified_as, lowest, now);
     let shown = match shown {
         Ok(shown) => shown,
         Err(error) => {
@@ -91,9 +92,14 @@ pub(crate) async fn look_up<N>(
         }
     };
     for (node, view) in nodes.iter_mut().filter(|(_, view)| view.is_certified()) {
-        view.encryption = Some((shown.dialer().clone(), target_of(cluster, node)));
+        view.encryption = Some((
+            shown.dialer().clone(),
+            target_of(cluster, certified_as, node),
+        ));
     }
-    context.safe.show(&uid, shown.dialer().clone());
+    context
+        .safe
+        .show(&uid, shown.dialer().clone(), certified_as);
     AuthoritiesView::Read(Some(kept))
 }
 
@@ -105,22 +111,22 @@ pub(crate) fn node_address(cluster: &KVCluster, pod: &Pod, safe: &Safe) -> Optio
         let encryption = None;
         return Some(NodeAddress { at, encryption });
     }
-    let dialer = safe.shown(&cluster.uid()?)?;
+    let (dialer, certified_as) = safe.shown(&cluster.uid()?)?;
     let target = Target {
         address: at.clone(),
-        ..target_of(cluster, &pod.name_any())
+        ..target_of(cluster, &certified_as, &pod.name_any())
     };
     let encryption = Some((dialer, target));
     Some(NodeAddress { at, encryption })
 }
 
 /// Returns the identity that the operator expects of a node, wherever its pod runs.
-fn target_of(cluster: &KVCluster, node: &str) -> Target {
+fn target_of(cluster: &KVCluster, certified_as: &str, node: &str) -> Target {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     Target {
         address: String::new(),
         host: Some(names::node_host(&name, &namespace, node)),
-        identity: Some(identity(&cluster.uid().unwrap_or_default(), node)),
+        identity: Some(identity(certified_as, node)),
     }
 }
 
@@ -137,6 +143,7 @@ pub(crate) async fn certify<N>(
     world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> Result<Certified, WriteError> {
+    cluster.certified_as.clone_from(&world.certified_as);
     let target = match cluster.tls.nodes {
         // Certificates are needed for connections of clients, too.
         Encryption::Disabled => u32::from(cluster.tls.clients != ClientEncryption::Disabled),
@@ -156,6 +163,7 @@ pub(crate) async fn certify<N>(
         return Ok(Certified { progress, events });
     }
     let kept = authorities(cluster, world, context, &mut events).await?;
+    note_ring(cluster, world, context).await;
     let rungs = rungs(&world.nodes, &kept.authorities);
     let now = (context.now)();
     let rung = next(&rungs, wanted_rung(cluster, &kept.authorities, now));
@@ -192,6 +200,16 @@ pub(crate) async fn certify<N>(
     });
     let progress = refused(world).or(Some(progress));
     Ok(Certified { progress, events })
+}
+
+/// Notes that the KVRing is this cluster's. Only a later cluster needs that, so a failure holds no certificate up.
+async fn note_ring<N>(cluster: &ValidCluster, world: &ObservedCluster, context: &Context<N>) {
+    let (safe, client) = (&context.safe, &context.client);
+    if let Some(ring) = &world.ring_uid
+        && let Err(error) = safe.note_ring(client, &cluster.uid, ring).await
+    {
+        tracing::warn!(%error, "cannot note which cluster has the ring");
+    }
 }
 
 /// Returns the step (rung) between two authorities that nodes are to reach for now.
@@ -235,7 +253,7 @@ async fn authorities<N>(
 ) -> Result<Kept, WriteError> {
     let (safe, client, uid) = (&context.safe, &context.client, &cluster.uid);
     let mut stored = match std::mem::take(&mut world.authorities) {
-        AuthoritiesView::Unasked => safe.read(client, uid).await?,
+        AuthoritiesView::Unasked => safe.find(client, uid, world.ring_uid.as_deref()).await?,
         AuthoritiesView::Read(kept) => kept,
         AuthoritiesView::Failed(error) => return Err(error),
     };
@@ -466,7 +484,7 @@ impl Issuing {
         issue: &Issue,
     ) -> Result<Secret, WriteError> {
         let subject = Subject {
-            identity: identity(&cluster.uid, source.name),
+            identity: identity(&cluster.certified_as, source.name),
             hosts: names::hosts(&cluster.name, &cluster.namespace, source.name),
         };
         let pem = self.authorities.issue(&subject, self.rung, self.now);

@@ -23,6 +23,7 @@ use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
 use crate::cluster_controller::lost_machines::{
     DiskPlace, find_lost_machines, find_stranded_newcomers,
 };
+use crate::cluster_controller::orphaned_pods::certified_as;
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
 use crate::cluster_controller::pod_state::revision;
 use crate::cluster_controller::zones::find_zones;
@@ -41,6 +42,10 @@ pub(crate) struct ObservedCluster {
     pub(crate) nodes: BTreeMap<String, NodeView>,
     /// The recorded placement.
     pub(crate) ring: RingView,
+    /// Uid of the KVRing, if there is one.
+    pub(crate) ring_uid: Option<String>,
+    /// Uid by which certificates name the cluster.
+    pub(crate) certified_as: String,
     /// Objects that a deleted cluster of the same name still owns. While there are any, nothing else is read.
     pub(crate) left_over: Vec<String>,
     /// Time of the observation.
@@ -332,12 +337,15 @@ pub(crate) async fn dereference<N: NodeClient>(
             ..ObservedCluster::default()
         });
     }
+    let ring_uid = ring.as_ref().and_then(ResourceExt::uid);
     let ring = ring.as_ref().map_or(RingView::Absent, RingView::of);
     let mut nodes = cached(context, &name, &namespace);
     let moves = ring
         .placement()
         .is_some_and(|ring| !ring.moves().is_empty());
-    let authorities = look_up(cluster, &mut nodes, context).await;
+    let certified_as = certified_as(cluster, &nodes);
+    let uids = (certified_as.as_str(), ring_uid.as_deref());
+    let authorities = look_up(cluster, uids, &mut nodes, context).await;
     let cluster_name = format!("{namespace}/{name}");
     ask_nodes(&mut nodes, &cluster_name, &context.nodes, moves).await;
     find_zones(&mut nodes, context).await;
@@ -349,6 +357,8 @@ pub(crate) async fn dereference<N: NodeClient>(
     Ok(ObservedCluster {
         nodes,
         ring,
+        ring_uid,
+        certified_as,
         left_over,
         seen: (context.now)(),
         authorities,

@@ -1,19 +1,42 @@
 //! Finds pods that have outlived their KVCluster, as after `kubectl delete --cascade=orphan`. Pure.
 //!
-//! Their certificates name its uid, so they refuse the operator, and every pod that is made from now on. All have to
+//! Their certificates name its uid, and a node that runs takes none with another. So the KVNodes record that uid, and the
+//! next KVCluster goes on using it. It gives no rights: those come from the authority (see `safe`).
+//!
+//! Earlier operators did not record it. Such pods refuse the operator, and every pod that is made from now on. All have to
 //! restart together. A person chooses the moment, because they still serve, and applications then need new passwords.
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt as _;
+use uuid::Uuid;
 
 use crate::cluster_controller::certify::AuthoritiesView;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ownership::is_still_owned;
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
-use crate::names::CLUSTER_LABEL;
+use crate::names::{CERTIFIED_AS_ANNOTATION, CLUSTER_LABEL};
 
-/// Returns what to tell people if there is such a pod.
+/// Returns the uid by which certificates name the cluster: the one that most KVNodes have recorded, or else its own.
+pub(super) fn certified_as(cluster: &KVCluster, nodes: &BTreeMap<String, NodeView>) -> String {
+    let mut counts: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for node in nodes.values().filter_map(|view| view.node.as_deref()) {
+        let recorded = node.annotations().get(CERTIFIED_AS_ANNOTATION);
+        if let Some(uid) = recorded.and_then(|uid| Uuid::parse_str(uid).ok()) {
+            *counts.entry(uid).or_default() += 1;
+        }
+    }
+    let usual = counts.into_iter().max_by_key(|(_, nodes)| *nodes);
+    let usual = usual.map(|(uid, _)| uid.to_string());
+    usual.or_else(|| cluster.uid()).unwrap_or_default()
+}
+
+/// Returns what to tell people if a pod has a certificate with a uid that was not recorded.
 pub(super) fn orphaned_pod(cluster: &KVCluster, world: &ObservedCluster) -> Option<WriteError> {
+    if cluster.uid()? != world.certified_as {
+        return None;
+    }
     let founded = cluster.creation_timestamp()?;
     // Without an authority the operator shows no certificate, and is told the status like any stranger.
     let is_stranger = matches!(world.authorities, AuthoritiesView::Read(None));

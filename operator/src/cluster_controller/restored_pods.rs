@@ -12,8 +12,8 @@ pub(super) fn waits_for_its_turn(view: &NodeView) -> bool {
     runs_unowned(view) && view.report.is_some()
 }
 
-/// Whether the pod is to go at once. Its certificate names the uid that the cluster had before, so it will never answer
-/// the operator, nor any pod that was made since.
+/// Whether the pod is to go at once. Its certificate is of the authority that the cluster had before, so it will never
+/// answer the operator, nor any pod that was made since.
 pub(super) fn is_locked_out(view: &NodeView) -> bool {
     runs_unowned(view) && view.is_certified() && view.report.is_none()
 }

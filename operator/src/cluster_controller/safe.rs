@@ -3,6 +3,10 @@
 //!
 //! They are read once and then cached, because only the leading operator writes them. A cluster that is deleted leaves
 //! its Secret behind.
+//!
+//! Another Secret says for each KVRing which cluster had it last. A cluster that finds the very same KVRing, as after
+//! `kubectl delete --cascade=orphan`, gets the authorities of that one. Nobody can pretend to have it, because the API
+//! server chooses the uid of an object.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,13 +25,17 @@ use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
 /// Name of the entry in the Secret.
 const FILE: &str = "authorities.json";
+/// Name of the entry in the Secret of a KVRing.
+const CLUSTER: &str = "cluster";
 
 /// Store of the certificate authorities of all clusters. Clones share the cache.
 #[derive(Clone, Default)]
 pub(crate) struct Safe {
     namespace: String,
     known: Arc<Mutex<HashMap<String, Kept>>>,
-    shown: Arc<Mutex<HashMap<String, Dialer>>>,
+    shown: Arc<Mutex<HashMap<String, (Dialer, String)>>>,
+    /// Uids of clusters by those of their KVRings, as far as they are noted.
+    rings: Arc<Mutex<HashMap<String, String>>>,
 }
 
 /// The authorities of a cluster, as they were read from their Secret.
@@ -46,25 +54,84 @@ impl Safe {
             namespace: namespace.to_owned(),
             known: Arc::default(),
             shown: Arc::default(),
+            rings: Arc::default(),
         }
     }
 
     /// Remembers the certificate that the operator presents to the nodes of the cluster with this uid.
-    pub(crate) fn show(&self, cluster: &str, dialer: Dialer) {
-        self.shown.lock().insert(cluster.to_owned(), dialer);
+    pub(crate) fn show(&self, cluster: &str, dialer: Dialer, certified_as: &str) {
+        let shown = (dialer, certified_as.to_owned());
+        self.shown.lock().insert(cluster.to_owned(), shown);
     }
 
-    /// Returns the certificate that the operator presented last to the nodes of the cluster with this uid.
-    pub(crate) fn shown(&self, cluster: &str) -> Option<Dialer> {
+    /// Returns the certificate that the operator presented last to the nodes of this cluster, and the uid in it.
+    pub(crate) fn shown(&self, cluster: &str) -> Option<(Dialer, String)> {
         self.shown.lock().get(cluster).cloned()
     }
 
     /// Returns the authorities of the cluster with this uid; `None` if it has none.
-    pub(crate) async fn read(
+    ///
+    /// A cluster without any first gets those of the one that had the KVRing with the uid `ring` before.
+    pub(crate) async fn find(
         &self,
         client: &Client,
         cluster: &str,
+        ring: Option<&str>,
     ) -> Result<Option<Kept>, WriteError> {
+        let own = self.read(client, cluster).await?;
+        let Some(ring) = ring.filter(|_| own.is_none()) else {
+            return Ok(own);
+        };
+        let Some(former) = self.cluster_of(client, ring).await? else {
+            return Ok(None);
+        };
+        match self.read(client, &former).await? {
+            Some(left) => self
+                .create(client, cluster, &left.authorities)
+                .await
+                .map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Notes that the cluster with this uid has the KVRing with that one. The cluster must have its authorities.
+    pub(crate) async fn note_ring(
+        &self,
+        client: &Client,
+        cluster: &str,
+        ring: &str,
+    ) -> Result<(), WriteError> {
+        if self.rings.lock().get(ring).is_some_and(|it| it == cluster) {
+            return Ok(());
+        }
+        let (secrets, name) = (self.api(client), names::ring_secret(ring));
+        let secret = with_entry(name.clone(), CLUSTER, cluster.as_bytes().to_vec());
+        let noted = self.cluster_of(client, ring).await?;
+        let written = match noted {
+            Some(noted) if noted == cluster => Ok(()),
+            Some(_) => secrets
+                .replace(&name, &post_params(), &secret)
+                .await
+                .map(drop),
+            None => secrets.create(&post_params(), &secret).await.map(drop),
+        };
+        written.map_err(|error| WriteError::new(described(&secret), &error))?;
+        self.rings
+            .lock()
+            .insert(ring.to_owned(), cluster.to_owned());
+        Ok(())
+    }
+
+    /// Returns the uid of the cluster that had the KVRing with this uid last; `None` if none is noted.
+    async fn cluster_of(&self, client: &Client, ring: &str) -> Result<Option<String>, WriteError> {
+        let name = names::ring_secret(ring);
+        let found = self.api(client).get_opt(&name).await;
+        let found = found.map_err(|error| WriteError::new(format!("Secret {name}"), &error))?;
+        let entry = found.and_then(|secret| secret.data?.remove(CLUSTER));
+        Ok(entry.and_then(|uid| String::from_utf8(uid.0).ok()))
+    }
+
+    async fn read(&self, client: &Client, cluster: &str) -> Result<Option<Kept>, WriteError> {
         let known = self.known.lock().get(cluster).cloned();
         if known.is_some() {
             return Ok(known);
@@ -133,15 +200,21 @@ impl Safe {
 
 fn secret(cluster: &str, authorities: &Authorities, version: Option<String>) -> Secret {
     let json = serde_json::to_vec(authorities).expect("authorities are plain data");
+    let mut secret = with_entry(names::authorities_secret(cluster), FILE, json);
+    secret.metadata.resource_version = version;
+    secret
+}
+
+/// Returns a Secret of this name with one entry.
+fn with_entry(name: String, entry: &str, bytes: Vec<u8>) -> Secret {
     let label = (MANAGED_BY_LABEL.to_owned(), FIELD_MANAGER.to_owned());
     Secret {
         metadata: ObjectMeta {
-            name: Some(names::authorities_secret(cluster)),
+            name: Some(name),
             labels: Some(BTreeMap::from([label])),
-            resource_version: version,
             ..ObjectMeta::default()
         },
-        data: Some(BTreeMap::from([(FILE.to_owned(), ByteString(json))])),
+        data: Some(BTreeMap::from([(entry.to_owned(), ByteString(bytes))])),
         ..Secret::default()
     }
 }

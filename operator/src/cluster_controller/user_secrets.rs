@@ -63,7 +63,7 @@ impl<'a> Contents<'a> {
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             identity: mark.map(|mark| Identity {
-                cluster: cluster.uid.clone(),
+                cluster: cluster.certified_as.clone(),
                 role: Role::User {
                     name: user.name_any(),
                     mark,

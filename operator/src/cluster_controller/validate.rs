@@ -107,6 +107,8 @@ pub(crate) struct ValidCluster {
     pub(crate) namespace: String,
     /// Uid of the KVCluster.
     pub(crate) uid: String,
+    /// Uid by which certificates name the cluster. This does not follow from the spec alone: see `orphaned_pods`.
+    pub(crate) certified_as: String,
     /// Whether the status says that a ring was founded for the cluster before.
     pub(crate) founded_before: bool,
     /// Image that the user asks for; `None` if the spec names none.
@@ -229,6 +231,7 @@ pub(crate) fn validate(
     Ok(ValidCluster {
         name,
         namespace,
+        certified_as: uid.clone(),
         uid,
         founded_before: cluster
             .status

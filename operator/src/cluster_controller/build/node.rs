@@ -3,10 +3,16 @@
 use crate::cluster_controller::build::{NodeSource, cluster_owner, node_meta};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::{KVNode, KVNodeSpec, int32};
+use crate::names::CERTIFIED_AS_ANNOTATION;
 
 pub(super) fn node(cluster: &ValidCluster, source: &NodeSource<'_>) -> KVNode {
     let mut metadata = node_meta(cluster, source);
     metadata.owner_references = Some(vec![cluster_owner(cluster)]);
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.insert(
+        CERTIFIED_AS_ANNOTATION.to_owned(),
+        cluster.certified_as.clone(),
+    );
     let spec = KVNodeSpec {
         cluster: cluster.name.clone(),
         pool: source.seat.pool.clone(),

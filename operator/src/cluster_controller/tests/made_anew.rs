@@ -1,6 +1,10 @@
 //! Tests of clusters that are created again while objects of an earlier one are left.
 
+use annulus_tls::{Credentials, Pem};
+use k8s_openapi::api::core::v1::Secret;
+
 use super::*;
+use crate::crd::Encryption;
 
 impl Lab {
     /// Deletes the cluster and creates it again at once, before anything is garbage-collected.
@@ -11,6 +15,100 @@ impl Lab {
         });
         self.api.take_log();
     }
+
+    /// Returns a cluster whose nodes encrypt, and whose pods are older than any later cluster.
+    async fn long_encrypted() -> Self {
+        let lab = Self::new(3);
+        lab.encrypt(Encryption::Required, None);
+        lab.run_until("Ready").await;
+        lab.run().await.unwrap();
+        for mut pod in lab.api.all::<Value>("pods") {
+            pod["metadata"]["creationTimestamp"] = json!("1968-01-01T00:00:00Z");
+            lab.api.put("pods", pod);
+        }
+        lab
+    }
+
+    /// Deletes the cluster with `--cascade=orphan`, and creates it again with this uid.
+    fn orphan_and_make_anew(&self, uid: &str) {
+        for kind in [
+            "kvrings",
+            "kvnodes",
+            "services",
+            "configmaps",
+            "serviceaccounts",
+            "poddisruptionbudgets",
+        ] {
+            for mut object in self.api.all::<Value>(kind) {
+                object["metadata"]["ownerReferences"].take();
+                self.api.put(kind, object);
+            }
+        }
+        let mut cluster = self.api.get("kvclusters", "orders").unwrap();
+        cluster["metadata"]["uid"] = json!(uid);
+        cluster["metadata"]["creationTimestamp"] = json!("1969-01-01T00:00:00Z");
+        self.api.put("kvclusters", cluster);
+        self.edit(|cluster| cluster.status = None);
+    }
+
+    fn published_authority(&self) -> Value {
+        self.api.get("configmaps", "orders-authority").unwrap()["data"].take()
+    }
+
+    /// Returns the clusters that the certificates of the nodes name.
+    fn certified_clusters(&self) -> BTreeSet<String> {
+        let secrets = self.api.all::<Secret>("secrets").into_iter();
+        let files = secrets.filter_map(|secret| secret.data);
+        let of_nodes = files.filter(|files| files.contains_key("tls.crt"));
+        let named = of_nodes.map(|files| {
+            let [certificate, key, authorities] =
+                ["tls.crt", "tls.key", "ca.crt"].map(|file| files[file].0.clone());
+            let shown = Credentials::read(&Pem {
+                certificate,
+                key,
+                authorities,
+            });
+            shown.unwrap().identity().unwrap().cluster.clone()
+        });
+        named.collect()
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_made_anew_over_orphaned_nodes_goes_on_with_their_certificates() {
+    let lab = Lab::long_encrypted().await;
+    let seen = || {
+        (
+            lab.uids(),
+            lab.published_authority(),
+            lab.certified_clusters(),
+        )
+    };
+    let before = seen();
+    for uid in [
+        "22222222-2222-4222-8222-222222222222",
+        "33333333-3333-4333-8333-333333333333",
+    ] {
+        lab.orphan_and_make_anew(uid);
+        pass(31 * 24 * 3600); // so that certificates are renewed
+        lab.run_until("Ready").await;
+        assert_eq!(seen(), before, "{uid}");
+    }
+    lab.every_node(|node| node.is_silent = node.name.ends_with("-1"));
+    let _ = lab.run().await;
+    assert!(!lab.message("Stalled").contains("kubectl delete pod"));
+}
+
+#[tokio::test]
+async fn copies_of_the_objects_of_a_cluster_do_not_get_its_authority() {
+    let lab = Lab::long_encrypted().await;
+    let before = lab.published_authority();
+    lab.orphan_and_make_anew("22222222-2222-4222-8222-222222222222");
+    let mut copy = lab.api.get("kvrings", "orders").unwrap();
+    copy["metadata"]["uid"].take();
+    lab.api.put("kvrings", copy);
+    let _ = lab.run().await;
+    assert_ne!(lab.published_authority(), before);
 }
 
 #[tokio::test]
