@@ -21,6 +21,7 @@ mod drive_membership;
 mod encryption_progress;
 mod ending_claims;
 mod evictions;
+mod foreign_disks;
 mod former_pools;
 mod gather_facts;
 mod given_up;
@@ -75,6 +76,7 @@ use crate::cluster_controller::connections::keep_plain;
 use crate::cluster_controller::dereference::{ObservedCluster, dereference};
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
+use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
 use crate::cluster_controller::former_pools::with_former_pools;
 use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
 use crate::cluster_controller::orphaned_pods::orphaned_pod;
@@ -156,7 +158,10 @@ async fn run<N: NodeClient>(
     context: &Context<N>,
 ) -> Result<Duration, ReconcileError> {
     let mut world = dereference(cluster, context).await?;
-    let mut round = PassResults::default();
+    let mut round = PassResults {
+        errors: stop_foreign_nodes(&world, &context.client).await,
+        ..PassResults::default()
+    };
     let mut asked = with_former_pools(&scaled(cluster, context).await, &world);
     keep_plain(&mut asked, &world);
     let mut valid = match accept(&asked, &node_defaults(&context.defaults, &world)) {

@@ -57,6 +57,9 @@ pub const DESTROYED_ANNOTATION: &str = "annulus.dev/destroyed-disks";
 pub const POOL_NODES_ANNOTATION: &str = "annulus.dev/pool-nodes";
 /// Annotation of a KVNode for the operator's own use: the uid by which certificates name the cluster.
 pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
+/// Annotation of a KVNode for the operator's own use: the uid of a claim that the node must not run on, and the ring that
+/// was found there.
+pub(crate) const FOREIGN_DISK_ANNOTATION: &str = "annulus.dev/foreign-disk";
 /// Annotation of a KVNode: the value `true` has its data moved away.
 pub const DRAIN_ANNOTATION: &str = "annulus.dev/drain";
 

@@ -301,7 +301,7 @@ fn record(
 /// Whether a pod may be made for the node. A node that is being deleted gets none, because garbage collection would
 /// delete it again.
 fn can_run(node: &KVNode, view: &NodeView) -> bool {
-    let is_wanted = node.spec.desired_state != DesiredNodeState::Gone;
+    let is_wanted = node.spec.desired_state != DesiredNodeState::Gone && !view.is_stopped();
     is_wanted && node.metadata.deletion_timestamp.is_none() && !view.claim_ends()
 }
 

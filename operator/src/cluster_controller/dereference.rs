@@ -20,6 +20,7 @@ use crate::cluster_controller::apply::described;
 use crate::cluster_controller::build::has_certificates;
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
+use crate::cluster_controller::foreign_disks::{Foreign, find_foreign_disks};
 use crate::cluster_controller::lost_machines::{
     DiskPlace, find_lost_machines, find_stranded_newcomers,
 };
@@ -81,6 +82,8 @@ pub(crate) struct NodeView {
     pub(crate) stranded_on: Option<String>,
     /// Tells what is on the node's disk if its claim is being deleted; `None`: it is not.
     pub(crate) ending: Option<Ending>,
+    /// Tells why the node's disk does not belong where it is; `None`: nothing says so.
+    pub(crate) foreign: Option<Foreign>,
     /// Report of the node about itself; `None` if it does not answer.
     pub(crate) report: Option<NodeReport>,
     /// Reason why the node does not answer, though its pod runs.
@@ -143,6 +146,11 @@ impl NodeView {
     /// Whether the node would lose its data with its pod, because its claim is being deleted.
     pub(crate) fn loses_disk_with_pod(&self) -> bool {
         self.ending == Some(Ending::InUse)
+    }
+
+    /// Whether the node must not run, because its disk is that of another ring or of another node.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.foreign.is_some_and(Foreign::stops)
     }
 
     /// Whether the pod serves: it runs, is ready, and is not being deleted.
@@ -354,6 +362,7 @@ pub(crate) async fn dereference<N: NodeClient>(
         find_stranded_newcomers(&mut nodes, ring, &context.client).await;
     }
     find_ending_claims(&mut nodes, ring.placement());
+    find_foreign_disks(&mut nodes, ring.placement());
     Ok(ObservedCluster {
         nodes,
         ring,

@@ -17,6 +17,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView
 use crate::cluster_controller::drive_membership::MembershipRound;
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
+use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, problem};
@@ -180,8 +181,8 @@ fn is_member(ring: Option<&Placement>, name: &str, view: &NodeView) -> bool {
         .is_some_and(|member| member.name == name)
 }
 
-/// Returns the problem of each node that has one: why Kubernetes does not run its pod, what the node reports, or why it
-/// does not answer.
+/// Returns the problem of each node that has one: whose disk it has, why Kubernetes does not run its pod, what the node
+/// reports, or why it does not answer.
 fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, String> {
     let nodes = world.nodes.iter();
     let hidden = "; the operator may not see whether its disk went with a machine";
@@ -194,7 +195,8 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         });
         let own = || ailments.get(name).map(|ailments| in_words(ailments));
         let silence = || view.silence.clone();
-        of_pod.or_else(own).or_else(silence)
+        let foreign = view.foreign.map(|it| it.in_words().to_owned());
+        foreign.or(of_pod).or_else(own).or_else(silence)
     };
     nodes
         .filter_map(|(name, view)| Some((name.clone(), problem(name, view)?)))
@@ -297,12 +299,17 @@ fn stalled(
         _ => None,
     };
     let mut findings = plan.iter().flat_map(|plan| &plan.findings);
+    let foreign = foreign_disks(world);
+    // Nodes on foreign disks are missing from every plan, and more nodes are not the way out.
+    let waits = moving(round).and_then(waits_for_a_person);
+    let waits = waits.filter(|(reason, _)| foreign.is_none() || *reason != Reason::PlanImpossible);
     let reasons = [
         unreadable,
+        foreign,
         blocked,
         findings.find_map(wish_beyond_the_ring),
         invalid(round),
-        moving(round).and_then(waits_for_a_person),
+        waits,
         halted(world).filter(|_| !is_paused),
         refused(round),
         (!growth.refused.is_empty()).then(|| (Reason::DiskCannotGrow, listed(&growth.refused))),
@@ -382,7 +389,9 @@ fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> 
     let findings = plan
         .map(|plan| plan.findings.as_slice())
         .unwrap_or_default();
+    let is_told = |node: &String| world.nodes.get(node).is_some_and(|it| it.foreign.is_some());
     let disk = |finding: &Finding| match finding {
+        Finding::Replaced { node, .. } | Finding::ForeignDisk { node } if is_told(node) => None,
         Finding::Replaced { node, lost, wait } => Some((
             Reason::NodeReplaced,
             format!(
@@ -401,7 +410,8 @@ fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> 
         Finding::OtherShape { .. } => None,
     };
     let lost = findings.iter().filter_map(disk);
-    lost.chain(ending_disks(world)).collect()
+    let foreign = foreign_disks(world).into_iter();
+    foreign.chain(lost).chain(ending_disks(world)).collect()
 }
 
 /// Describes the disks that are declared destroyed and are no members. That stalls nothing, because every disk that was

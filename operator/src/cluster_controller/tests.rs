@@ -32,6 +32,7 @@ mod ending_claims;
 mod evictions;
 mod evidence;
 mod fake_nodes;
+mod foreign_disks;
 mod formats;
 mod made_anew;
 mod moving;

@@ -223,7 +223,9 @@ async fn tell<N: NodeClient>(
     world: &ObservedCluster,
     context: &Context<N>,
 ) -> Vec<String> {
-    let certified = world.nodes.iter().filter(|(_, view)| view.is_certified());
+    // A node that is being stopped must not let users in during its last seconds.
+    let staying = world.nodes.iter().filter(|(_, view)| !view.is_stopped());
+    let certified = staying.filter(|(_, view)| view.is_certified());
     let unaware = certified.filter_map(|(name, view)| {
         let report = view.report.as_ref();
         let is_aware = report.is_some_and(|it| it.access == access.issue);

@@ -1,0 +1,181 @@
+//! Stops nodes that run on a disk of another ring, or of another node.
+//!
+//! A node is ready with whatever ring it finds on its disk. Only without a pod is it out of all Services, the headless
+//! one included, and rid of the connections that clients have already. Other nodes need nothing for this.
+//!
+//! A stopped node can't be asked, so its KVNode notes which ring was found on which claim. Each run decides anew from
+//! that note: the node starts again when it has another claim, or when its ring has become the cluster's.
+
+use std::collections::BTreeMap;
+
+use annulus_ring::{Node, Placement};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::cluster_controller::apply::{delete, described, patch_params};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::write_error::WriteError;
+use crate::crd::KVNode;
+use crate::names::FOREIGN_DISK_ANNOTATION;
+use crate::status::{Reason, listed};
+
+/// Tells why a disk does not belong where it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Foreign {
+    /// It holds another ring than the cluster's.
+    OtherRing,
+    /// It holds one of several rings, and nothing says which is the cluster's.
+    Disputed,
+    /// It is the disk of another member.
+    OtherMember,
+    /// It holds another ring than the KVRing, and the KVRing is what looks wrong.
+    Unrecorded,
+}
+
+impl Foreign {
+    /// Whether the node must not run.
+    pub(crate) fn stops(self) -> bool {
+        self != Self::Unrecorded
+    }
+
+    /// Returns the cause and the ways out, for people.
+    pub(crate) fn in_words(self) -> &'static str {
+        match self {
+            Self::OtherRing => {
+                "stopped, because the disk holds another ring. To keep the cluster's ring, take the node out of the \
+                 spec, or give it a new claim with its own volume or an empty one. To go on with the other ring, set \
+                 storage.whenDeleted to Retain, delete the KVCluster, and create it with only the pools of that ring"
+            }
+            Self::Disputed => {
+                "stopped, because the disks hold different rings and no KVRing decides between them. Set \
+                 storage.whenDeleted to Retain, delete the KVCluster, and create it with only the pools of one ring, \
+                 or delete the claims of the other ring"
+            }
+            Self::OtherMember => {
+                "stopped, because the disk is that of another node, or a copy of it. Have the volume kept, and give \
+                 the node a new claim with its own volume"
+            }
+            Self::Unrecorded => {
+                "the disk holds another ring than the KVRing, whose disks are all gone. To go on with the ring on \
+                 the disks, delete the KVRing"
+            }
+        }
+    }
+}
+
+/// Finds the nodes whose disks do not belong where they are.
+pub(super) fn find_foreign_disks(nodes: &mut BTreeMap<String, NodeView>, ring: Option<&Placement>) {
+    let recorded = ring.filter(|ring| may_have_a_disk(ring, nodes));
+    let meant = recorded
+        .map(Placement::cluster_id)
+        .or_else(|| most_held(nodes));
+    let judge = |name: &str, view: &NodeView| -> Option<Foreign> {
+        let held = held_ring(view)?;
+        match meant {
+            None => return Some(Foreign::Disputed),
+            Some(meant) if meant != held => return Some(Foreign::OtherRing),
+            Some(_) => {}
+        }
+        let ring = ring?;
+        if ring.cluster_id() != held {
+            return Some(Foreign::Unrecorded);
+        }
+        // A ring that was brought from another cluster has that one's names, until it is relocated.
+        let owner = &ring.node_by_id(view.id()?)?.name;
+        (owner != name && nodes.contains_key(owner)).then_some(Foreign::OtherMember)
+    };
+    let found: Vec<Option<Foreign>> = nodes.iter().map(|(name, view)| judge(name, view)).collect();
+    for (view, foreign) in nodes.values_mut().zip(found) {
+        view.foreign = foreign;
+    }
+}
+
+/// Whether any member may still have its disk. If none has, the record must not stop the nodes that have the data.
+fn may_have_a_disk(ring: &Placement, nodes: &BTreeMap<String, NodeView>) -> bool {
+    let may_have = |member: &Node| {
+        nodes.get(&member.name).is_some_and(|view| {
+            view.id().is_none_or(|id| id == member.id)
+                && held_ring(view).is_none_or(|held| held == ring.cluster_id())
+        })
+    };
+    ring.nodes().iter().any(may_have)
+}
+
+/// Returns the ring that more disks hold than any other; `None` if there is none.
+fn most_held(nodes: &BTreeMap<String, NodeView>) -> Option<Uuid> {
+    let mut disks: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for ring in nodes.values().filter_map(held_ring) {
+        *disks.entry(ring).or_default() += 1;
+    }
+    let most = disks.values().copied().max()?;
+    disks.retain(|_, count| *count == most);
+    disks.keys().next().copied().filter(|_| disks.len() == 1)
+}
+
+/// Returns the ring on a node's disk: as the node reports, or as was noted for its present claim.
+fn held_ring(view: &NodeView) -> Option<Uuid> {
+    let node = view.node.as_deref()?;
+    if let Some(report) = &view.report {
+        return report.holds.map(|held| held.cluster_id);
+    }
+    let note = node.annotations().get(FOREIGN_DISK_ANNOTATION)?;
+    let (claim, ring) = note.split_once(' ')?;
+    let is_present = view.claim.as_deref()?.uid()? == claim;
+    Uuid::parse_str(ring).ok().filter(|_| is_present)
+}
+
+/// Notes what is on the disks of nodes that must not run, and deletes their pods. Returns the errors.
+pub(super) async fn stop_foreign_nodes(
+    world: &ObservedCluster,
+    client: &Client,
+) -> Vec<WriteError> {
+    let mut errors = Vec::new();
+    for view in world.nodes.values() {
+        errors.extend(write_note(view, client).await.err());
+        let goes = view.is_stopped() && !view.loses_disk_with_pod();
+        let pod = view.pod.as_deref();
+        if let Some(pod) = pod.filter(|pod| goes && pod.metadata.deletion_timestamp.is_none()) {
+            let namespace = pod.namespace().unwrap_or_default();
+            let pods: Api<Pod> = Api::namespaced(client.clone(), &namespace);
+            errors.extend(delete(&pods, pod).await.err());
+        }
+    }
+    errors
+}
+
+/// Writes the note of a node that answers, or removes it if the node may run.
+async fn write_note(view: &NodeView, client: &Client) -> Result<(), WriteError> {
+    let Some(node) = view.node.as_deref().filter(|_| view.report.is_some()) else {
+        return Ok(());
+    };
+    let claim = view.claim.as_deref().and_then(ResourceExt::uid);
+    let found = claim.zip(held_ring(view)).filter(|_| view.is_stopped());
+    let note = found.map(|(claim, ring)| format!("{claim} {ring}"));
+    if node.annotations().get(FOREIGN_DISK_ANNOTATION) == note.as_ref() {
+        return Ok(());
+    }
+    let nodes: Api<KVNode> = Api::namespaced(client.clone(), &node.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {FOREIGN_DISK_ANNOTATION: note}}}));
+    match nodes.patch(&node.name_any(), &patch_params(), &patch).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(WriteError::new(described(node), &error)),
+    }
+}
+
+/// Describes the disks that do not belong where they are, and the ways out; `None` if there are none.
+pub(super) fn foreign_disks(world: &ObservedCluster) -> Option<(Reason, String)> {
+    let mut by_cause: BTreeMap<Foreign, Vec<&String>> = BTreeMap::new();
+    for (name, view) in &world.nodes {
+        if let Some(cause) = view.foreign {
+            by_cause.entry(cause).or_default().push(name);
+        }
+    }
+    let texts: Vec<String> = by_cause
+        .into_iter()
+        .map(|(cause, names)| format!("{}: {}", listed(&names), cause.in_words()))
+        .collect();
+    (!texts.is_empty()).then(|| (Reason::ForeignDisk, texts.join(". ")))
+}
