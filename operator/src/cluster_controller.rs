@@ -18,6 +18,7 @@ mod connections;
 mod covers;
 mod dereference;
 mod drive_membership;
+mod earlier_claims;
 mod encryption_progress;
 mod ending_claims;
 mod evictions;

@@ -43,6 +43,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) nodes: BTreeMap<String, NodeView>,
     /// The recorded placement.
     pub(crate) ring: RingView,
+    /// Time when the KVCluster was created.
+    pub(crate) created: Option<Timestamp>,
     /// Uid of the KVRing, if there is one.
     pub(crate) ring_uid: Option<String>,
     /// Uid by which certificates name the cluster.
@@ -366,6 +368,7 @@ pub(crate) async fn dereference<N: NodeClient>(
     Ok(ObservedCluster {
         nodes,
         ring,
+        created: cluster.creation_timestamp().map(|made| made.0),
         ring_uid,
         certified_as,
         left_over,

@@ -24,6 +24,7 @@ use crate::cluster_controller::apply::{
 };
 use crate::cluster_controller::build;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
+use crate::cluster_controller::earlier_claims::earlier_claims;
 use crate::cluster_controller::ending_claims::is_empty;
 use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
 use crate::cluster_controller::relocating::relocated;
@@ -47,6 +48,8 @@ const CONCURRENT_RATES: usize = 32;
 pub(crate) struct MembershipRound {
     /// The last plan; `None` when the KVRing cannot be read.
     pub(crate) plan: Option<Plan>,
+    /// Description of the kept claims because of which the ring was not founded.
+    pub(crate) earlier_claims: Option<String>,
     /// Errors of objects that could not be written.
     pub(crate) errors: Vec<WriteError>,
     /// Events to publish.
@@ -61,6 +64,7 @@ pub(crate) async fn drive_membership<N: NodeClient>(
 ) -> MembershipRound {
     let mut round = MembershipRound {
         plan: None,
+        earlier_claims: None,
         errors: Vec::new(),
         events: Vec::new(),
     };
@@ -166,6 +170,10 @@ async fn take<N: NodeClient>(
             Ok(false)
         }
         Step::Found(founders) => {
+            round.earlier_claims = earlier_claims(cluster, world);
+            if round.earlier_claims.is_some() {
+                return Ok(false);
+            }
             let placement = first_placement(cluster, founders, desired, context)?;
             let placement = readable(&placement, world);
             let text = format!(

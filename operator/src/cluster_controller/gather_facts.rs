@@ -307,6 +307,7 @@ fn stalled(
         unreadable,
         foreign,
         blocked,
+        earlier_claims(round),
         findings.find_map(wish_beyond_the_ring),
         invalid(round),
         waits,
@@ -319,6 +320,12 @@ fn stalled(
     let others = reasons.map(|(reason, text)| format!(". {}: {text}", reason.as_str()));
     let others: Vec<String> = others.collect();
     Some((gravest, text + &others.concat()))
+}
+
+/// Returns the kept claims because of which the ring is not founded.
+fn earlier_claims(round: &PassResults) -> Option<(Reason, String)> {
+    let text = round.membership.as_ref()?.earlier_claims.clone()?;
+    Some((Reason::ClaimsKept, text))
 }
 
 /// Returns the errors of the parts of the spec that cannot be carried out.

@@ -208,3 +208,69 @@ async fn a_run_for_the_old_cluster_gives_the_new_one_no_status() {
     let _ = reconcile(old, context).await;
     assert_eq!(lab.cluster().status, None);
 }
+
+impl Lab {
+    /// Deletes the cluster, and later creates it again with this pool. Its claims are kept.
+    fn make_anew_with(&self, pool: &str, nodes: i32) {
+        for mut claim in self.api.all::<Value>("persistentvolumeclaims") {
+            claim["metadata"]["creationTimestamp"] = json!("1968-01-01T00:00:00Z");
+            self.api.put("persistentvolumeclaims", claim);
+        }
+        self.make_anew();
+        self.edit(|cluster| cluster.spec.pools = vec![fixtures::pool(pool, nodes)]);
+        let mut cluster = self.api.get("kvclusters", "orders").unwrap();
+        cluster["metadata"]["creationTimestamp"] = json!("1969-01-01T00:00:00Z");
+        self.api.put("kvclusters", cluster);
+        self.collect_garbage();
+        self.kubelet();
+    }
+
+    /// Returns a cluster that was made anew with another pool than its kept claims have, and its former ring.
+    async fn beside_kept_claims() -> (Self, KVRing) {
+        let lab = Self::ready(3).await;
+        let before = lab.ring().unwrap();
+        lab.make_anew_with("main", 3);
+        for _ in 0..4 {
+            lab.run().await.unwrap();
+        }
+        assert!(lab.ring().is_none(), "an empty ring was founded");
+        (lab, before)
+    }
+}
+
+#[tokio::test]
+async fn no_ring_is_founded_beside_kept_claims_and_their_pool_brings_theirs_back() {
+    let (lab, before) = Lab::beside_kept_claims().await;
+    assert_eq!(lab.condition("Stalled").1, "ClaimsKept");
+    let message = lab.message("Stalled");
+    for words in ["orders-default-2", "pool default with 3 nodes", "delete"] {
+        assert!(message.contains(words), "{message}");
+    }
+    lab.edit(|cluster| cluster.spec.pools = vec![fixtures::pool("default", 3)]);
+    lab.settle().await;
+    assert_eq!(lab.ring().unwrap().spec, before.spec);
+}
+
+#[tokio::test]
+async fn a_ring_is_founded_once_the_kept_claims_are_being_deleted() {
+    let (lab, _) = Lab::beside_kept_claims().await;
+    for number in 0..3 {
+        let name = names::node("orders", "default", number);
+        let mut claim = lab.api.get("persistentvolumeclaims", &name).unwrap();
+        claim["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+        lab.api.put("persistentvolumeclaims", claim);
+    }
+    lab.run_until("Ready").await;
+    assert_eq!(lab.members()[0], "orders-main-0");
+}
+
+#[tokio::test]
+async fn the_kept_claim_of_a_node_that_left_does_not_hold_up_its_ring() {
+    let lab = Lab::ready(4).await;
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    lab.settle().await;
+    let before = lab.ring().unwrap().spec;
+    lab.make_anew_with("default", 3);
+    lab.run_until("Ready").await;
+    assert_eq!(lab.ring().unwrap().spec, before);
+}
