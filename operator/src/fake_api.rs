@@ -222,6 +222,9 @@ impl State {
         if *method == Method::GET && self.hidden.contains(&key.0) {
             return failure(StatusCode::FORBIDDEN, "Forbidden");
         }
+        if *method == Method::GET && key.1.is_empty() {
+            return self.list(&key.0);
+        }
         if *method == Method::GET {
             return found.map_or_else(
                 || failure(StatusCode::NOT_FOUND, "NotFound"),
@@ -301,6 +304,13 @@ impl State {
         self.stamp(&mut object);
         self.objects.insert(key, object.clone());
         (StatusCode::OK, object)
+    }
+
+    fn list(&self, plural: &str) -> Answer {
+        let objects = self.objects.iter().filter(|((kind, _), _)| kind == plural);
+        let items: Vec<&Value> = objects.map(|(_, object)| object).collect();
+        let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": items});
+        (StatusCode::OK, list)
     }
 
     fn is_full_of_pods(&self) -> bool {

@@ -1,7 +1,8 @@
 //! The reconcile loop of a KVKeyspace: asks the nodes of its cluster to create, change or delete the keyspace.
 //!
 //! The nodes decide on keyspaces and store them, and any node can be asked. They accept changes of a keyspace only from
-//! the KVKeyspace that created it.
+//! the KVKeyspace that created it. If that is deleted while another one asks for the keyspace, as in a renaming, the
+//! other one takes over, under the same identifier.
 //!
 //! The loop is level-triggered: each run starts from what the API and a node report. A finalizer keeps the object until
 //! the keyspace is deleted, for as long as its cluster exists. If the cluster is deleted together with the object, its
@@ -15,7 +16,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::runtime::controller::Action;
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
@@ -23,8 +24,8 @@ use thiserror::Error;
 
 use crate::cluster_controller::{Safe, node_address};
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
-use crate::keyspace_controller::wish::{manager, name, step, wanted};
-use crate::names::{FIELD_MANAGER, admin_address};
+use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
+use crate::names::{FIELD_MANAGER, SUCCEEDS_ANNOTATION, admin_address};
 use crate::node_client::{KeyspaceClient, KeyspaceFailure, NodeAddress};
 
 /// Finalizer that keeps the KVKeyspace until its keyspace is deleted.
@@ -117,7 +118,7 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
             status: "False",
             reason: DELETING,
             message: format!(
-                "the keys are deleted after {} s, unless the KVCluster is deleted as well",
+                "the keys are deleted after {} s, unless another KVKeyspace asks for them or the KVCluster is deleted as well",
                 KEPT_FOR.as_secs()
             ),
         },
@@ -126,7 +127,7 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
             let Some(addresses) = addresses(&keyspace, cluster, &context).await? else {
                 return Ok(Action::requeue(RETRY_INTERVAL));
             };
-            match carry_out(&keyspace, cluster, &addresses, &context.nodes).await {
+            match carry_out(&keyspace, cluster, &addresses, &context).await {
                 Ok(()) if is_to_go => {
                     set_finalizer(&keyspace, false, &context).await?;
                     return Ok(Action::await_change());
@@ -192,7 +193,7 @@ pub(crate) fn on_keyspace_error<N: KeyspaceClient>(
 
 /// What has come of asking one node.
 enum Answer {
-    /// The keyspace is as wanted, or was deleted.
+    /// The keyspace is as wanted, or was deleted or handed over.
     Done,
     /// The node knows no keyspace that this object could delete. It may have missed the creation.
     NothingToDelete,
@@ -205,7 +206,7 @@ async fn carry_out<N: KeyspaceClient>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
     addresses: &[NodeAddress],
-    nodes: &N,
+    context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceFailure> {
     let mut last = KeyspaceFailure {
         message: "no node of the cluster runs".to_owned(),
@@ -213,7 +214,7 @@ async fn carry_out<N: KeyspaceClient>(
     };
     let mut without = 0;
     for address in addresses {
-        match carry_out_at(keyspace, cluster, address, nodes).await {
+        match carry_out_at(keyspace, cluster, address, context).await {
             Ok(Answer::Done) => return Ok(()),
             Ok(Answer::NothingToDelete) => without += 1,
             Err(failure) if failure.is_final => return Err(failure),
@@ -230,9 +231,9 @@ async fn carry_out_at<N: KeyspaceClient>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
     address: &NodeAddress,
-    nodes: &N,
+    context: &KeyspaceContext<N>,
 ) -> Result<Answer, KeyspaceFailure> {
-    let name = name(keyspace);
+    let (name, nodes) = (name(keyspace), &context.nodes);
     let all = nodes.keyspaces(address).await?;
     let held = all.into_iter().find(|held| held.name == name);
     let manager = manager(keyspace, held.as_ref());
@@ -241,7 +242,14 @@ async fn carry_out_at<N: KeyspaceClient>(
         if held.is_none_or(|held| held.managed_by != manager) {
             return Ok(Answer::NothingToDelete);
         }
-        nodes.delete(address, &name, &manager).await?;
+        let handed_over = hand_over(keyspace, &manager, context).await;
+        let is_handed_over = handed_over.map_err(|error| KeyspaceFailure {
+            message: error.to_string(),
+            is_final: true,
+        })?;
+        if !is_handed_over {
+            nodes.delete(address, &name, &manager).await?;
+        }
         return Ok(Answer::Done);
     }
     let wanted = wanted(keyspace, cluster, manager);
@@ -251,6 +259,26 @@ async fn carry_out_at<N: KeyspaceClient>(
         wish::Step::Change => nodes.change(address, wanted).await?,
     }
     Ok(Answer::Done)
+}
+
+/// Lets another object that asks for the keyspace of a deleted one act as its manager. Returns whether there is one.
+async fn hand_over<N>(
+    deleted: &KVKeyspace,
+    manager: &str,
+    context: &KeyspaceContext<N>,
+) -> Result<bool, KeyspaceError> {
+    let keyspaces = api(deleted, context);
+    let all = keyspaces.list(&ListParams::default()).await;
+    let all = all.map_err(failed("list the KVKeyspaces"))?.items;
+    let Some(next) = successor(deleted, &all).map(ResourceExt::name_any) else {
+        return Ok(false);
+    };
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {SUCCEEDS_ANNOTATION: manager}}}));
+    let written = keyspaces
+        .patch(&next, &PatchParams::default(), &patch)
+        .await;
+    written.map_err(failed("hand the keyspace over"))?;
+    Ok(true)
 }
 
 /// Returns the addresses of the cluster's nodes that can be asked. Each run begins with another node.

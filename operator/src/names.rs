@@ -60,6 +60,8 @@ pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
 /// Annotation of a KVNode for the operator's own use: the uid of a claim that the node must not run on, and the ring that
 /// was found there.
 pub(crate) const FOREIGN_DISK_ANNOTATION: &str = "annulus.dev/foreign-disk";
+/// Annotation of a KVKeyspace: the manager, as nodes know it, of a keyspace that was handed over to this object.
+pub(crate) const SUCCEEDS_ANNOTATION: &str = "annulus.dev/succeeds";
 /// Annotation of a KVNode: the value `true` has its data moved away.
 pub const DRAIN_ANNOTATION: &str = "annulus.dev/drain";
 

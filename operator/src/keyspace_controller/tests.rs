@@ -132,7 +132,13 @@ impl Lab {
 
     /// Runs the loop once. Returns the finalizers and the condition that the KVKeyspace has afterwards.
     async fn run(&self) -> (Value, Value) {
-        let keyspace = self.api.all("kvkeyspaces").remove(0);
+        self.run_for("sessions").await
+    }
+
+    /// Runs the loop once for the KVKeyspace of this name.
+    async fn run_for(&self, name: &str) -> (Value, Value) {
+        let keyspace = self.api.get("kvkeyspaces", name).unwrap();
+        let keyspace = serde_json::from_value(keyspace).unwrap();
         let context = KeyspaceContext {
             client: self.api.client(),
             nodes: self.node.clone(),
@@ -141,7 +147,7 @@ impl Lab {
         };
         let run = reconcile_keyspace(Arc::new(keyspace), Arc::new(context));
         run.await.unwrap();
-        let object = self.api.get("kvkeyspaces", "sessions").unwrap();
+        let object = self.api.get("kvkeyspaces", name).unwrap();
         (
             object["metadata"]["finalizers"].clone(),
             object["status"]["conditions"][0].clone(),
@@ -386,4 +392,50 @@ async fn a_node_that_has_missed_the_creation_does_not_end_a_deletion() {
         assert_eq!(finalizers, json!([]));
         assert_eq!(*lab.node.keyspaces.lock(), [], "{seconds}");
     }
+}
+
+impl Lab {
+    /// Creates another KVKeyspace.
+    fn add(&self, name: &str, spec: &Value) {
+        let object = json!({
+            "apiVersion": "annulus.dev/v1alpha1", "kind": "KVKeyspace",
+            "metadata": {"name": name, "generation": 1}, "spec": spec,
+        });
+        self.api.put("kvkeyspaces", object);
+    }
+
+    /// Deletes a KVKeyspace, and runs the loop until it is gone.
+    async fn delete_fully(&self, name: &str) {
+        let mut object = self.api.get("kvkeyspaces", name).unwrap();
+        object["metadata"]["deletionTimestamp"] = json!("1969-12-31T00:00:00Z");
+        self.api.put("kvkeyspaces", object);
+        self.run_for(name).await;
+        pass(30);
+        assert_eq!(self.run_for(name).await.0, json!([]));
+        self.api.remove("kvkeyspaces", name);
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_object_hands_its_keyspace_over() {
+    let lab = Lab::new();
+    lab.run().await;
+    let manager = lab.node.keyspaces.lock()[0].managed_by.clone();
+    for (old, new, ttl) in [("sessions", "second", 60), ("second", "third", 90)] {
+        let spec = json!({"cluster": "orders", "name": "sessions", "defaultTtlSeconds": ttl});
+        lab.add(new, &spec);
+        lab.delete_fully(old).await;
+        assert_eq!(lab.node.keyspaces.lock().len(), 1, "the keys are gone");
+        assert_eq!(lab.run_for(new).await.1["status"], "True");
+        assert_eq!(lab.rules().default_ttl, Some(ttl));
+        let asked_as = lab.node.keyspaces.lock()[0].managed_by.clone();
+        assert_eq!(asked_as, manager, "nodes refuse another manager");
+    }
+    lab.add(
+        "elsewhere",
+        &json!({"cluster": "carts", "name": "sessions"}),
+    );
+    lab.add("other", &json!({"cluster": "orders"}));
+    lab.delete_fully("third").await;
+    assert_eq!(*lab.node.keyspaces.lock(), []);
 }

@@ -4,12 +4,16 @@ use annulus_proto::kv::v1::{Keyspace, KeyspaceRules};
 use kube::ResourceExt;
 
 use crate::crd::{ConflictPolicy, Durability, Eviction, KVCluster, KVKeyspace};
+use crate::names::SUCCEEDS_ANNOTATION;
 
 /// Default limit of a value's size in bytes.
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 
 /// Default lifetime in seconds of keys in a cache: one day.
 const CACHE_TTL_SECONDS: i64 = 24 * 60 * 60;
+
+/// Keyspaces that always exist. To delete one only frees it of its manager.
+const ALWAYS_THERE: [&str; 3] = ["kv", "data", "types"];
 
 /// Request to make to a node.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,17 +33,35 @@ pub(super) fn name(keyspace: &KVKeyspace) -> String {
 }
 
 /// Returns the identifier of the keyspace's manager, as nodes are told. If the cluster's disks come from another
-/// namespace, `held` has the identifier that the object had there, and that one stays.
+/// namespace, `held` has the identifier that the object had there, and that one stays. So does that of an
+/// object which has handed the keyspace over to this one: nodes accept no other.
 pub(super) fn manager(keyspace: &KVKeyspace, held: Option<&Keyspace>) -> String {
     let (namespace, name) = (
         keyspace.namespace().unwrap_or_default(),
         keyspace.name_any(),
     );
-    let is_own = |it: &&String| it.starts_with("KVKeyspace ") && it.ends_with(&format!("/{name}"));
+    let succeeds = keyspace.annotations().get(SUCCEEDS_ANNOTATION);
+    let is_own = |it: &&String| {
+        it.starts_with("KVKeyspace ")
+            && (it.ends_with(&format!("/{name}")) || succeeds == Some(*it))
+    };
     let former = held.map(|held| &held.managed_by).filter(is_own);
     former
         .cloned()
         .unwrap_or_else(|| format!("KVKeyspace {namespace}/{name}"))
+}
+
+/// Returns the object that takes over the keyspace of a deleted one: the oldest that asks for it and is not deleted.
+pub(super) fn successor<'a>(deleted: &KVKeyspace, all: &'a [KVKeyspace]) -> Option<&'a KVKeyspace> {
+    let keyspace = name(deleted);
+    if ALWAYS_THERE.contains(&keyspace.as_str()) {
+        return None; // it keeps its keys, and any object can adopt it
+    }
+    let asking = all.iter().filter(|other| {
+        let is_same = other.spec.cluster == deleted.spec.cluster && name(other) == keyspace;
+        is_same && other.metadata.deletion_timestamp.is_none()
+    });
+    asking.min_by_key(|other| (other.creation_timestamp(), other.name_any()))
 }
 
 /// Returns the wanted keyspace with all of its rules. A rule that was removed from the object has its default again.
