@@ -14,6 +14,9 @@ use tower::service_fn;
 
 use crate::api_requests::{Asked, asked};
 
+/// The field that Kubernetes replaces as a whole when it is applied.
+const SELECTOR: &str = "selector";
+
 /// The API server. Clones share its objects.
 #[derive(Clone, Default)]
 pub(crate) struct FakeApi(Arc<Mutex<State>>);
@@ -369,6 +372,8 @@ fn merge(old: &mut Value, new: Value) {
             for (key, value) in new {
                 if value.is_null() {
                     old.remove(&key);
+                } else if key == SELECTOR {
+                    old.insert(key, value);
                 } else {
                     merge(old.entry(key).or_insert(Value::Null), value);
                 }
@@ -380,9 +385,10 @@ fn merge(old: &mut Value, new: Value) {
 
 fn contains(old: &Value, new: &Value) -> bool {
     match (old, new) {
-        (Value::Object(old), Value::Object(new)) => new
-            .iter()
-            .all(|(key, value)| old.get(key).is_some_and(|old| contains(old, value))),
+        (Value::Object(old), Value::Object(new)) => new.iter().all(|(key, value)| {
+            let has = |old: &Value| old == value || (key != SELECTOR && contains(old, value));
+            old.get(key).is_some_and(has)
+        }),
         (old, new) => old == new,
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::cluster_controller::spelling::is_same_amount;
 
 /// Whether `live` has everything that `desired` asks for. Values that the API server adds by default are ignored, but
-/// an owner that is not desired counts as a difference.
+/// an owner that is not desired counts as a difference. So does anything more in a selector, which then selects less.
 pub(super) fn covers<K: Resource + Serialize>(live: &K, desired: &K) -> bool {
     let owners = |object: &K| {
         let mut uids: Vec<String> = object
@@ -23,7 +23,16 @@ pub(super) fn covers<K: Resource + Serialize>(live: &K, desired: &K) -> bool {
     else {
         return false;
     };
-    owners(live) == owners(desired) && contains(&live_value, &desired_value)
+    owners(live) == owners(desired)
+        && contains(&live_value, &desired_value)
+        && selects_alike(&live_value, &desired_value)
+}
+
+/// Whether `live` has exactly the desired selector, if one is desired. Kubernetes adds nothing to the selector of a
+/// Service or a budget, and an apply replaces it as a whole.
+fn selects_alike(live: &Value, desired: &Value) -> bool {
+    let wanted = &desired["spec"]["selector"];
+    wanted.is_null() || live["spec"]["selector"] == *wanted
 }
 
 /// Whether the API server has only written an amount in its own way, such as `500m` for `0.5`.

@@ -172,3 +172,30 @@ async fn a_restored_secret_that_may_get_no_owner_is_written_without_one() {
     assert!(is_written);
     assert_eq!(stored["stringData"]["password"], "new");
 }
+
+/// Changes an object of a ready cluster. Checks that one run sets it back, and that the next one leaves it alone.
+async fn is_set_back(plural: &str, name: &str, change: fn(&mut Value)) {
+    let lab = Lab::ready(3).await;
+    lab.run().await.unwrap();
+    let before = lab.api.get(plural, name).unwrap();
+    let mut changed = before.clone();
+    change(&mut changed["spec"]);
+    lab.api.put(plural, changed);
+    lab.run().await.unwrap();
+    let after = lab.api.get(plural, name).unwrap();
+    assert_eq!(after["spec"], before["spec"], "{plural}/{name}");
+    assert_eq!(after["metadata"]["uid"], before["metadata"]["uid"]);
+    assert_eq!(lab.condition("Stalled").0, "False");
+    lab.api.take_requests();
+    lab.run().await.unwrap();
+    assert_eq!(lab.api.take_requests(), ["get kvrings"]);
+}
+
+#[tokio::test]
+async fn what_is_added_to_a_selector_is_taken_out() {
+    for name in ["orders", "orders-peers"] {
+        is_set_back("services", name, |spec| spec["selector"]["x"] = json!("y")).await;
+    }
+    let narrow = |spec: &mut Value| spec["selector"]["matchLabels"]["x"] = json!("y");
+    is_set_back("poddisruptionbudgets", "orders", narrow).await;
+}
