@@ -14,6 +14,7 @@ mod backups;
 mod blank_claims;
 mod build;
 mod certify;
+mod clashes;
 mod connections;
 mod covers;
 mod dereference;

@@ -259,6 +259,9 @@ impl State {
         if (self.disks_are_fixed && resizes) || self.forbids(method, &key, &body) {
             return failure(StatusCode::FORBIDDEN, "Refused");
         }
+        if found.as_ref().is_some_and(|old| clashes(old, &body)) {
+            return failure(StatusCode::UNPROCESSABLE_ENTITY, "Invalid");
+        }
         let new = match (method.as_str(), found) {
             ("POST", Some(_)) => return failure(StatusCode::CONFLICT, "AlreadyExists"),
             ("DELETE" | "PUT", None) => return failure(StatusCode::NOT_FOUND, "NotFound"),
@@ -364,6 +367,19 @@ fn failure(code: StatusCode, reason: &str) -> Answer {
 fn resizes(old: &Value, new: &Value) -> bool {
     let size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
     !size(new).is_null() && size(new) != size(old)
+}
+
+/// Whether an apply would make an object invalid: it keeps fields and port numbers that it does not name.
+fn clashes(old: &Value, new: &Value) -> bool {
+    let is_apply = !new["kind"].is_null();
+    let (old, new) = (&old["spec"], &new["spec"]);
+    let has_both = !old["maxUnavailable"].is_null() && !new["minAvailable"].is_null();
+    let ports = |spec: &Value| spec["ports"].as_array().cloned().unwrap_or_default();
+    let is_renumbered = |port: &Value| {
+        let is_twin = |it: &Value| it["name"] == port["name"] && it["port"] != port["port"];
+        ports(old).iter().any(is_twin)
+    };
+    is_apply && (has_both || ports(new).iter().any(is_renumbered))
 }
 
 fn merge(old: &mut Value, new: Value) {

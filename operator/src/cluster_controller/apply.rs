@@ -13,7 +13,7 @@ use annulus_ring::Placement;
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{Api, DeleteParams, PatchParams, PostParams, Preconditions};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
@@ -26,6 +26,7 @@ use crate::cluster_controller::build::{
     node_objects, pod, revision_id, with_families, without_growth,
 };
 use crate::cluster_controller::certify::Issuing;
+use crate::cluster_controller::clashes::apply_over;
 use crate::cluster_controller::covers::covers;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
@@ -492,9 +493,7 @@ impl Applier<'_> {
         if live.as_deref().is_some_and(|live| covers(live, desired)) {
             return live;
         }
-        let (api, name) = (self.api::<K>(), desired.name_any());
-        let params = PatchParams::apply(FIELD_MANAGER).force();
-        match api.patch(&name, &params, &Patch::Apply(desired)).await {
+        match apply_over(&self.api::<K>(), live.as_deref(), desired).await {
             Ok(applied) => Some(Arc::new(applied)),
             Err(error) => {
                 errors.push(WriteError::new(described(desired), &error));

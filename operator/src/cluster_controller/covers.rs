@@ -42,7 +42,8 @@ fn is_respelt(field: &str, live: &Value, desired: &Value) -> bool {
         && amounts.is_some_and(|(live, desired)| is_same_amount(live, desired))
 }
 
-fn contains(live: &Value, desired: &Value) -> bool {
+/// Whether `live` has all fields of `desired`, and lists of the same lengths.
+pub(super) fn contains(live: &Value, desired: &Value) -> bool {
     match (live, desired) {
         (Value::Object(live), Value::Object(desired)) => desired.iter().all(|(key, wanted)| {
             live.get(key)

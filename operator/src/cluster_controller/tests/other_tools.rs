@@ -199,3 +199,18 @@ async fn what_is_added_to_a_selector_is_taken_out() {
     let narrow = |spec: &mut Value| spec["selector"]["matchLabels"]["x"] = json!("y");
     is_set_back("poddisruptionbudgets", "orders", narrow).await;
 }
+
+#[tokio::test]
+async fn changes_that_an_apply_clashes_with_are_set_back() {
+    for name in ["orders", "orders-peers"] {
+        is_set_back("services", name, |spec| {
+            spec["ports"][0]["port"] = json!(80)
+        })
+        .await;
+    }
+    let turn_round = |spec: &mut Value| {
+        spec["minAvailable"].take();
+        spec["maxUnavailable"] = json!(3);
+    };
+    is_set_back("poddisruptionbudgets", "orders", turn_round).await;
+}
