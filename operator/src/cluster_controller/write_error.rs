@@ -1,5 +1,6 @@
 //! Errors of writes to the API server, and which of them need a person's attention.
 
+use kube::core::Status;
 use thiserror::Error;
 
 /// Reason why an object could not be written. After `Refused` nothing has changed. After `Unknown` the write may have
@@ -35,7 +36,7 @@ impl WriteError {
                     message: format!(
                         "the API server refuses it: {}; {}",
                         status.message.trim_end_matches('.'),
-                        remedy(&object)
+                        remedy(&object, status)
                     ),
                     object,
                 }
@@ -53,12 +54,24 @@ impl WriteError {
 }
 
 /// Returns what a person can do about an object that the API server refuses. The object is given by kind and name.
-fn remedy(object: &str) -> &'static str {
-    if object.starts_with("PersistentVolumeClaim ") {
-        "set storage.size back, or let the storage class grow (allowVolumeExpansion); \
-         a claim that is Pending has no data and can be deleted"
-    } else {
-        "see the quotas and admission policies of the namespace"
+fn remedy(object: &str, status: &Status) -> &'static str {
+    // Admission policies answer 422 as well, but name no field.
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    let is_invalid = status.code == 422 && causes.any(|cause| !cause.field.is_empty());
+    match object.split(' ').next() {
+        Some("PersistentVolumeClaim") => {
+            "set storage.size back, or let the storage class grow (allowVolumeExpansion); \
+             a claim that is Pending has no data and can be deleted"
+        }
+        _ if !is_invalid => "see the quotas and admission policies of the namespace",
+        Some("Service") => {
+            "correct the KVCluster; if that is right, delete the Service, which is made anew with another address"
+        }
+        Some("CronJob" | "PodDisruptionBudget") => {
+            "correct the KVCluster; if that is right, delete this object, which is made anew"
+        }
+        Some("Pod") => "correct the KVCluster",
+        _ => "see where the value of that field comes from",
     }
 }
 
@@ -76,7 +89,6 @@ pub(crate) fn namespace_ends(error: &kube::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kube::core::Status;
     use serde_json::json;
 
     use super::*;
@@ -98,5 +110,23 @@ mod tests {
             WriteError::Unknown { .. }
         ));
         assert!(matches!(sorted("Quota"), WriteError::Refused { .. }));
+    }
+
+    #[test]
+    fn an_invalid_field_is_not_blamed_on_quotas() {
+        let told = |object: &str, field: &str| {
+            let status: Status = serde_json::from_value(json!({
+                "status": "Failure", "code": 422, "reason": "Invalid", "message": "no",
+                "details": {"causes": [{"message": "no", "field": field}]}
+            }))
+            .unwrap();
+            WriteError::new(object.into(), &kube::Error::Api(Box::new(status))).to_string()
+        };
+        let schedule = told("CronJob orders-backup", "spec.schedule");
+        assert!(schedule.contains("correct the KVCluster"), "{schedule}");
+        let secret = told("Secret cart", "type");
+        assert!(!secret.contains("quotas"), "{secret}");
+        let policy = told("CronJob orders-backup", "");
+        assert!(policy.contains("admission policies"), "{policy}");
     }
 }
