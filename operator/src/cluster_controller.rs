@@ -29,6 +29,7 @@ mod gather_facts;
 mod given_up;
 mod growth;
 mod kept_claims;
+mod lost_labels;
 mod lost_machines;
 mod make_room;
 mod new_nodes;

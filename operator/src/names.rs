@@ -72,7 +72,8 @@ const UID_PART: usize = 8;
 /// Default DNS domain of a Kubernetes cluster.
 const CLUSTER_DOMAIN: &str = "cluster.local";
 
-const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
+/// Label that tells the pods of nodes from those of backups.
+pub(crate) const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 
 /// Returns the label selector of the operator's watches.
 pub(crate) fn own_objects_selector() -> String {

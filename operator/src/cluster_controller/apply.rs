@@ -33,6 +33,7 @@ use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::given_up::gives_up;
 use crate::cluster_controller::kept_claims::release_kept_claims;
+use crate::cluster_controller::lost_labels::check_labels;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
 use crate::cluster_controller::new_nodes::needs_its_share;
 use crate::cluster_controller::ownership::is_foreign;
@@ -526,7 +527,7 @@ impl Applier<'_> {
             // Deleted only if unchanged, as it may run by now.
             return delete_unchanged(&self.api(), live).await.map(drop);
         }
-        Ok(())
+        check_labels(live, desired)
     }
 
     /// Whether the pod has to go for the node to get another disk, which it needs only if the spec asks for the node.
@@ -541,6 +542,7 @@ impl Applier<'_> {
         if create(&pods, pod).await? == Created::Before {
             let live = pods.get_opt(&pod.name_any()).await;
             let live = live.map_err(|error| WriteError::new(described(pod), &error))?;
+            live.iter().try_for_each(|live| check_labels(live, pod))?;
             live.map_or(Ok(()), |live| refuse_foreign(&live, self.cluster))?;
         }
         Ok(())

@@ -214,3 +214,26 @@ async fn changes_that_an_apply_clashes_with_are_set_back() {
     };
     is_set_back("poddisruptionbudgets", "orders", turn_round).await;
 }
+
+#[tokio::test]
+async fn a_pod_that_has_lost_a_label_is_named_with_the_way_back() {
+    for (label, value) in [
+        (names::CLUSTER_LABEL, "orders"),
+        (names::MANAGED_BY_LABEL, names::FIELD_MANAGER),
+        ("app.kubernetes.io/component", "node"),
+        (NODE_LABEL, "orders-default-0"),
+    ] {
+        let lab = Lab::ready(3).await;
+        let before = lab.api.get("pods", "orders-default-0").unwrap();
+        let mut pod = before.clone();
+        let labels = pod["metadata"]["labels"].as_object_mut().unwrap();
+        labels.remove(label);
+        lab.api.put("pods", pod);
+        let _ = lab.run().await;
+        let told = lab.message("Stalled");
+        let way_back = format!("kubectl label pod orders-default-0 --overwrite {label}={value}`");
+        assert!(told.contains(&way_back), "{label}: {told}");
+        lab.api.put("pods", before);
+        lab.run_until("Ready").await;
+    }
+}
