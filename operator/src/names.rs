@@ -69,6 +69,9 @@ pub const DRAIN_ANNOTATION: &str = "annulus.dev/drain";
 /// the same name apart.
 const UID_PART: usize = 8;
 
+/// Ending of the names of Secrets with context keys.
+pub(crate) const CONTEXT_KEY_ENDING: &str = "-context-key";
+
 /// Default DNS domain of a Kubernetes cluster.
 const CLUSTER_DOMAIN: &str = "cluster.local";
 
@@ -148,7 +151,7 @@ pub(crate) fn revision(cluster: &str, pool: &str, revision: &str) -> String {
 
 /// Returns the name of the Secret with the key that contexts are signed with.
 pub(crate) fn context_key_secret(cluster: &str) -> String {
-    format!("{cluster}-context-key")
+    format!("{cluster}{CONTEXT_KEY_ENDING}")
 }
 
 /// Returns the name of the Secret with a node's certificate. `uid` is that of the KVNode.

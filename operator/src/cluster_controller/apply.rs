@@ -187,12 +187,12 @@ async fn apply_cluster<N: NodeClient>(
     errors
 }
 
-/// Whether a node has still to read the context key, because its pod has to be made or waits for its volumes. The
-/// operator may not read whether there is a key, and to try to create one at every run would cost a refused request
-/// each time.
+/// Whether a node has still to read the context key, because its pod has to be made, waits for its volumes, or ends
+/// for lack of the key. The operator may not read whether there is a key, and to try to create one at every run would
+/// cost a refused request each time.
 fn needs_context_key(world: &ObservedCluster, node: &str) -> bool {
     let pod = world.nodes.get(node).and_then(|view| view.pod.as_deref());
-    pod.is_none_or(waits_for_volumes)
+    pod.is_none_or(|pod| waits_for_volumes(pod) || pod_state::misses_context_key(pod))
 }
 
 /// Creates the context key if there is none: the API server refuses a second one.

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kube::ResourceExt;
 
+use crate::cluster_controller::build::CONTEXT_KEY_FILE;
 use crate::names;
 
 /// Age at which a pod that has ended is replaced. A machine may refuse a pod as soon as it gets it, and the next one
@@ -74,6 +75,11 @@ pub(crate) fn is_idle(pod: &Pod) -> bool {
 /// Whether the pod may still wait for its volumes: a machine has it, and nothing in it has run or failed yet.
 pub(crate) fn waits_for_volumes(pod: &Pod) -> bool {
     is_idle(pod) && !is_unscheduled(pod) && problem(pod).is_none()
+}
+
+/// Whether the pod's process ends because it can't read the context key.
+pub(crate) fn misses_context_key(pod: &Pod) -> bool {
+    problem(pod).is_some_and(|problem| problem.contains(CONTEXT_KEY_FILE))
 }
 
 /// Whether a process in the pod ends again and again.

@@ -273,14 +273,16 @@ async fn admit<N>(
     let wanted = contents.digest();
     let old = user.status.clone().unwrap_or_default();
     let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", unaware.join(", ")));
-    let problem = unknown.or_else(|| tokens.problem(user));
+    let reserved = reserved_name(user);
+    let may_write = unaware.is_empty() && reserved.is_none();
+    let problem = reserved.or(unknown).or_else(|| tokens.problem(user));
     let mut new = KVUserStatus {
         ready: problem.is_none(),
         problem,
         secret: old.secret.clone(),
     };
     let mut written = Ok(());
-    if unaware.is_empty() && old.secret.as_ref() != Some(&wanted) {
+    if may_write && old.secret.as_ref() != Some(&wanted) {
         written = write_secret(cluster, user, contents, context).await;
         match &written {
             Ok(()) => new.secret = Some(wanted),
@@ -291,6 +293,17 @@ async fn admit<N>(
         }
     }
     write_status(user, &new, context).await.and(written)
+}
+
+/// Returns why a user gets no Secret: it would take the place of a context key, of this cluster or another one.
+fn reserved_name(user: &KVUser) -> Option<String> {
+    let ending = names::CONTEXT_KEY_ENDING;
+    let is_reserved = user.name_any().ends_with(ending);
+    is_reserved.then(|| {
+        format!(
+            "Secrets whose names end in {ending} are for context keys: give the user another name"
+        )
+    })
 }
 
 async fn write_secret<N>(

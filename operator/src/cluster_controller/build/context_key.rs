@@ -15,7 +15,7 @@ use crate::names;
 /// Length of the key in bytes.
 const CONTEXT_KEY_BYTES: usize = 32;
 /// Name of the key's entry in the Secret, and of the file where it is mounted.
-pub(super) const CONTEXT_KEY_FILE: &str = "context.key";
+pub(crate) const CONTEXT_KEY_FILE: &str = "context.key";
 
 /// Returns the Secret with `key`, which is created only if there is none.
 pub(crate) fn context_key(cluster: &ValidCluster, key: [u8; CONTEXT_KEY_BYTES]) -> Secret {

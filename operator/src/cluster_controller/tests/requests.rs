@@ -80,6 +80,30 @@ async fn a_context_key_that_is_lost_is_made_anew_when_a_pod_needs_it() {
 }
 
 #[tokio::test]
+async fn a_context_key_is_made_anew_for_a_pod_that_crashes_for_lack_of_it() {
+    let lab = Lab::ready(3).await;
+    lab.api.remove("secrets", "orders-context-key");
+    for (last_words, is_made) in [
+        ("open the data: it is locked", false),
+        (
+            "read configuration file \"/etc/annulus-secrets/context.key\": No such file",
+            true,
+        ),
+    ] {
+        let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
+        pod["status"] = json!({"phase": "Running", "containerStatuses": [{
+            "name": "node", "image": "node:1", "imageID": "", "ready": false, "restartCount": 3,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": {"exitCode": 1, "message": last_words}},
+        }]});
+        lab.api.put("pods", pod);
+        let _ = lab.run().await;
+        let key = lab.api.get("secrets", "orders-context-key");
+        assert_eq!(key.is_some(), is_made, "{last_words}");
+    }
+}
+
+#[tokio::test]
 async fn moves_that_stand_still_are_looked_at_less_often() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.nodes = Some(4));

@@ -348,3 +348,17 @@ async fn users_are_revoked_though_the_first_can_not_be_made() {
     let _ = lab.run().await;
     assert_eq!(lab.know("orders-app", &leaked), 0);
 }
+
+#[tokio::test]
+async fn no_user_takes_the_place_of_a_context_key() {
+    let lab = Lab::with_users().await;
+    lab.api.remove("secrets", "orders-context-key");
+    for name in ["orders-context-key", "carts-context-key"] {
+        lab.write_user(name, 0);
+        lab.run_often().await;
+        assert!(lab.environment(name).is_none(), "{name}");
+        let status = lab.user(name).status.unwrap();
+        assert!(!status.ready && status.problem.unwrap().contains("another name"));
+    }
+    assert_eq!(lab.condition("Stalled").0, "False");
+}
