@@ -187,7 +187,7 @@ fn available(facts: &Facts) -> Verdict {
                 "{} of {} partitions are below their quorum; {}",
                 ring.availability.below_quorum,
                 ring.availability.partitions,
-                facts.not_serving().1
+                why_copies_lack(facts)
             ),
         ),
         Some(ring) if ring.reach.below_quorum > 0 => {
@@ -282,6 +282,17 @@ fn is_replacing(facts: &Facts) -> bool {
         .is_some_and(|moving| moving.kind == Kind::Replace)
 }
 
+/// Describes why partitions lack copies: nodes do not serve, or the copies are still to be made.
+fn why_copies_lack(facts: &Facts) -> String {
+    if !facts.all_ready() {
+        facts.not_serving().1
+    } else if is_replacing(facts) {
+        REMADE.to_owned()
+    } else {
+        "all nodes serve, and further copies are still to be made: see status.operation".to_owned()
+    }
+}
+
 fn fully_replicated(facts: &Facts) -> Verdict {
     match &facts.ring {
         None => verdict(false, Reason::NotFounded, "there is no ring yet"),
@@ -292,11 +303,7 @@ fn fully_replicated(facts: &Facts) -> Verdict {
                 "{} of {} partitions lack a copy; {}",
                 ring.availability.below_full,
                 ring.availability.partitions,
-                if facts.all_ready() && is_replacing(facts) {
-                    REMADE.to_owned()
-                } else {
-                    facts.not_serving().1
-                }
+                why_copies_lack(facts)
             ),
         ),
         Some(_) => {

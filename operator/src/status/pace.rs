@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::crd::{KVClusterStatus, Operation};
-use crate::status::reason::ConditionType;
+use crate::status::reason::{ConditionType, Reason};
 
 /// Shortest time between two writes of a status in which only the figures of an operation have changed.
 const FIGURES_EVERY: Duration = Duration::from_secs(5);
@@ -36,12 +36,25 @@ pub(crate) fn is_news(
         || old.observed_generation != new.observed_generation
 }
 
+/// Returns the status without the messages that can wait.
 fn without_words(status: &KVClusterStatus) -> KVClusterStatus {
     let mut status = status.clone();
     for condition in &mut status.conditions {
-        condition.message.clear();
+        if !tells_steps(condition) {
+            condition.message.clear();
+        }
     }
     status
+}
+
+/// Whether the condition's message tells the steps of a change of `spec.tls`, for which there is no operation.
+fn tells_steps(condition: &Condition) -> bool {
+    let changes = [
+        Reason::EncryptionChanging,
+        Reason::ClientsChanging,
+        Reason::AuthorityChanging,
+    ];
+    changes.iter().any(|it| it.as_str() == condition.reason)
 }
 
 fn step(operation: &Operation) -> (String, &str, bool, Option<&str>) {
@@ -123,5 +136,24 @@ mod tests {
         assert!(!is_news(Some(&old), &other_words, false, &at(1)));
         assert!(is_news(Some(&old), &other_words, true, &at(1)));
         assert!(is_news(Some(&old), &status("True", ""), false, &at(1)));
+    }
+
+    #[test]
+    fn the_next_step_of_a_change_of_encryption_does_not_wait() {
+        let status = |reason: &str, message: &str| KVClusterStatus {
+            conditions: vec![Condition {
+                type_: "Encrypted".into(),
+                status: "False".into(),
+                reason: reason.into(),
+                message: message.into(),
+                last_transition_time: at(0),
+                observed_generation: None,
+            }],
+            ..KVClusterStatus::default()
+        };
+        for (reason, is_told) in [("EncryptionChanging", true), ("CertificateRefused", false)] {
+            let (old, new) = (status(reason, "node-0"), status(reason, "node-1"));
+            assert_eq!(is_news(Some(&old), &new, false, &at(1)), is_told);
+        }
     }
 }

@@ -440,3 +440,19 @@ async fn only_a_cluster_that_had_a_ring_warns_of_nodes_that_do_not_serve() {
         assert_eq!(warnings(), expected, "restored: {is_restored}");
     }
 }
+
+#[tokio::test]
+async fn copies_that_are_still_to_be_made_are_blamed_on_no_node() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.replication_factor = 1);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| cluster.spec.replication_factor = 3);
+    for _ in 0..10 {
+        lab.run().await.unwrap();
+        if lab.condition("FullyReplicated").1 == "CopiesMissing" {
+            break;
+        }
+    }
+    let told = lab.message("FullyReplicated");
+    assert!(told.contains("lack a copy; all nodes serve"), "{told}");
+}
