@@ -43,6 +43,7 @@ mod repairs;
 mod restored_pods;
 mod revisions;
 mod ring_facts;
+mod ring_first;
 mod rollout;
 mod rules;
 mod safe;

@@ -112,6 +112,17 @@ pub(crate) async fn drive_membership<N: NodeClient>(
     round
 }
 
+/// Returns the plan that follows once the recorded placement has been offered to all nodes. Nothing is carried out.
+pub(super) fn next_plan<N>(
+    cluster: &ValidCluster,
+    world: &ObservedCluster,
+    context: &Context<N>,
+) -> Plan {
+    let offered: BTreeSet<String> = world.nodes.keys().cloned().collect();
+    let seen = observed(cluster, world, context, &offered);
+    next(&seen, &desired(cluster, world))
+}
+
 /// Returns the node that is to get another disk now, because its own was lost with its machine.
 fn without_machine(plan: &Plan) -> Option<String> {
     plan.findings.iter().find_map(|finding| match finding {

@@ -3,6 +3,7 @@
 //! Before anything is recorded, Kubernetes is asked whether it would accept the next pod: so a quota, an admission
 //! policy or a mistake in the spec costs no node. Then the pod is evicted, which the budget may refuse.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,10 +19,12 @@ use tokio::time::timeout;
 use crate::cluster_controller::apply::{delete_unchanged, described, next_pod};
 use crate::cluster_controller::build::Revision;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::drive_membership::next_plan;
 use crate::cluster_controller::evictions::{Evictions, can_lose, can_spare};
 use crate::cluster_controller::new_nodes::with_way_out;
 use crate::cluster_controller::pod_state::revision;
 use crate::cluster_controller::revisions::Revisions;
+use crate::cluster_controller::ring_first::waits_for_ring;
 use crate::cluster_controller::rollout::{Rollout, Rules, rollout};
 use crate::cluster_controller::units::amount;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
@@ -51,7 +54,7 @@ impl Planned<'_> {
         context: &Context<N>,
         errors: &mut Vec<WriteError>,
     ) -> Rollout {
-        let planned = self.rollout(self.cluster.rollout.paused);
+        let planned = self.rollout(self.cluster.rollout.paused, context);
         let Some(name) = &planned.next else {
             return planned;
         };
@@ -64,20 +67,24 @@ impl Planned<'_> {
         };
         match self.lets((name, seat), view, revision, context).await {
             Ok(true) => planned,
-            Ok(false) => self.rollout(true),
+            Ok(false) => self.rollout(true, context),
             Err(error) => {
                 let is_new = view.pod.is_none() && !self.evictions.members.contains(name);
                 errors.push(if is_new { with_way_out(error) } else { error });
-                self.rollout(true)
+                self.rollout(true, context)
             }
         }
     }
 
-    fn rollout(&self, paused: bool) -> Rollout {
+    fn rollout<N>(&self, paused: bool, context: &Context<N>) -> Rollout {
         let is_kept = |id: &str| self.revisions.get(id).is_some();
         let made = |id: &str| self.revisions.made(id);
         let have_same_image = |one: &str, other: &str| self.revisions.have_same_image(one, other);
-        let can_spare = |name: &str| can_spare(self.cluster, self.world, self.evictions, name);
+        let plan = LazyCell::new(|| next_plan(self.cluster, self.world, context));
+        let can_spare = |name: &str| {
+            can_spare(self.cluster, self.world, self.evictions, name)
+                && !waits_for_ring(self.cluster, self.world, self.evictions, &plan, name)
+        };
         let can_lose = |name: &str| can_lose(self.cluster, self.world, self.evictions, name);
         let needs_restart = |name: &str| {
             let view = self.world.nodes.get(name);

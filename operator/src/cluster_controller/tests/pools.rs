@@ -144,3 +144,59 @@ async fn a_new_node_whose_claim_is_refused_is_waited_for() {
     let _ = lab.run().await;
     assert_ne!(lab.ring().unwrap().spec, before, "but not for ever");
 }
+
+/// Returns a cluster with two nodes and two copies, whose requests fail while a node restarts.
+async fn with_two_copies() -> Lab {
+    let lab = Lab::new(2);
+    lab.edit(|cluster| {
+        cluster.spec.partitions = 16;
+        cluster.spec.replication_factor = 2;
+    });
+    lab.run_until("Ready").await;
+    lab
+}
+
+#[tokio::test]
+async fn no_request_fails_for_the_restart_of_a_node_that_leaves() {
+    for (lab, copies) in [
+        (Lab::with_little_data().await, 2),
+        (with_two_copies().await, 3),
+    ] {
+        lab.set_image("node:2");
+        lab.edit(|cluster| {
+            cluster.spec.replication_factor = copies;
+            cluster.spec.pools = vec![fixtures::pool("fast", copies)];
+        });
+        lab.settle_in_service().await;
+        assert!(lab.members().iter().all(|name| name.contains("fast")));
+    }
+}
+
+#[tokio::test]
+async fn restarts_wait_for_a_third_copy_but_not_for_ever() {
+    let lab = with_two_copies().await;
+    let members = lab.uids();
+    lab.set_image("node:2");
+    lab.edit(|cluster| {
+        cluster.spec.replication_factor = 3;
+        cluster.spec.pools[0].nodes = 3;
+    });
+    lab.run().await.unwrap();
+    lab.unschedule("orders-default-2");
+    for kind in ["kvnodes", "persistentvolumeclaims"] {
+        for mut object in lab.api.all::<Value>(kind) {
+            object["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
+            lab.api.put(kind, object);
+        }
+    }
+    pass(599);
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.uids()[..2], members);
+    pass(1);
+    for _ in 0..12 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.images(), ["node:2"; 3], "that may free a machine");
+}
