@@ -28,7 +28,9 @@ mod presence;
 mod progress;
 mod target;
 
-use annulus_ring::{Advance, Batch, Change, Placement, PlanError, RoundError, advance, next_batch};
+use annulus_ring::{
+    Advance, Batch, Change, Node, NodeState, Placement, PlanError, RoundError, advance, next_batch,
+};
 
 pub use approval::PlanSummary;
 pub use losses::{Losses, losses};
@@ -121,6 +123,8 @@ pub(crate) fn plan_change(
         return (None, next);
     }
     let phase = phase(ring, &target, left, pending, problem.is_some());
+    let none_begins = phase == Phase::Moving && ring.moves().is_empty() && left == batch.left;
+    let away = none_begins.then(|| away(ring, observed, losses));
     let moving = Moving {
         kind: target.kind,
         phase,
@@ -132,6 +136,7 @@ pub(crate) fn plan_change(
         plan_id,
         remaining: remaining(ring, observed, left),
         waits: to_be_named(observed, desired, losses)
+            .chain(away.unwrap_or_default())
             .chain(waits(&target, losses, &stages, observed))
             .collect(),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,
@@ -218,6 +223,24 @@ fn to_be_named(
     replaced
         .filter(move |id| one_is_enough && observed.written_off(**id).is_none())
         .map(|id| format!("R or W is 1: if the disk {id} will never return, name it as destroyed"))
+}
+
+/// Names the members that do not answer, and so keep moves from beginning. Those that have lost their disk, or that
+/// neither own nor take vnodes, are named for other reasons.
+fn away(ring: &Placement, observed: &Observed, losses: &Losses) -> Vec<String> {
+    let is_needed = |member: &Node| {
+        let index = ring.index_of(member.id);
+        member.state == NodeState::Active || index.is_some_and(|index| !ring.is_unused(index))
+    };
+    let is_lost = |member: &Node| {
+        losses.replaced.contains(&member.id) || losses.waits.contains_key(&member.id)
+    };
+    let members = ring.nodes().iter();
+    members
+        .filter(|member| observed.report_of(member).is_none())
+        .filter(|member| is_needed(member) && !is_lost(member))
+        .map(|member| format!("{} does not answer yet", member.name))
+        .collect()
 }
 
 /// Lists the reasons why the change waits. Moves under way come first, because everything else waits for them.

@@ -99,6 +99,19 @@ async fn scaling_out_says_why_it_waits_for_a_node() {
 }
 
 #[tokio::test]
+async fn moves_that_cannot_begin_name_the_member_that_they_wait_for() {
+    let lab = Lab::ready(4).await;
+    lab.unschedule("orders-default-0");
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        pass(5);
+    }
+    let why = "orders-default-0 does not answer yet (no machine takes its pod: 0/3 nodes)";
+    assert_eq!(lab.waits_for(), why);
+}
+
+#[tokio::test]
 async fn while_nobody_answers_no_condition_says_that_all_is_well() {
     let lab = Lab::ready(3).await;
     lab.every_node(|node| node.is_silent = true);
