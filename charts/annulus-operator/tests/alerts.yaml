@@ -420,6 +420,26 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusDegraded",alertstate="firing"})'
         eval_time: 15m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusDegraded: a long rollout is none while it gets on'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Degraded"}', values: '1x25'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Progressing"}', values: '1x25'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="well",pod="well-0"}', values: '0x5 360x19'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="well",pod="well-1"}', values: '0x11 720x13'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="well",pod="well-2"}', values: '0x17 1080x7'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="halted",condition="Degraded"}', values: '1x25'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="halted",condition="Progressing"}', values: '1x25'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="halted",pod="halted-0"}', values: '0x5 360x19'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Degraded"}', values: '1x25'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Progressing"}', values: '0x25'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0x5 360x19'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="bad",pod="bad-1"}', values: '0x11 720x13'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="bad",pod="bad-2"}', values: '0x17 1080x7'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusDegraded",alertstate="firing"})'
+        eval_time: 18m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}, {labels: '{kvcluster="halted"}', value: 1}]
   - name: 'AnnulusDegraded: a node serves between its crashes'
     interval: 1m
     input_series:

@@ -38,8 +38,14 @@ groups:
           description: 'Something waits for a person; all else goes on. `kubectl describe kvc` says what was refused, why, and what to do.'
       - alert: AnnulusDegraded
         # None of the three conditions is true while nodes do not answer the operator. A node that keeps crashing may serve in between.
+        # In a rollout one node or another is away nearly all the time, so each node that starts begins the ten minutes anew.
         expr: |
           max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Degraded"}) == 1
+            unless (
+              max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Progressing"}) == 1
+                and max by (namespace, kvcluster) (process_start_time_seconds{kvcluster!=""})
+                  > max by (namespace, kvcluster) (max_over_time(process_start_time_seconds{kvcluster!=""}[1h] offset 2m))
+            )
             or max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition=~"Ready|Reconciling|Stalled"}) == 0
             or max by (namespace, kvcluster) (changes(process_start_time_seconds{kvcluster!=""}[1h])) >= 3
         for: 10m
