@@ -18,6 +18,7 @@ mod clashes;
 mod connections;
 mod covers;
 mod dereference;
+mod destroyed_disks;
 mod drive_membership;
 mod earlier_claims;
 mod encryption_progress;
@@ -78,6 +79,7 @@ use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
 use crate::cluster_controller::dereference::{ObservedCluster, dereference};
+use crate::cluster_controller::destroyed_disks::unname_live_disks;
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
 use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
@@ -163,6 +165,7 @@ async fn run<N: NodeClient>(
 ) -> Result<Duration, ReconcileError> {
     let mut world = dereference(cluster, context).await?;
     let mut round = PassResults {
+        unnamed: unname_live_disks(cluster, &world, context).await,
         errors: stop_foreign_nodes(&world, &context.client).await,
         ..PassResults::default()
     };

@@ -50,7 +50,8 @@ pub const DEFAULT_IMAGE: &str = "annulus.dev/default-image";
 /// Annotation of a KVCluster: the identifier of the plan that a person has approved. If plans need approval, the
 /// operator removes it when the cluster is at rest.
 pub const APPROVE_ANNOTATION: &str = "annulus.dev/approve";
-/// Annotation of a KVCluster: the identities of disks that never return, separated by commas.
+/// Annotation of a KVCluster: the identities of disks that never return, separated by commas. The operator takes out
+/// those of members that answer.
 pub const DESTROYED_ANNOTATION: &str = "annulus.dev/destroyed-disks";
 /// Annotation of a KVCluster for the operator's own use: the number of nodes in the only pool that has any, when
 /// `spec.nodes` was last the same.

@@ -24,6 +24,7 @@ use crate::cluster_controller::apply::{
 };
 use crate::cluster_controller::build;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
+use crate::cluster_controller::destroyed_disks::destroyed_now;
 use crate::cluster_controller::earlier_claims::earlier_claims;
 use crate::cluster_controller::ending_claims::is_empty;
 use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
@@ -471,7 +472,7 @@ fn observed<N>(
     Observed {
         now,
         watched_since: context.watching.since(&reference, now, (context.passed)()),
-        destroyed: cluster.destroyed.clone(),
+        destroyed: destroyed_now(&cluster.destroyed, world),
         fenced: BTreeSet::new(),
         approved: cluster.approved.clone(),
         called_off: BTreeSet::new(),

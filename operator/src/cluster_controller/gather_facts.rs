@@ -44,6 +44,8 @@ pub(crate) struct PassResults {
     pub(crate) errors: Vec<WriteError>,
     /// Events for disks that began to grow automatically.
     pub(crate) grown: Vec<(Reason, String)>,
+    /// Event for disks that were named as destroyed, and answer.
+    pub(crate) unnamed: Option<(Reason, String)>,
     /// Whether the context key of a founded cluster was missing.
     pub(crate) key_lost: bool,
     /// Result of issuing certificates.
@@ -68,7 +70,8 @@ impl PassResults {
             (Reason::ContextKeyReplaced, text.to_owned())
         });
         let membership = self.membership.iter().flat_map(|round| &round.events);
-        let others = self.grown.iter().chain(&self.certified.events).cloned();
+        let others = self.grown.iter().chain(&self.certified.events);
+        let others = others.chain(&self.unnamed).cloned();
         membership.cloned().chain(key_lost).chain(others).collect()
     }
 }

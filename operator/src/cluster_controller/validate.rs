@@ -301,7 +301,7 @@ fn destroyed(cluster: &KVCluster) -> Result<BTreeSet<NodeId>, InvalidSpec> {
         id.parse().map_err(|_| InvalidSpec::Text {
             field: names::DESTROYED_ANNOTATION,
             value: id.to_owned(),
-            expected: "identities of nodes (kubectl get kvn -o wide), separated by commas",
+            expected: "identities of nodes (spec.nodes of the KVRing), separated by commas",
         })
     };
     ids.map(read).collect()

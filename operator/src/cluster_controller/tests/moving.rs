@@ -357,3 +357,78 @@ async fn a_destroyed_disk_that_the_ring_does_not_have_is_told() {
     let message = lab.message("Degraded");
     assert!(!message.contains(names::DESTROYED_ANNOTATION), "{message}");
 }
+
+impl Lab {
+    /// Returns the identity of the ring's member of this name.
+    fn identity_of_member(&self, name: &str) -> String {
+        let mut members = self.ring().unwrap().spec.nodes.into_iter();
+        members.find(|member| member.name == name).unwrap().id
+    }
+
+    fn name_as_destroyed(&self, ids: &str) {
+        self.edit(|cluster| {
+            let notes = cluster.annotations_mut();
+            notes.insert(names::DESTROYED_ANNOTATION.to_owned(), ids.to_owned());
+        });
+    }
+
+    fn named_as_destroyed(&self) -> Option<String> {
+        let cluster = self.cluster();
+        cluster
+            .annotations()
+            .get(names::DESTROYED_ANNOTATION)
+            .cloned()
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_answers_after_it_was_named_as_destroyed_outlasts_a_restart() {
+    let lab = Lab::ready(4).await;
+    let before = lab.ring().unwrap().spec;
+    lab.name_as_destroyed(&lab.identity_of_member("orders-default-0"));
+    lab.api.take_events();
+    lab.run().await.unwrap();
+    assert_eq!(lab.named_as_destroyed(), None);
+    let told = lab.api.take_events();
+    let tells = |it: &String| it.starts_with("DiskAnswers: ") && it.contains("orders-default-0");
+    assert!(told.iter().any(tells), "{told:?}");
+    lab.api.remove("pods", "orders-default-0");
+    lab.settle().await;
+    assert_eq!(lab.ring().unwrap().spec, before);
+}
+
+#[tokio::test]
+async fn a_lost_disk_that_is_named_beside_one_that_answers_is_replaced_at_once() {
+    let lab = Lab::ready(4).await;
+    let live = lab.identity_of_member("orders-default-0");
+    let lost = lab.identity_of_member("orders-default-1");
+    lab.api.remove("pods", "orders-default-1");
+    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    lab.name_as_destroyed(&format!("{live}, {lost}"));
+    lab.settle().await;
+    assert_eq!(lab.identity_of_member("orders-default-0"), live);
+    assert_ne!(lab.identity_of_member("orders-default-1"), lost);
+    assert_eq!(lab.named_as_destroyed(), Some(lost));
+}
+
+#[tokio::test]
+async fn a_disk_does_not_count_as_destroyed_while_its_pod_is_ready() {
+    let lab = Lab::ready(4).await;
+    let before = lab.ring().unwrap().spec;
+    lab.every_node(|node| node.is_silent = node.name == "orders-default-0");
+    lab.name_as_destroyed(&lab.identity_of_member("orders-default-0"));
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.ring().unwrap().spec, before);
+    assert!(
+        lab.named_as_destroyed().is_some(),
+        "its machine may be dead"
+    );
+    lab.every_node(|node| node.is_silent = false);
+    lab.run().await.unwrap();
+    assert_eq!(lab.named_as_destroyed(), None);
+}
