@@ -106,6 +106,7 @@ pub(crate) fn gather_facts(
         }),
         waiting_for: waiting_for(world, round, &problems),
         ring: ring.map(|ring| ring_facts(ring, valid, world, &ready, &ailments)),
+        is_ring_unknown: is_ring_unknown(cluster, world),
         disks: disks(world, round),
         unknown_disks: valid.and_then(|valid| unknown_disks(&valid.destroyed, world)),
         eviction_refused: eviction_refused(round),
@@ -124,6 +125,16 @@ pub(crate) fn gather_facts(
         problems,
         nodes,
         ready,
+    }
+}
+
+/// Whether there was a ring, and the KVRing does not tell what it is.
+fn is_ring_unknown(cluster: &KVCluster, world: &ObservedCluster) -> bool {
+    let status = cluster.status.as_ref();
+    match &world.ring {
+        RingView::Recorded { .. } => false,
+        RingView::Unreadable(_) => true,
+        RingView::Absent => status.is_some_and(|status| status.ring_epoch.is_some()),
     }
 }
 

@@ -4,7 +4,7 @@ use annulus_ring_control::{Kind, Moving};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::status::ailment::Ailment;
-use crate::status::facts::{Facts, RingFacts, listed};
+use crate::status::facts::{Facts, RingFacts, explained, listed};
 use crate::status::operation::{change_of, phase_name};
 use crate::status::reason::{ConditionType, Reason};
 
@@ -56,7 +56,7 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
     ConditionType::ALL
         .into_iter()
         .map(|kind| {
-            let verdict = judge(kind, facts);
+            let verdict = with_unknown_ring(kind, facts).unwrap_or_else(|| judge(kind, facts));
             let since = old
                 .iter()
                 .find(|old| old.type_ == kind.as_str() && old.status == verdict.status)
@@ -71,6 +71,28 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
             }
         })
         .collect()
+}
+
+/// Why nothing can be said of a ring that was founded.
+const RING_UNKNOWN: &str = "the KVRing is missing or cannot be read";
+
+/// Returns a condition that depends on the ring while that is unknown; `None` for all others, and at other times.
+fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
+    if !facts.is_ring_unknown {
+        return None;
+    }
+    match kind {
+        ConditionType::Ready
+        | ConditionType::Reconciling
+        | ConditionType::Stalled
+        | ConditionType::DisruptionAllowed
+        | ConditionType::Encrypted => None,
+        ConditionType::Degraded if !facts.disks.is_empty() => None,
+        ConditionType::Available if facts.ready.is_empty() => {
+            Some(verdict(false, Reason::QuorumLost, facts.not_serving().1))
+        }
+        _ => Some(unknown(Reason::RingUnknown, RING_UNKNOWN)),
+    }
 }
 
 fn judge(kind: ConditionType, facts: &Facts) -> Verdict {
@@ -97,6 +119,10 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     }
     if let Some(disks) = facts.lost_disks() {
         return Some(disks);
+    }
+    if facts.is_ring_unknown {
+        let why = facts.waiting_for.as_ref().or(facts.retrying.as_ref());
+        return Some((Reason::RingUnknown, explained(RING_UNKNOWN, why)));
     }
     let Some(ring) = &facts.ring else {
         return Some((

@@ -53,7 +53,7 @@ fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
             });
         }
     }
-    if is_rolling_out(old) && !is_progressing(new) {
+    if is_rolling_out(old) && !may_progress(new) {
         changes.push(Change {
             reason: Reason::RolloutFinished,
             message: "all nodes run what the spec asks for".to_owned(),
@@ -70,10 +70,10 @@ fn is_rolling_out(conditions: &[Condition]) -> bool {
     })
 }
 
-fn is_progressing(conditions: &[Condition]) -> bool {
+fn may_progress(conditions: &[Condition]) -> bool {
     let progressing = ConditionType::Progressing.as_str();
     let mut conditions = conditions.iter();
-    conditions.any(|it| it.type_ == progressing && it.status == "True")
+    conditions.any(|it| it.type_ == progressing && it.status != "False")
 }
 
 /// Whether the reason is new: no condition had it before, or it now names a node that it did not name before.

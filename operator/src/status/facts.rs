@@ -29,8 +29,10 @@ pub(crate) struct Facts {
     pub(crate) moving: Option<Moving>,
     /// Reason why the founding of the ring waits, as text.
     pub(crate) waiting_for: Option<String>,
-    /// Facts about the ring; `None` before it is founded.
+    /// Facts about the ring; `None` before it is founded, and while it is unknown.
     pub(crate) ring: Option<RingFacts>,
+    /// Whether there was a ring, and the KVRing is missing or cannot be read.
+    pub(crate) is_ring_unknown: bool,
     /// Problems of disks that are lost or in the wrong place, each with a message.
     pub(crate) disks: Vec<(Reason, String)>,
     /// Description of the disks that a person has declared destroyed, and that the ring does not have.

@@ -21,6 +21,8 @@ const SHOWN_WAITS: usize = 3;
 pub(super) fn operation(facts: &Facts, old: Option<&Operation>, now: &Time) -> Option<Operation> {
     match &facts.moving {
         Some(moving) => Some(changing(moving, old, now)),
+        // Whether the last operation is over shows only in the ring.
+        None if facts.is_ring_unknown => old.cloned(),
         None => founding(facts, old, now),
     }
 }

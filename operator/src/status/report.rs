@@ -57,8 +57,9 @@ fn summary(facts: &Facts, conditions: &[Condition]) -> String {
         conditions.any(|it| it.type_ == kind.as_str() && it.status == status)
     };
     let word = match &facts.ring {
-        None => "Founding",
-        Some(_) if is(ConditionType::Available, "False") => "Unavailable",
+        None if !facts.is_ring_unknown => "Founding",
+        _ if is(ConditionType::Available, "False") => "Unavailable",
+        None => "Unknown",
         Some(_) if is(ConditionType::Degraded, "True") => "Degraded",
         Some(_) if !facts.silent.is_empty() => "Unknown",
         Some(_) if is(ConditionType::Progressing, "True") => "Changing",

@@ -422,3 +422,33 @@ async fn a_placement_with_a_node_that_nobody_has_is_not_recorded_although_most_h
         "nor handed on"
     );
 }
+
+#[tokio::test]
+async fn a_cluster_whose_kvring_is_unreadable_or_missing_is_not_said_to_be_unfounded() {
+    let faults: [fn(&Lab); 2] = [
+        |lab| {
+            let mut ring = lab.api.get("kvrings", "orders").unwrap();
+            ring["spec"]["epoch"] = json!(-1);
+            lab.api.put("kvrings", ring);
+        },
+        |lab| {
+            lab.api.remove("kvrings", "orders");
+            lab.api.refuse("kvrings", 500);
+        },
+    ];
+    for spoil in faults {
+        let lab = Lab::ready(3).await;
+        spoil(&lab);
+        let _ = lab.run().await;
+        assert_eq!(lab.condition("Available").0, "Unknown");
+        let status = lab.cluster().status.unwrap();
+        assert_eq!(status.operation, None);
+        assert_ne!(status.summary, "Founding");
+        for condition in status.conditions {
+            assert!(!condition.reason.contains("Found"), "{condition:?}");
+        }
+        lab.api.refuse_nothing();
+        lab.api.remove("kvrings", "orders");
+        lab.run_until("Ready").await;
+    }
+}
