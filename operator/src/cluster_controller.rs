@@ -16,6 +16,7 @@ mod build;
 mod certify;
 mod clashes;
 mod connections;
+mod context_keys;
 mod covers;
 mod dereference;
 mod destroyed_disks;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use annulus_ring::Placement;
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use kube::api::{Api, DeleteParams, PatchParams, PostParams, Preconditions};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
@@ -22,11 +22,12 @@ use serde::de::DeserializeOwned;
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
-    NodeRecord, NodeSource, Revision, authority_map, cluster_objects, context_key, fitted,
-    node_objects, pod, revision_id, with_families, without_growth,
+    NodeRecord, NodeSource, Revision, authority_map, cluster_objects, fitted, node_objects, pod,
+    revision_id, with_families, without_growth,
 };
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::clashes::apply_over;
+use crate::cluster_controller::context_keys::provide_context_key;
 use crate::cluster_controller::covers::covers;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
@@ -37,7 +38,7 @@ use crate::cluster_controller::lost_labels::check_labels;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
 use crate::cluster_controller::new_nodes::needs_its_share;
 use crate::cluster_controller::ownership::is_foreign;
-use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room, waits_for_volumes};
+use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room};
 use crate::cluster_controller::restored_pods::is_locked_out;
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::sites::apply_sites;
@@ -80,11 +81,7 @@ pub(crate) async fn apply<N: NodeClient>(
         revisions: &revisions,
     };
     let rollout = planned.decide(&seats, context, &mut errors).await;
-    let key = if seats.keys().any(|name| needs_context_key(world, name)) {
-        create_context_key(cluster, context).await
-    } else {
-        Ok(Created::Before)
-    };
+    let key = provide_context_key(cluster, &seats, world, context).await;
     let key_made = matches!(key, Ok(Created::Now));
     errors.extend(key.err());
     let is_member = |name: &String| evictions.members.contains(name);
@@ -185,24 +182,6 @@ async fn apply_cluster<N: NodeClient>(
         to.apply(&cache.config_maps, &map, told).await;
     }
     errors
-}
-
-/// Whether a node has still to read the context key, because its pod has to be made, waits for its volumes, or ends
-/// for lack of the key. The operator may not read whether there is a key, and to try to create one at every run would
-/// cost a refused request each time.
-fn needs_context_key(world: &ObservedCluster, node: &str) -> bool {
-    let pod = world.nodes.get(node).and_then(|view| view.pod.as_deref());
-    pod.is_none_or(|pod| waits_for_volumes(pod) || pod_state::misses_context_key(pod))
-}
-
-/// Creates the context key if there is none: the API server refuses a second one.
-async fn create_context_key<N: NodeClient>(
-    cluster: &ValidCluster,
-    context: &Context<N>,
-) -> Result<Created, WriteError> {
-    let secret = context_key(cluster, (context.random)());
-    let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    create(&secrets, &secret).await
 }
 
 /// Creates or updates a node's KVNode, claim and pod, in this order, because a pod needs the other two to exist, though

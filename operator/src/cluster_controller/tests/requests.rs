@@ -117,3 +117,22 @@ async fn moves_that_stand_still_are_looked_at_less_often() {
     assert!(looks.any(|look| look == Action::requeue(MOVING_INTERVAL)));
     assert!(looks.any(|look| look == Action::requeue(POLL_INTERVAL)));
 }
+
+#[tokio::test]
+async fn a_quota_that_refuses_a_context_key_stalls_only_if_the_key_is_missing() {
+    let lab = Lab::ready(3).await;
+    let key = || lab.api.get("secrets", "orders-context-key");
+    let restart_with_full_quota = async || {
+        lab.api.remove("pods", "orders-default-1");
+        lab.api.forbid_next("secrets", 1);
+        lab.run().await.unwrap();
+        lab.message("Stalled")
+    };
+    let before = key();
+    assert_eq!(restart_with_full_quota().await, "");
+    assert_eq!(key(), before);
+    lab.api.remove("secrets", "orders-context-key");
+    let message = restart_with_full_quota().await;
+    assert!(message.contains("Secret orders-context-key"), "{message}");
+    assert_eq!(key(), None);
+}
