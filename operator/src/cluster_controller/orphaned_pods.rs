@@ -19,16 +19,21 @@ use crate::crd::KVCluster;
 use crate::names::{CERTIFIED_AS_ANNOTATION, CLUSTER_LABEL};
 
 /// Returns the uid by which certificates name the cluster: the one that most KVNodes have recorded, or else its own.
+///
+/// KVNodes with an owner come first. Those that a backup brings back beside them have none, and may be of an earlier
+/// cluster.
 pub(super) fn certified_as(cluster: &KVCluster, nodes: &BTreeMap<String, NodeView>) -> String {
-    let mut counts: BTreeMap<Uuid, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<(bool, Uuid), usize> = BTreeMap::new();
     for node in nodes.values().filter_map(|view| view.node.as_deref()) {
         let recorded = node.annotations().get(CERTIFIED_AS_ANNOTATION);
         if let Some(uid) = recorded.and_then(|uid| Uuid::parse_str(uid).ok()) {
-            *counts.entry(uid).or_default() += 1;
+            let is_owned = !node.owner_references().is_empty();
+            *counts.entry((is_owned, uid)).or_default() += 1;
         }
     }
-    let usual = counts.into_iter().max_by_key(|(_, nodes)| *nodes);
-    let usual = usual.map(|(uid, _)| uid.to_string());
+    let counts = counts.into_iter();
+    let usual = counts.max_by_key(|((is_owned, _), nodes)| (*is_owned, *nodes));
+    let usual = usual.map(|((_, uid), _)| uid.to_string());
     usual.or_else(|| cluster.uid()).unwrap_or_default()
 }
 

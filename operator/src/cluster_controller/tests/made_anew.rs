@@ -112,6 +112,28 @@ async fn copies_of_the_objects_of_a_cluster_do_not_get_its_authority() {
 }
 
 #[tokio::test]
+async fn restored_nodes_of_an_earlier_cluster_do_not_change_whom_certificates_name() {
+    let lab = Lab::long_encrypted().await;
+    let before = lab.certified_clusters();
+    for number in 0..4 {
+        let mut node = lab.api.get("kvnodes", "orders-default-0").unwrap();
+        node["spec"]["pool"] = json!("old");
+        let meta = &mut node["metadata"];
+        meta["name"] = json!(names::node("orders", "old", number));
+        meta["uid"].take();
+        meta["ownerReferences"].take();
+        meta["annotations"][names::CERTIFIED_AS_ANNOTATION] =
+            json!("22222222-2222-4222-8222-222222222222");
+        lab.api.put("kvnodes", node);
+    }
+    pass(31 * 24 * 3600); // so that certificates are renewed
+    for _ in 0..2 {
+        let _ = lab.run().await;
+    }
+    assert_eq!(lab.certified_clusters(), before);
+}
+
+#[tokio::test]
 async fn a_cluster_made_anew_waits_for_the_old_one_and_takes_up_what_was_kept() {
     let lab = Lab::ready(3).await;
     let before = lab.ring().unwrap().spec;
