@@ -34,6 +34,7 @@ mod kept_claims;
 mod lost_labels;
 mod lost_machines;
 mod make_room;
+mod missing_pools;
 mod new_nodes;
 mod orphaned_pods;
 mod ownership;

@@ -2,7 +2,7 @@
 //!
 //! They are treated as if they said `nodes: 0`: their nodes leave after their data has moved, and until then lost pods
 //! are replaced. The settings of such a pool come from the spec that was carried out last. Once it has no node, it is
-//! forgotten.
+//! forgotten. If that spec is lost, see `missing_pools`.
 
 use std::collections::BTreeSet;
 

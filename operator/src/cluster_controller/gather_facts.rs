@@ -20,6 +20,7 @@ use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
+use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
 use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, problem};
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::silent;
@@ -99,7 +100,7 @@ pub(crate) fn gather_facts(
     let growth = valid.map(|valid| growth(valid, world)).unwrap_or_default();
     Facts {
         generation: cluster.metadata.generation.unwrap_or_default(),
-        stalled: stalled(world, round, &growth, rollout_paused),
+        stalled: stalled(valid, world, round, &growth),
         retrying: round.errors().find_map(|error| match error {
             WriteError::Unknown { .. } => Some(error.to_string()),
             WriteError::Refused { .. } => None,
@@ -172,7 +173,10 @@ fn explained_moving(
 
 fn node_names(valid: Option<&ValidCluster>, world: &ObservedCluster) -> Vec<String> {
     if let Some(valid) = valid {
-        return seats(valid, world).into_keys().collect();
+        let others = without_pool(valid, world).into_iter();
+        let mut names: BTreeSet<String> = others.map(|member| member.name.clone()).collect();
+        names.extend(seats(valid, world).into_keys());
+        return names.into_iter().collect();
     }
     match world.ring.placement() {
         Some(ring) => ring.nodes().iter().map(|node| node.name.clone()).collect(),
@@ -295,11 +299,12 @@ fn disk_sizes(world: &ObservedCluster) -> BTreeMap<String, String> {
 
 /// Returns the problems that only a person can solve: the most serious reason, and a text with all of them.
 fn stalled(
+    valid: Option<&ValidCluster>,
     world: &ObservedCluster,
     round: &PassResults,
     growth: &Growth,
-    is_paused: bool,
 ) -> Option<(Reason, String)> {
+    let is_paused = valid.is_some_and(|valid| valid.rollout.paused);
     let plan = round
         .membership
         .as_ref()
@@ -321,6 +326,7 @@ fn stalled(
         unreadable,
         foreign,
         blocked,
+        valid.and_then(|valid| missing_pools(valid, world)),
         earlier_claims(round),
         findings.find_map(wish_beyond_the_ring),
         invalid(round),

@@ -296,3 +296,45 @@ async fn the_kept_claim_of_a_node_that_left_does_not_hold_up_its_ring() {
     lab.run_until("Ready").await;
     assert_eq!(lab.ring().unwrap().spec, before);
 }
+
+impl Lab {
+    /// Returns a cluster with few partitions, whose pool `default` has just been renamed to `fast`.
+    async fn with_a_renamed_pool() -> Self {
+        let lab = Self::new(3);
+        lab.edit(|cluster| cluster.spec.partitions = 16);
+        lab.run_until("Ready").await;
+        lab.edit(|cluster| cluster.spec.pools = vec![fixtures::pool("fast", 3)]);
+        lab
+    }
+
+    /// Makes the cluster anew with three nodes in this pool, and runs until it has read the ring from their disks.
+    async fn rebuild_from(&self, pool: &str) {
+        self.make_anew_with(pool, 3);
+        for _ in 0..5 {
+            self.run().await.unwrap();
+        }
+        assert!(self.ring().is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_made_anew_while_a_pool_leaves_asks_for_that_pool() {
+    let lab = Lab::with_a_renamed_pool().await;
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.members().len(), 6);
+    lab.rebuild_from("fast").await;
+    assert_eq!(lab.condition("Stalled").1, "PoolMissing");
+    let message = lab.message("Stalled");
+    for words in ["pool default", "orders-default-2", "nodes: 0"] {
+        assert!(message.contains(words), "{message}");
+    }
+    assert_eq!(lab.cluster().status.unwrap().ready, "3/6");
+    assert!(lab.message("Degraded").contains("orders-default-2"));
+    assert_eq!(lab.condition("DisruptionAllowed").0, "False");
+
+    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("default", 0)));
+    lab.settle().await;
+    assert!(lab.members().iter().all(|name| name.contains("fast")));
+}
