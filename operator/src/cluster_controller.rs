@@ -55,6 +55,7 @@ mod silence;
 mod sites;
 mod spelling;
 mod token_keys;
+mod unheard_owners;
 mod units;
 mod update_status;
 mod user_secrets;

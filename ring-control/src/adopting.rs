@@ -3,7 +3,8 @@
 //!
 //! The operator records a placement before it hands it to nodes, so a newer one on a node means that the record was
 //! restored from a backup. Then most nodes hold the newer one, too. A placement that only a few nodes hold did not come
-//! from an operator: recording it would spread it to all.
+//! from an operator: recording it would spread it to all. A node that owns nothing does not speak against it: it may
+//! have left since, and is given no later placement then.
 
 use annulus_ring::{Node, Placement, RingEpoch};
 
@@ -14,8 +15,12 @@ use crate::view::{Observed, ObservedNode};
 /// Returns the step to take when some nodes hold a newer placement than the recorded one.
 pub(super) fn adopt(ring: &Placement, observed: &Observed) -> Step {
     let of_ring = |node: &ObservedNode| {
-        let held = node.report.as_ref().and_then(|report| report.holds);
-        held.filter(|held| held.cluster_id == ring.cluster_id())
+        let report = node.report.as_ref()?;
+        let held = report.holds?;
+        let index = ring.index_of(report.id);
+        let owns = index.is_some_and(|index| !ring.is_unused(index));
+        let counts = owns || held.epoch > ring.epoch();
+        (counts && held.cluster_id == ring.cluster_id()).then_some(held)
     };
     let nodes = observed.nodes.iter();
     let mut held: Vec<(RingEpoch, &String)> = nodes

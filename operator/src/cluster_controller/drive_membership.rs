@@ -30,6 +30,7 @@ use crate::cluster_controller::ending_claims::is_empty;
 use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
 use crate::cluster_controller::relocating::relocated;
 use crate::cluster_controller::rules::rules;
+use crate::cluster_controller::unheard_owners::held_back;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
@@ -81,7 +82,7 @@ pub(crate) async fn drive_membership<N: NodeClient>(
     let mut recorded = false;
     for _ in 0..MAX_STEPS {
         let seen = observed(cluster, world, context, &offered);
-        let plan = next(&seen, &desired);
+        let plan = held_back(next(&seen, &desired), cluster, world);
         let step = plan.step.clone();
         match &step {
             Step::Record(_) if recorded => break,
@@ -121,7 +122,7 @@ pub(super) fn next_plan<N>(
 ) -> Plan {
     let offered: BTreeSet<String> = world.nodes.keys().cloned().collect();
     let seen = observed(cluster, world, context, &offered);
-    next(&seen, &desired(cluster, world))
+    held_back(next(&seen, &desired(cluster, world)), cluster, world)
 }
 
 /// Returns the node that is to get another disk now, because its own was lost with its machine.

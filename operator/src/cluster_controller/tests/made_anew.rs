@@ -338,3 +338,18 @@ async fn a_cluster_made_anew_while_a_pool_leaves_asks_for_that_pool() {
     lab.settle().await;
     assert!(lab.members().iter().all(|name| name.contains("fast")));
 }
+
+#[tokio::test]
+async fn the_ring_on_the_disks_of_nodes_that_left_is_not_continued_and_gives_way_to_the_latest() {
+    let lab = Lab::with_a_renamed_pool().await;
+    lab.settle().await;
+    let latest = lab.ring().unwrap().spec;
+    lab.rebuild_from("default").await;
+    assert!(lab.ring().unwrap().spec.epoch < latest.epoch);
+    assert_eq!(lab.condition("Stalled").1, "PoolMissing");
+    assert!(lab.message("Stalled").contains("pool fast"));
+
+    lab.edit(|cluster| cluster.spec.pools = vec![fixtures::pool("fast", 3)]);
+    lab.settle().await;
+    assert_eq!(lab.ring().unwrap().spec, latest);
+}
