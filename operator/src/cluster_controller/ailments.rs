@@ -38,6 +38,7 @@ fn own(report: &NodeReport) -> Vec<Ailment> {
         (health.room == Room::Full, Ailment::DiskFull),
         (health.clock_wrong, Ailment::ClockWrong),
         (health.certificate_expired, Ailment::CertificateExpired),
+        (health.hears_too_few, Ailment::HearsTooFew),
         (report.mending > 0, Ailment::MendsCopies),
         (health.room == Room::Little, Ailment::DiskNearlyFull),
         (health.disk_slow, Ailment::DiskSlow),

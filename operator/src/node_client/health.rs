@@ -8,6 +8,8 @@ use annulus_ring::NodeId;
 /// Time after its start, in milliseconds, during which a node's doubts about its clock and its missing connections are
 /// no fault. It compares clocks for some seconds, and DNS may name its former address for half a minute.
 const SETTLED_AFTER_MS: u64 = 60_000;
+/// Words with which a node says that it has heard too few others to judge its clock. No field of its status tells that.
+const TOO_FEW_HEARD: &str = "has compared its wall clock with";
 
 /// Problems that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,8 +19,10 @@ pub(crate) struct Health {
     pub(crate) room: Room,
     /// Whether its disk is slow, compared with those of the other nodes.
     pub(crate) disk_slow: bool,
-    /// Whether it does not trust its clock, and therefore gives no timestamps to writes.
+    /// Whether its clock differs from the others, so that it gives no timestamps to writes.
     pub(crate) clock_wrong: bool,
+    /// Whether it has heard too few others to judge its clock, so that it gives no timestamps to writes.
+    pub(crate) hears_too_few: bool,
     /// Whether a certificate that it presents has expired.
     pub(crate) certificate_expired: bool,
     /// Number of its copies that lack some keys, because they are being repaired or filled by a move.
@@ -52,6 +56,9 @@ impl Health {
             meant.filter_map(|peer| peer.node_id.parse().ok()).collect()
         };
         let has_settled = answer.uptime_ms >= SETTLED_AFTER_MS;
+        // Without a placement it knows nobody to compare its clock with.
+        let doubts_clock = !answer.clock_problem.is_empty() && answer.epoch > 0 && has_settled;
+        let hears_too_few = doubts_clock && answer.clock_problem.contains(TOO_FEW_HEARD);
         Self {
             room: match answer.disk_room.as_str() {
                 "no_values" => Room::Full,
@@ -59,8 +66,8 @@ impl Health {
                 _ => Room::Enough,
             },
             disk_slow: answer.disk_slow,
-            // Without a placement it knows nobody to compare its clock with.
-            clock_wrong: !answer.clock_problem.is_empty() && answer.epoch > 0 && has_settled,
+            clock_wrong: doubts_clock && !hears_too_few,
+            hears_too_few,
             certificate_expired: !answer.certificate_expired.is_empty(),
             unsound: answer.vnodes_unsound,
             has_settled,
@@ -91,7 +98,7 @@ mod tests {
         };
         let mut answer = GetStatusResponse {
             disk_room: "no_values".into(),
-            clock_problem: "compared with 0 other nodes".into(),
+            clock_problem: "this node's wall clock is 900 ms behind those of most nodes".into(),
             epoch: 1,
             uptime_ms: 5_000,
             peers: vec![hung, PeerStatus::default()],
@@ -111,5 +118,18 @@ mod tests {
             Health::default(),
             "an earlier release says nothing of it"
         );
+    }
+
+    #[test]
+    fn a_clock_that_was_compared_with_too_few_is_not_called_wrong() {
+        let problem = "this node has compared its wall clock with 2 other nodes since it started, and needs 3: it \
+                       stamps no writes until then";
+        let answer = GetStatusResponse {
+            clock_problem: problem.into(),
+            epoch: 1,
+            uptime_ms: SETTLED_AFTER_MS,
+            ..GetStatusResponse::default()
+        };
+        assert!(!Health::of(&answer).clock_wrong);
     }
 }

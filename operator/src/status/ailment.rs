@@ -18,6 +18,8 @@ pub(crate) enum Ailment {
     ClockWrong,
     /// A certificate that the node presents has expired.
     CertificateExpired,
+    /// The node has reached too few others to judge its clock.
+    HearsTooFew,
     /// Some of the node's copies are being repaired or filled again.
     MendsCopies,
     /// The node was away for so long that not all the writes that it missed were kept for it.
@@ -36,6 +38,7 @@ impl Ailment {
             Self::DiskFull => Reason::DiskFull,
             Self::ClockWrong => Reason::ClockWrong,
             Self::CertificateExpired => Reason::CertificateExpired,
+            Self::HearsTooFew => Reason::NodesDisconnected,
             Self::MendsCopies => Reason::CopiesMended,
             Self::LacksWrites => Reason::WritesMissed,
             Self::DiskNearlyFull => Reason::DiskNearlyFull,
@@ -49,6 +52,9 @@ impl Ailment {
             Self::DiskFull => "its disk is full, values are refused",
             Self::ClockWrong => "its clock is wrong, it stamps no writes",
             Self::CertificateExpired => "a certificate of it has expired, new connections fail",
+            Self::HearsTooFew => {
+                "it has reached too few nodes since it started, it stamps no writes"
+            }
             Self::MendsCopies => "it mends copies, which answer nothing meanwhile",
             Self::LacksWrites => "it lacks writes that nobody kept for it, and is compared",
             Self::DiskNearlyFull => "its disk is nearly full, copies are not mended",
