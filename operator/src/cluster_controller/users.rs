@@ -9,7 +9,7 @@ use annulus_proto::admin::v1::{Access, Grant, TokenIssuer, User};
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::reflector::Store;
+use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
@@ -127,7 +127,16 @@ async fn users<N>(
     }
     let mut users = users_of(&cluster.name, &cluster.namespace, cache);
     let first = first_user(cluster);
-    if !users.iter().any(|user| user.name_any() == first.name_any()) {
+    let namesake = cache.get(&ObjectRef::from_obj(&first));
+    if let Some(other) = namesake.filter(|user| user.spec.cluster != cluster.name) {
+        errors.push(WriteError::Refused {
+            object: described(&first),
+            message: format!(
+                "it is a user of the KVCluster {}, so this cluster has no first user: give that user another name",
+                other.spec.cluster
+            ),
+        });
+    } else if !users.iter().any(|user| user.name_any() == first.name_any()) {
         let api: Api<KVUser> = Api::namespaced(context.client.clone(), &cluster.namespace);
         // The new user arrives through the watch, so a later run handles it.
         errors.extend(create(&api, &first).await.err());

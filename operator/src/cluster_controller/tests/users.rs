@@ -362,3 +362,21 @@ async fn no_user_takes_the_place_of_a_context_key() {
     }
     assert_eq!(lab.condition("Stalled").0, "False");
 }
+
+#[tokio::test]
+async fn a_first_user_that_belongs_to_another_cluster_is_reported() {
+    let lab = Lab::encrypted();
+    lab.write_user("orders-app", 0);
+    let mut user = lab.api.get("kvusers", "orders-app").unwrap();
+    user["spec"]["cluster"] = json!("carts");
+    lab.api.put("kvusers", user);
+    lab.run_until("Stalled").await;
+    assert_eq!(lab.condition("Stalled").1, "ObjectRefused");
+    let message = lab.message("Stalled");
+    for words in ["KVUser orders-app", "KVCluster carts"] {
+        assert!(message.contains(words), "{message}");
+    }
+    lab.api.remove("kvusers", "orders-app");
+    lab.run_until("Ready").await;
+    assert_eq!(lab.user("orders-app").spec.cluster, "orders");
+}
