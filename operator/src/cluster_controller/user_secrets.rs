@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use annulus_tls::{Identity, IssueError, Role};
 use kube::ResourceExt;
 
+use crate::cluster_controller::build::shows_issued_certificate;
 use crate::cluster_controller::certify::Issuing;
+use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::KVUser;
 use crate::names;
@@ -44,7 +46,12 @@ pub(super) struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    pub(super) fn of(cluster: &ValidCluster, user: &KVUser, issuing: &'a Issuing) -> Self {
+    pub(super) fn of(
+        cluster: &ValidCluster,
+        world: &ObservedCluster,
+        user: &KVUser,
+        issuing: &'a Issuing,
+    ) -> Self {
         let (name, namespace, port) = (&cluster.name, &cluster.namespace, names::GRPC_PORT);
         let mut all = vec![("ANNULUS_ENDPOINT", format!("{name}.{namespace}.svc:{port}"))];
         if let Some(password) = passwords(user, issuing).into_iter().next() {
@@ -53,7 +60,9 @@ impl<'a> Contents<'a> {
                 ("ANNULUS_PASSWORD", password),
             ]);
         }
-        if cluster.client_secret().is_none() {
+        // A certificate that users provide reaches the nodes one by one, or never.
+        let mut pods = world.nodes.values().filter_map(|view| view.pod.as_deref());
+        if cluster.client_secret().is_none() || pods.any(shows_issued_certificate) {
             all.push(("ANNULUS_CA", issuing.published()));
         }
         let mark = marks(user, issuing).into_iter().next();

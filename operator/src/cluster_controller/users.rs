@@ -51,7 +51,13 @@ pub(crate) async fn admit_users<N: NodeClient>(
     let access = access(&users, issuing, &tokens);
     let unaware = tell(&access, world, context).await;
     for user in &users {
-        let admitted = admit(cluster, (user, issuing), (&unaware, &tokens), context).await;
+        let admitted = admit(
+            (cluster, world),
+            (user, issuing),
+            (&unaware, &tokens),
+            context,
+        )
+        .await;
         errors.extend(admitted.err());
     }
     errors
@@ -273,12 +279,12 @@ async fn tell<N: NodeClient>(
 
 /// Writes a user's Secret if its content is to change, and the user's status.
 async fn admit<N>(
-    cluster: &ValidCluster,
+    (cluster, world): (&ValidCluster, &ObservedCluster),
     (user, issuing): (&KVUser, &Issuing),
     (unaware, tokens): (&[String], &Tokens),
     context: &Context<N>,
 ) -> Result<(), WriteError> {
-    let contents = Contents::of(cluster, user, issuing);
+    let contents = Contents::of(cluster, world, user, issuing);
     let wanted = contents.digest();
     let old = user.status.clone().unwrap_or_default();
     let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", unaware.join(", ")));

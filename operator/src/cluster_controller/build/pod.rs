@@ -81,8 +81,17 @@ pub(crate) fn pod(
 
 /// Whether a pod has a certificate, and so accepts encrypted connections.
 pub(crate) fn has_certificates(pod: &Pod) -> bool {
+    has_volume(pod, CERTIFICATES)
+}
+
+/// Whether a pod shows clients the certificate from the operator, and none that users provide.
+pub(crate) fn shows_issued_certificate(pod: &Pod) -> bool {
+    has_certificates(pod) && !has_volume(pod, CLIENT_CERTIFICATE)
+}
+
+fn has_volume(pod: &Pod, name: &str) -> bool {
     let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_ref());
-    volumes.is_some_and(|all| all.iter().any(|volume| volume.name == CERTIFICATES))
+    volumes.is_some_and(|all| all.iter().any(|volume| volume.name == name))
 }
 
 /// Returns a pod of the pool without what differs between nodes: name and disk. `config` is the name of the ConfigMap

@@ -380,3 +380,23 @@ async fn a_first_user_that_belongs_to_another_cluster_is_reported() {
     lab.run_until("Ready").await;
     assert_eq!(lab.user("orders-app").spec.cluster, "orders");
 }
+
+#[tokio::test]
+async fn applications_keep_the_authority_while_a_node_shows_its_certificate() {
+    let lab = Lab::with_users().await;
+    let has_authority = || {
+        lab.environment("orders-app")
+            .unwrap()
+            .contains_key("ANNULUS_CA")
+    };
+    lab.edit(|cluster| {
+        cluster.spec.rollout.paused = true;
+        cluster.spec.tls = serde_json::from_value(json!({"clientSecret": "own"})).unwrap();
+    });
+    lab.run_often().await;
+    assert!(has_authority());
+    lab.edit(|cluster| cluster.spec.rollout.paused = false);
+    lab.settle().await;
+    lab.run_often().await;
+    assert!(!has_authority());
+}
