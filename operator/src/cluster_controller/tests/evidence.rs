@@ -469,3 +469,17 @@ async fn copies_that_are_still_to_be_made_are_blamed_on_no_node() {
     let told = lab.message("FullyReplicated");
     assert!(told.contains("lack a copy; all nodes serve"), "{told}");
 }
+
+#[tokio::test]
+async fn copies_that_are_not_compared_in_time_are_told() {
+    let lab = Lab::ready(3).await;
+    for node in lab.nodes.0.lock().values_mut() {
+        node.comparisons_overdue = u32::from(node.name.ends_with("-1"));
+    }
+    lab.run().await.unwrap();
+    assert_eq!(
+        lab.condition("CopiesCompared"),
+        ("False".into(), "ComparisonsOverdue".into())
+    );
+    assert_eq!(lab.condition("Ready").0, "True");
+}
