@@ -21,7 +21,7 @@ use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
-use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, problem};
+use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, not_started, problem};
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::silent;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
@@ -214,7 +214,9 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         let own = || ailments.get(name).map(|ailments| in_words(ailments));
         let silence = || view.silence.clone();
         let foreign = view.foreign.map(|it| it.in_words().to_owned());
-        foreign.or(of_pod).or_else(own).or_else(silence)
+        let stuck = || not_started(view.pod.as_deref()?, world.seen);
+        let known = foreign.or(of_pod).or_else(own);
+        known.or_else(silence).or_else(stuck)
     };
     nodes
         .filter_map(|(name, view)| Some((name.clone(), problem(name, view)?)))

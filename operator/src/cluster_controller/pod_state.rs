@@ -15,6 +15,8 @@ const REPLACED_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// Time in which a restarted node has to become ready. It was stopped in good order, so it has next to nothing to read
 /// before it serves.
 const READY_WITHIN: SignedDuration = SignedDuration::from_secs(600);
+/// Time in which a machine usually has a pod's volumes mounted and its image pulled.
+const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(90);
 /// Most characters that are quoted from a message of Kubernetes or of a node. A node's errors end with what to do, so
 /// they must fit.
 const LONGEST_QUOTE: usize = 600;
@@ -75,6 +77,18 @@ pub(crate) fn is_idle(pod: &Pod) -> bool {
 /// Whether the pod may still wait for its volumes: a machine has it, and nothing in it has run or failed yet.
 pub(crate) fn waits_for_volumes(pod: &Pod) -> bool {
     is_idle(pod) && !is_unscheduled(pod) && problem(pod).is_none()
+}
+
+/// Returns where to look if the pod's machine has not started it for long. Only the pod's events have the reason.
+pub(crate) fn not_started(pod: &Pod, now: Timestamp) -> Option<String> {
+    let made = pod.metadata.creation_timestamp.as_ref()?;
+    let is_stuck = waits_for_volumes(pod) && now.duration_since(made.0) >= STARTS_WITHIN;
+    is_stuck.then(|| {
+        format!(
+            "its pod waits for a disk, a Secret or its image: see `kubectl describe pod {}`",
+            pod.name_any()
+        )
+    })
 }
 
 /// Whether the pod's process ends because it can't read the context key.
@@ -271,6 +285,16 @@ mod tests {
                 .unwrap()
                 .ends_with("0/3 nodes are available")
         );
+    }
+
+    #[test]
+    fn a_pod_that_waits_long_for_its_volumes_says_where_to_look() {
+        let made = Timestamp::UNIX_EPOCH;
+        let mut pod = waiting("ContainerCreating");
+        pod.metadata.creation_timestamp = Some(made.into());
+        assert_eq!(not_started(&pod, made), None);
+        let told = not_started(&pod, made + STARTS_WITHIN).unwrap();
+        assert!(told.contains("kubectl describe pod p"), "{told}");
     }
 
     fn container(name: &str, state: &serde_json::Value) -> serde_json::Value {
