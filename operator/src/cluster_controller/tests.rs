@@ -293,7 +293,7 @@ impl Lab {
             kinds.iter().flat_map(of).collect()
         };
         for (kind, object) in everything(&KINDS) {
-            let uids: Vec<Value> = everything(&["kvclusters", "kvnodes"])
+            let uids: Vec<Value> = everything(&["kvclusters", "kvnodes", "kvusers"])
                 .into_iter()
                 .map(|(_, owner)| owner["metadata"]["uid"].clone())
                 .collect();
