@@ -10,7 +10,7 @@ use annulus_e2e::{
     programs::call,
 };
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
 
@@ -72,7 +72,7 @@ async fn a_cluster_whose_objects_were_restored_serves_its_users() -> Result<()> 
 async fn orphans_are_taken_over(cluster: &KvCluster) -> Result<()> {
     let namespace = cluster.namespace();
     let pods_and_password = async || {
-        let pods: Vec<_> = cluster.pods().await?.iter().map(|pod| pod.uid()).collect();
+        let pods: Vec<_> = cluster.pods().await?.iter().map(Pod::uid).collect();
         let secret = namespace.api::<Secret>().get("orders-app").await?;
         let password = secret.data.unwrap_or_default().remove("ANNULUS_PASSWORD");
         anyhow::Ok((pods, password.context("orders-app has a password")?))
