@@ -8,8 +8,6 @@ use annulus_ring::NodeId;
 /// Time after its start, in milliseconds, during which a node's doubts about its clock and its missing connections are
 /// no fault. It compares clocks for some seconds, and DNS may name its former address for half a minute.
 const SETTLED_AFTER_MS: u64 = 60_000;
-/// Words with which a node says that it has heard too few others to judge its clock. No field of its status tells that.
-const TOO_FEW_HEARD: &str = "has compared its wall clock with";
 
 /// Problems that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,7 +56,7 @@ impl Health {
         let has_settled = answer.uptime_ms >= SETTLED_AFTER_MS;
         // Without a placement it knows nobody to compare its clock with.
         let doubts_clock = !answer.clock_problem.is_empty() && answer.epoch > 0 && has_settled;
-        let hears_too_few = doubts_clock && answer.clock_problem.contains(TOO_FEW_HEARD);
+        let hears_too_few = doubts_clock && answer.clock_unheard;
         Self {
             room: match answer.disk_room.as_str() {
                 "no_values" => Room::Full,
@@ -122,14 +120,14 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_compared_with_too_few_is_not_called_wrong() {
-        let problem = "this node has compared its wall clock with 2 other nodes since it started, and needs 3: it \
-                       stamps no writes until then";
         let answer = GetStatusResponse {
-            clock_problem: problem.into(),
+            clock_problem: "in any words".into(),
+            clock_unheard: true,
             epoch: 1,
             uptime_ms: SETTLED_AFTER_MS,
             ..GetStatusResponse::default()
         };
-        assert!(!Health::of(&answer).clock_wrong);
+        let health = Health::of(&answer);
+        assert!(health.hears_too_few && !health.clock_wrong);
     }
 }

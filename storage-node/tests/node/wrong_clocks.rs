@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_node::Addresses;
+use annulus_proto::admin::v1::GetStatusRequest;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -59,6 +60,27 @@ pub(crate) async fn wrong_values(
 async fn clock_problem(trio: &Trio, node: usize) -> Value {
     let status = trio.admin(node, "v1/status").await;
     status.map_or(Value::Null, |mut status| status["clock_problem"].take())
+}
+
+async fn is_unheard(trio: &Trio, node: usize) -> Option<bool> {
+    let mut admin = trio.admin_client(node).await?;
+    let status = admin.get_status(GetStatusRequest {}).await.ok()?;
+    Some(status.into_inner().clock_unheard)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_says_while_it_has_heard_too_few_clocks() {
+    let mut trio = Trio::start().await;
+    for other in [1, 2] {
+        trio.signal(other, Signal::SIGSTOP);
+    }
+    trio.end(0, Signal::SIGKILL).await;
+    trio.look_after();
+    until(async || is_unheard(&trio, 0).await == Some(true)).await;
+    for other in [1, 2] {
+        trio.signal(other, Signal::SIGCONT);
+    }
+    until(async || is_unheard(&trio, 0).await == Some(false)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -339,6 +339,7 @@ impl StatusSource {
             disk_read_p99_us: micros(slowness.pace.read),
             clock_ahead_ms: ahead_ms,
             clock_problem: doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
+            clock_unheard: matches!(doubt, Some(ClockDoubt::Unheard { .. })),
             certificates: self.0.transport.certificates_issue(),
             certificate_refused: self
                 .certificates()
