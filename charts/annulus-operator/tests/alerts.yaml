@@ -233,6 +233,21 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusMovesStuck",alertstate="firing"})'
         eval_time: 60m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusMovesStuck: so do comparisons, unless they fail at one place'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_node_moves{namespace="shop",kvcluster="bad",pod="bad-0",stage="verify"}', values: '1x800'}
+      - {series: 'annulus_node_moves{namespace="shop",kvcluster="well",pod="well-0",stage="verify"}', values: '1x800'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '4x800'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="well",pod="well-0"}', values: '4x800'}
+      - {series: 'annulus_node_move_filled_bytes_total{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '9x800'}
+      - {series: 'annulus_node_move_filled_bytes_total{namespace="shop",kvcluster="well",pod="well-0"}', values: '9x800'}
+      - {series: 'annulus_node_move_comparison_progress_total{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0+256x5 1280x800'}
+      - {series: 'annulus_node_move_comparison_progress_total{namespace="shop",kvcluster="well",pod="well-0"}', values: '0+256x800'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusMovesStuck",alertstate="firing"})'
+        eval_time: 60m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
   - name: 'AnnulusCertificateEnds: tests begin at 0, and 14 days are 1,209,600 s'
     interval: 1m
     input_series:

@@ -82,24 +82,23 @@ impl Comparison<'_> {
         confirm_after: Duration,
         throttle: &impl Throttle,
     ) -> Result<Outcome, ComparisonError> {
-        let (mut first, rounds) = (0, (limit, confirm_after));
-        self.run_from(&mut first, Outcome::is_complete, rounds, throttle)
-            .await
+        let rounds = (limit, confirm_after);
+        self.run_from(0, |_, _| {}, rounds, throttle).await
     }
 
     /// Compares like [`Self::run`], from the leaf with the number `first` on.
     ///
-    /// As long as `is_good` accepts what was found, `first` moves behind each finished round. It stays there if the
-    /// comparison fails later.
+    /// After each step, `note` gets the number of the first leaf that no finished round has covered, and what was found
+    /// so far.
     pub async fn run_from(
         &self,
-        first: &mut u32,
-        is_good: fn(&Outcome) -> bool,
+        first: u32,
+        mut note: impl FnMut(u32, Outcome),
         (limit, confirm_after): (RoundLimit, Duration),
         throttle: &impl Throttle,
     ) -> Result<Outcome, ComparisonError> {
         let (exchange, mut step) = Exchange::begin(limit, confirm_after);
-        let exchange = exchange.starting_at(*first);
+        let exchange = exchange.starting_at(first);
         let mut exchange = exchange.by_ballot_in(self.keyspaces.strong());
         // No writes are being sent to a replica that is given up, so whatever only it has must be copied to the others.
         if self.purpose == Purpose::Leave {
@@ -121,9 +120,7 @@ impl Comparison<'_> {
                 Step::End(outcome) => return Ok(outcome),
             };
             let (next_leaf, found) = exchange.so_far();
-            if is_good(&found) {
-                *first = next_leaf;
-            }
+            note(next_leaf, found);
         }
     }
 

@@ -5,7 +5,7 @@ use annulus_ring::{NodeId, Stage};
 
 use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
-use super::findings::Findings;
+use super::findings::{Findings, Reach};
 use super::{Direction, Obstacle};
 use crate::antientropy::exchange::{Outcome, RoundLimit};
 use crate::antientropy::{AntiEntropyMetrics, Comparison, Purpose};
@@ -64,6 +64,12 @@ impl Moves {
         obstacle.map_or(Ok(()), Err)
     }
 
+    /// Returns the progress that all comparisons have made.
+    #[cfg(test)]
+    pub(crate) fn comparison_progress(&self) -> u64 {
+        self.0.metrics.comparison_progress.get()
+    }
+
     fn found(&self, job: &Job, note: impl FnOnce(&mut Findings)) {
         let Inner { parts, table, .. } = &*self.0;
         if let Some(copy) = parts.replica.vnode(job.mv.partition()) {
@@ -91,13 +97,13 @@ impl Moves {
     ) -> Result<(), Obstacle> {
         let (replica, partition) = (&self.0.parts.replica, job.mv.partition());
         let vnode = replica.vnode(partition).map(|copy| copy.vnode_id);
-        let first = self.known(job, |found| found.next_leaves.get(&node).copied());
-        let mut first = first.unwrap_or(0);
-        let compared = self.compare_from(job, (node, &mut first), purpose, wanted);
+        let reach = self.known(job, |found| found.reaches.get(&node).copied());
+        let mut reach = reach.unwrap_or_default();
+        let compared = self.compare_from(job, (node, &mut reach), purpose, wanted);
         let compared = compared.await;
         if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
             self.found(job, |found| {
-                found.next_leaves.insert(node, first);
+                found.reaches.insert(node, reach);
             });
         }
         compared
@@ -106,7 +112,7 @@ impl Moves {
     async fn compare_from(
         &self,
         job: &Job,
-        (node, first): (NodeId, &mut u32),
+        (node, reach): (NodeId, &mut Reach),
         purpose: Purpose,
         wanted: fn(&Outcome) -> bool,
     ) -> Result<(), Obstacle> {
@@ -131,7 +137,15 @@ impl Moves {
         for _ in 0..ROUNDS {
             let pace = self.0.pace.towards(direction);
             let rounds = (RoundLimit::default(), self.0.options.confirm_after);
-            let outcome = comparison.run_from(first, wanted, rounds, &pace).await;
+            let first = reach.next_leaf;
+            let note = |leaf: u32, found: Outcome| {
+                let progress = reach.advance(leaf, wanted(&found));
+                self.0
+                    .metrics
+                    .comparison_progress
+                    .inc_by(u64::from(progress));
+            };
+            let outcome = comparison.run_from(first, note, rounds, &pace).await;
             let outcome = outcome.map_err(|error| Obstacle::Comparison { node, error })?;
             if wanted(&outcome) {
                 return Ok(());

@@ -25,8 +25,8 @@ pub(super) struct Findings {
     pub(super) verified: BTreeSet<NodeId>,
     /// Nodes that lack nothing of the replica.
     pub(super) drained: BTreeSet<NodeId>,
-    /// For each node, the number of the leaf with which the next comparison begins. The leaves before it are done.
-    pub(super) next_leaves: BTreeMap<NodeId, u32>,
+    /// How far the comparisons with each node have come.
+    pub(super) reaches: BTreeMap<NodeId, Reach>,
     /// Why the last attempt failed; `None`: it did not.
     obstacle: Option<String>,
 }
@@ -38,9 +38,33 @@ impl Findings {
             self.since = mv.since;
             self.verified.clear();
             self.drained.clear();
-            self.next_leaves.clear();
+            self.reaches.clear();
             self.obstacle = None;
         }
+    }
+}
+
+/// How far the comparisons with one node have come, in leaves.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Reach {
+    /// Number of the leaf with which the next comparison begins. The leaves before it are done.
+    pub(super) next_leaf: u32,
+    /// Number of the first leaf that no comparison has covered. Those before it may need another look after repairs.
+    furthest: u32,
+}
+
+impl Reach {
+    /// Notes that a comparison has covered the leaves before `leaf`, and returns the progress that this is.
+    ///
+    /// `is_good`: all of them were as wanted. A leaf counts when it is first covered, and once more when it is done. So
+    /// comparisons that fail at the same place again and again make no progress.
+    pub(super) fn advance(&mut self, leaf: u32, is_good: bool) -> u32 {
+        let before = self.next_leaf + self.furthest;
+        self.furthest = self.furthest.max(leaf);
+        if is_good {
+            self.next_leaf = self.next_leaf.max(leaf);
+        }
+        self.next_leaf + self.furthest - before
     }
 }
 
@@ -130,6 +154,19 @@ mod tests {
             since: RingEpoch(since),
             lost: false,
         }
+    }
+
+    #[test]
+    fn comparisons_make_progress_only_where_they_have_not_been_or_not_succeeded() {
+        let mut reach = Reach::default();
+        assert_eq!(reach.advance(10, true), 20);
+        assert_eq!(reach.advance(50, false), 40, "repairs are progress");
+        assert_eq!(reach.next_leaf, 10, "they need another look");
+        for (leaf, is_good) in [(10, true), (30, false), (50, false)] {
+            assert_eq!(reach.advance(leaf, is_good), 0, "it fails as before");
+        }
+        assert_eq!(reach.advance(30, true), 20, "the second look is progress");
+        assert_eq!(reach.next_leaf, 30);
     }
 
     #[test]

@@ -29,6 +29,8 @@ metrics! {
         pub(super) filled_keys: Counter as "move_filled_keys",
         /// Bytes of states that were taken into copies of joining owners.
         pub(super) filled_bytes: Counter as "move_filled" in Bytes,
+        /// Leaves that comparisons for moves have covered for the first time, plus those that they are done with.
+        pub(super) comparison_progress: Counter as "move_comparison_progress",
         /// Attempts at a move's work that came to nothing.
         pub(super) obstacles: Counter as "move_obstacles",
         /// Copies that were deleted because this node does not hold them any more.

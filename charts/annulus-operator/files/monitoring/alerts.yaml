@@ -145,6 +145,7 @@ groups:
           sum by (namespace, kvcluster) (annulus_node_moves) > 0
             and max by (namespace, kvcluster) (changes(annulus_node_ring_epoch[30m])) == 0
             and sum by (namespace, kvcluster) (increase(annulus_node_move_filled_bytes_total[30m])) == 0
+            unless sum by (namespace, kvcluster) (increase(annulus_node_move_comparison_progress_total[30m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -29,4 +29,5 @@ async fn a_drain_that_is_interrupted_again_and_again_comes_to_its_end() {
         moves.report().iter().any(|it| it.drained.len() == 3)
     })
     .await;
+    assert!(moves.comparison_progress() > 0);
 }
