@@ -31,7 +31,7 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) const OBJECTS: &str = "objects";
 
 /// Name of the folder with all backups, each in its own subfolder.
-pub(crate) const BACKUPS: &str = "backups";
+pub const BACKUPS: &str = "backups";
 
 /// Name of an object: the BLAKE3 hash of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

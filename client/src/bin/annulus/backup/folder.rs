@@ -2,10 +2,11 @@
 
 use std::fs::{self, DirEntry};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use annulus_backup::{Files, Found, UNFINISHED};
+use annulus_backup::{BACKUPS, Files, Found, UNFINISHED};
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
@@ -21,10 +22,10 @@ pub(super) struct Folder(pub(super) PathBuf);
 impl Files for Folder {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> LocalBoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
-            let path = self.0.join(name);
+            let (root, path) = (self.0.clone(), self.0.join(name));
             off_runtime(move || {
                 let folder = path.parent().unwrap_or(Path::new("."));
-                fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
+                make(&root, folder).with_context(|| format!("make {}", folder.display()))?;
                 // A random name, because two backups may write the same object at the same time.
                 let half = format!("{:016x}{UNFINISHED}", clock::random().next_u64());
                 replace_by(&folder.join(half), &path, &content)
@@ -91,6 +92,18 @@ impl Folder {
     }
 }
 
+/// Makes a folder unless it exists. A new one beside the backups gets their owner, where that is allowed.
+///
+/// Only root can restore the backups of another user, and their `--keep` has to read and remove the notices of that.
+fn make(root: &Path, folder: &Path) -> io::Result<()> {
+    let is_new_at_top = folder.parent() == Some(root) && !folder.exists();
+    fs::create_dir_all(folder)?;
+    if is_new_at_top && let Ok(backups) = fs::metadata(root.join(BACKUPS)) {
+        let _ = lchown(folder, Some(backups.uid()), None); // only root may give files away
+    }
+    Ok(())
+}
+
 /// Applies `found` to the entries of a folder and returns its results. A folder that does not exist has no entries.
 fn entries<T>(
     path: &Path,
@@ -129,4 +142,26 @@ async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::chown;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_restore_by_root_leaves_no_folder_that_is_closed_to_backups() {
+        const MAKER: u32 = 4711;
+        let place = tempfile::tempdir().unwrap();
+        let backups = place.path().join("backups");
+        fs::create_dir(&backups).unwrap();
+        if chown(&backups, Some(MAKER), None).is_err() {
+            return; // only root can read the backups of another user
+        }
+        let folder = Folder(place.path().to_owned());
+        folder.put("restores/t1-1", Bytes::new()).await.unwrap();
+        let made = fs::metadata(place.path().join("restores")).unwrap();
+        assert_eq!(made.uid(), MAKER);
+    }
 }
