@@ -128,7 +128,7 @@ impl Lab {
     /// Runs the reconcile loop once, then the kubelet.
     async fn run(&self) -> Result<Action, ReconcileError> {
         let (cluster, context) = (Arc::new(self.cluster()), Arc::new(self.context()));
-        let result = reconcile(cluster.clone(), context.clone()).await;
+        let result = Box::pin(reconcile(cluster.clone(), context.clone())).await;
         if let Err(error) = &result {
             on_error(cluster, error, context);
         }

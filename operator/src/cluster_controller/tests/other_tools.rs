@@ -204,7 +204,7 @@ async fn what_is_added_to_a_selector_is_taken_out() {
 async fn changes_that_an_apply_clashes_with_are_set_back() {
     for name in ["orders", "orders-peers"] {
         is_set_back("services", name, |spec| {
-            spec["ports"][0]["port"] = json!(80)
+            spec["ports"][0]["port"] = json!(80);
         })
         .await;
     }
