@@ -42,28 +42,81 @@ impl Foreign {
     }
 
     /// Returns the cause and the ways out, for people.
-    pub(crate) fn in_words(self) -> &'static str {
+    pub(crate) fn in_words(self, world: &ObservedCluster) -> String {
         match self {
-            Self::OtherRing => {
+            Self::OtherRing => String::from(
                 "stopped, because the disk holds another ring. To keep the cluster's ring, take the node out of the \
                  spec, or give it a new claim with its own volume or an empty one. To go on with the other ring, set \
-                 storage.whenDeleted to Retain, delete the KVCluster, and create it with only the pools of that ring"
-            }
-            Self::Disputed => {
-                "stopped, because the disks hold different rings and no KVRing decides between them. Set \
+                 storage.whenDeleted to Retain, delete the KVCluster, and create it with only the pools of that ring",
+            ),
+            Self::Disputed => format!(
+                "stopped, because the disks hold different rings and no KVRing decides between them ({}). {} \
                  storage.whenDeleted to Retain, delete the KVCluster, and create it with only the pools of one ring, \
-                 or delete the claims of the other ring"
-            }
-            Self::OtherMember => {
-                "stopped, because the disk is that of another node, or a copy of it. Have the volume kept, and give \
-                 the node a new claim with its own volume"
-            }
-            Self::Unrecorded => {
+                 or delete the claims of the other ring",
+                holders(world),
+                advice_to_wait(world).map_or_else(
+                    || "Set".to_owned(),
+                    |wait| wait + ". If that decides nothing, set"
+                ),
+            ),
+            Self::OtherMember => format!(
+                "stopped, because the disk is that of another node, or a copy of it ({}). Have the volume kept, and \
+                 give the node a new claim with its own volume",
+                owners(world),
+            ),
+            Self::Unrecorded => String::from(
                 "the disk holds another ring than the KVRing, whose disks are all gone. To go on with the ring on \
-                 the disks, delete the KVRing"
-            }
+                 the disks, delete the KVRing",
+            ),
         }
     }
+}
+
+/// Describes which nodes hold which ring.
+fn holders(world: &ObservedCluster) -> String {
+    let mut by_ring: BTreeMap<Uuid, Vec<&String>> = BTreeMap::new();
+    for (name, view) in &world.nodes {
+        if let Some(ring) = held_ring(view) {
+            by_ring.entry(ring).or_default().push(name);
+        }
+    }
+    let texts: Vec<String> = by_ring
+        .iter()
+        .map(|(ring, names)| format!("ring {ring} is on {}", listed(names)))
+        .collect();
+    texts.join("; ")
+}
+
+/// Names the nodes whose disks may still decide between the rings; `None` if all have answered.
+fn advice_to_wait(world: &ObservedCluster) -> Option<String> {
+    let is_unheard = |view: &NodeView| {
+        let has_a_disk = view.node.is_some() && view.claim.is_some();
+        has_a_disk && view.report.is_none() && held_ring(view).is_none()
+    };
+    let unheard = world.nodes.iter().filter(|(_, view)| is_unheard(view));
+    let names: Vec<&String> = unheard.map(|(name, _)| name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "No answer yet from {}: wait for it before you delete anything, because the ring on the most disks goes \
+             on by itself",
+            listed(&names)
+        )
+    })
+}
+
+/// Describes whose disks the nodes have that are on the disk of another member.
+fn owners(world: &ObservedCluster) -> String {
+    let whose = |name: &str, view: &NodeView| -> Option<String> {
+        let owner = &world.ring.placement()?.node_by_id(view.id()?)?.name;
+        Some(format!("{name} has the disk of {owner}"))
+    };
+    let texts: Vec<String> = world
+        .nodes
+        .iter()
+        .filter(|(_, view)| view.foreign == Some(Foreign::OtherMember))
+        .filter_map(|(name, view)| whose(name, view))
+        .collect();
+    listed(&texts)
 }
 
 /// Finds the nodes whose disks do not belong where they are.
@@ -173,9 +226,14 @@ pub(super) fn foreign_disks(world: &ObservedCluster) -> Option<(Reason, String)>
             by_cause.entry(cause).or_default().push(name);
         }
     }
-    let texts: Vec<String> = by_cause
+    let mut texts: Vec<String> = by_cause
         .into_iter()
-        .map(|(cause, names)| format!("{}: {}", listed(&names), cause.in_words()))
+        .map(|(cause, names)| format!("{}: {}", listed(&names), cause.in_words(world)))
         .collect();
+    let views = || world.nodes.values();
+    if views().any(NodeView::is_stopped) && views().any(|view| view.outdated && view.serves()) {
+        texts
+            .push("A rollout is not finished, and may be waiting for the stopped nodes".to_owned());
+    }
     (!texts.is_empty()).then(|| (Reason::ForeignDisk, texts.join(". ")))
 }

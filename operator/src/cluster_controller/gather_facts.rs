@@ -213,7 +213,7 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         });
         let own = || ailments.get(name).map(|ailments| in_words(ailments));
         let silence = || view.silence.clone();
-        let foreign = view.foreign.map(|it| it.in_words().to_owned());
+        let foreign = view.foreign.map(|it| it.in_words(world));
         let stuck = || not_started(view.pod.as_deref()?, world.seen);
         let known = foreign.or(of_pod).or_else(own);
         known.or_else(silence).or_else(stuck)

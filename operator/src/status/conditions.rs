@@ -308,12 +308,17 @@ fn is_replacing(facts: &Facts) -> bool {
         .is_some_and(|moving| moving.kind == Kind::Replace)
 }
 
-/// Describes why partitions lack copies: nodes do not serve, or the copies are still to be made.
+/// Describes why partitions lack copies: nodes do not serve, none is a member, or the copies are still to be made.
 fn why_copies_lack(facts: &Facts) -> String {
     if !facts.all_ready() {
         facts.not_serving().1
     } else if is_replacing(facts) {
         REMADE.to_owned()
+    } else if !facts.joining.is_empty() && facts.joining == facts.nodes {
+        format!(
+            "the ring has no member under the name of any node: {}",
+            listed(&facts.joining)
+        )
     } else {
         "all nodes serve, and further copies are still to be made: see status.operation".to_owned()
     }

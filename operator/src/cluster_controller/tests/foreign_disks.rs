@@ -98,6 +98,10 @@ async fn members_on_the_disks_of_each_other_are_stopped_until_they_have_their_ow
     lab.swap_disks(NODES[1], NODES[2]);
     lab.runs_only(&NODES[..1]).await;
     assert!(lab.problem_of(NODES[1]).contains("another node"));
+    let whose = format!("{} has the disk of {}", NODES[1], NODES[2]);
+    for text in [lab.message("Stalled"), lab.problem_of(NODES[1])] {
+        assert!(text.contains(&whose), "{text}");
+    }
     lab.swap_disks(NODES[1], NODES[2]);
     lab.settle().await;
     assert_eq!(lab.pods(), NODES);
@@ -122,6 +126,13 @@ async fn without_a_record_neither_of_two_equal_rings_goes_on() {
     lab.give_another_ring("orders-old");
     lab.runs_only(&[]).await;
     assert!(lab.ring().is_none());
+    for text in [lab.message("Stalled"), lab.problem_of(NODES[0])] {
+        for pool in ["orders-default", "orders-old"] {
+            let holders = format!("is on {pool}-0, {pool}-1, {pool}-2");
+            assert!(text.contains(&holders), "{text}");
+        }
+        assert!(!text.contains("No answer yet"), "{text}");
+    }
 }
 
 #[tokio::test]
