@@ -8,7 +8,7 @@
 
 use annulus_ring::{Node, Placement, RingEpoch};
 
-use crate::moving::is_displaced;
+use crate::moving::{is_displaced, is_owner};
 use crate::step::{Blocked, Step};
 use crate::view::{Observed, ObservedNode};
 
@@ -17,9 +17,7 @@ pub(super) fn adopt(ring: &Placement, observed: &Observed) -> Step {
     let of_ring = |node: &ObservedNode| {
         let report = node.report.as_ref()?;
         let held = report.holds?;
-        let index = ring.index_of(report.id);
-        let owns = index.is_some_and(|index| !ring.is_unused(index));
-        let counts = owns || held.epoch > ring.epoch();
+        let counts = is_owner(report.id, ring) || held.epoch > ring.epoch();
         (counts && held.cluster_id == ring.cluster_id()).then_some(held)
     };
     let nodes = observed.nodes.iter();

@@ -30,7 +30,9 @@ pub use availability::{Availability, NO_ZONE, ZoneSpread, availability, zone_spr
 pub use cuts::Cuts;
 pub use founding::{FoundingError, found};
 pub use machine_spread::{MachineSpread, machine_spread};
-pub use moving::{Kind, Losses, Moving, Phase, PlanSummary, Remaining, is_displaced, losses};
+pub use moving::{
+    Kind, Losses, Moving, Phase, PlanSummary, Remaining, is_displaced, is_owner, losses,
+};
 pub use report::{HeldPlacement, MoveProgress, MovesReport, NodeReport};
 pub use step::{Blocked, Finding, Plan, Step, next};
 pub use view::{Desired, Observed, ObservedNode, Seat};

@@ -34,7 +34,7 @@ use annulus_ring::{
 
 pub use approval::PlanSummary;
 pub use losses::{Losses, losses};
-pub use presence::is_displaced;
+pub use presence::{is_displaced, is_owner};
 pub use progress::Remaining;
 
 use crate::moving::approval::{plan_id, summary};
@@ -228,10 +228,7 @@ fn to_be_named(
 /// Names the members that do not answer, and so keep moves from beginning. Those that have lost their disk, or that
 /// neither own nor take vnodes, are named for other reasons.
 fn away(ring: &Placement, observed: &Observed, losses: &Losses) -> Vec<String> {
-    let is_needed = |member: &Node| {
-        let index = ring.index_of(member.id);
-        member.state == NodeState::Active || index.is_some_and(|index| !ring.is_unused(index))
-    };
+    let is_needed = |member: &Node| member.state == NodeState::Active || is_owner(member.id, ring);
     let is_lost = |member: &Node| {
         losses.replaced.contains(&member.id) || losses.waits.contains_key(&member.id)
     };

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use annulus_ring::{NodeId, Placement};
+use annulus_ring_control::is_owner;
 
 use crate::cluster_controller::dereference::NodeView;
 
@@ -68,10 +69,4 @@ pub(super) fn is_empty(view: &NodeView, ring: Option<&Placement>) -> bool {
                 && report.hints == 0
         }
     }
-}
-
-/// Whether the ring has given partitions to the node, or is moving some to it or from it.
-fn is_owner(id: NodeId, ring: &Placement) -> bool {
-    let index = ring.index_of(id);
-    index.is_some_and(|index| !ring.is_unused(index))
 }

@@ -4,7 +4,7 @@
 //! epoch on top of it would contradict the one that they hold, or take its place.
 
 use annulus_ring::Node;
-use annulus_ring_control::{Plan, Step, is_displaced};
+use annulus_ring_control::{Plan, Step, is_displaced, is_owner};
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::validate::ValidCluster;
@@ -32,9 +32,9 @@ pub(super) fn held_back(mut plan: Plan, cluster: &ValidCluster, world: &Observed
 fn awaited_owners(cluster: &ValidCluster, world: &ObservedCluster) -> Option<Vec<String>> {
     let ring = world.ring.placement()?;
     let counts = |member: &&Node| {
-        let index = ring.index_of(member.id);
-        let owns = index.is_some_and(|index| !ring.is_unused(index));
-        owns && !is_displaced(member) && !cluster.destroyed.contains(&member.id)
+        is_owner(member.id, ring)
+            && !is_displaced(member)
+            && !cluster.destroyed.contains(&member.id)
     };
     let owners = ring.nodes().iter().filter(counts);
     let owners: Vec<&String> = owners.map(|member| &member.name).collect();

@@ -1,6 +1,6 @@
 //! Whether a member answers, is silent, or has lost its disk.
 
-use annulus_ring::{Node, NodeId};
+use annulus_ring::{Node, NodeId, Placement};
 
 use crate::view::Observed;
 
@@ -38,6 +38,12 @@ pub(super) fn presence(member: &Node, observed: &Observed) -> Presence {
 /// replacement that has begun renames a member to its id.
 pub fn is_displaced(member: &Node) -> bool {
     member.name == member.id.to_string()
+}
+
+/// Whether the ring has given partitions to the node, or is moving some to it or from it.
+pub fn is_owner(id: NodeId, ring: &Placement) -> bool {
+    let index = ring.index_of(id);
+    index.is_some_and(|index| !ring.is_unused(index))
 }
 
 /// Returns the member, renamed to its id to make room for the node that replaces it.

@@ -10,7 +10,7 @@ use annulus_ring::{
 use crate::moving::Kind;
 use crate::moving::join_barrier::{awaits_disk, passes};
 use crate::moving::losses::{Losses, elapsed};
-use crate::moving::presence::{Presence, displaced, is_displaced, presence};
+use crate::moving::presence::{Presence, displaced, is_displaced, is_owner, presence};
 use crate::view::{Desired, Observed, ObservedNode, Seat};
 
 /// Time that a pod must have been in a new zone before its node counts as being there. Network disks let pods change
@@ -318,9 +318,7 @@ impl TargetBuilder<'_> {
         let are_enough = target.now.are_enough_for(copies);
         let at_most = if are_enough { coming } else { usize::MAX };
         let leaves = |member: &Node| {
-            let index = self.ring.index_of(member.id);
-            let owns = index.is_some_and(|index| !self.ring.is_unused(index));
-            owns && !self.desired.nodes.contains_key(&member.name)
+            is_owner(member.id, self.ring) && !self.desired.nodes.contains_key(&member.name)
         };
         let stays = |member: &&Node| {
             let is_active = member.state == NodeState::Active;
