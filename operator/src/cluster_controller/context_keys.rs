@@ -51,7 +51,7 @@ fn needs_context_key(world: &ObservedCluster, node: &str) -> bool {
 
 /// Whether the API server shows that it has a Secret of this name.
 ///
-/// It is asked for the dry run of an outdated update, which changes nothing and counts for no quota. That is a conflict
+/// The dry run of an outdated update changes nothing and counts for no quota. The server answers it with a conflict
 /// only if the Secret exists.
 async fn exists(secrets: &Api<Secret>, mut secret: Secret) -> bool {
     secret.metadata.resource_version = Some(OUTDATED_VERSION.to_owned());

@@ -25,13 +25,13 @@ use crate::status::{Reason, listed};
 /// Tells why a disk does not belong where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Foreign {
-    /// It holds another ring than the cluster's.
+    /// The disk holds another ring than the cluster's.
     OtherRing,
-    /// It holds one of several rings, and nothing says which is the cluster's.
+    /// The disk holds one of several rings, and nothing says which is the cluster's.
     Disputed,
-    /// It is the disk of another member.
+    /// The disk belongs to another member.
     OtherMember,
-    /// It holds another ring than the KVRing, and the KVRing is what looks wrong.
+    /// The disk holds another ring than the KVRing, and the KVRing is what looks wrong.
     Unrecorded,
 }
 

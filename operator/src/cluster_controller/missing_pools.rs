@@ -1,6 +1,6 @@
 //! Finds members of the ring whose pools are neither in the spec nor remembered in the status. Pure.
 //!
-//! That happens when a KVCluster is made anew without such a pool. Its nodes are not started: only the pool says where
+//! A KVCluster that is made anew may lack such a pool. Its nodes are not started: only the pool says where
 //! their pods may run and what they need, and the spec may be an outdated one, to which no data is to move.
 
 use std::collections::BTreeSet;
