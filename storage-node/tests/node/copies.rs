@@ -136,3 +136,32 @@ async fn what_is_restored_at_a_site_counts_in_its_lag_and_reaches_the_others() {
     two.cut(false);
     until(async || ams.get(0, "/kv/k").await.status == 200).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_that_is_given_up_halfway_counts_in_the_lag() {
+    let lost = Cluster::start(1, EngineKind::Memory).await;
+    lost.put_kv(0, "/kv/k", "one", &json!(null)).await;
+    let mut brought = Vec::new();
+    for partition in 0..PARTITIONS {
+        brought.extend(records(&lost, 0, partition).await.0);
+    }
+    // This one ends the request while the committer has the first, which it may write all the same.
+    let unreadable = KeyRecord {
+        state: Bytes::from_static(b"\xff"),
+        ..brought[0].clone()
+    };
+    brought.push(unreadable);
+    let two = Two::start(1, |own, config| config.sites.join = own == 1).await;
+    let [fra, ams] = &two.clusters;
+    // Once it has joined, the first comparisons are over.
+    until(async || ams.get(0, "/kv/k").await.status == 404).await;
+    two.until_even().await;
+    two.cut(true);
+    let brought = MergeStatesRequest {
+        epoch: 1,
+        records: brought,
+    };
+    let refused = copies(fra, 0).await.merge_states(brought).await;
+    assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
+    assert!(figure(fra, 0, "lag_seconds").await > 0.0);
+}

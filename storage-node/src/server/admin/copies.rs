@@ -158,21 +158,34 @@ impl CopiesService {
             }
         }
         let notes = self.status.sources().coordinator.site_notes();
-        let (is_shared, partition) = (notes.ships(address.keyspace()), address.partition());
+        let _marking = notes.ships(address.keyspace()).then(|| Marking {
+            status: &self.status,
+            partition: address.partition(),
+        });
         let merge = Merge {
             address: address.with_member(member),
             state,
             deadline,
             fence: epoch,
         };
-        let merged = self.status.replica().merge(merge).await?;
-        if is_shared {
-            // No owner has minted this state, so none has noted it.
-            for site in notes.sites() {
-                site.may_lack_all(partition, self.status.now());
-            }
+        Ok(self.status.replica().merge(merge).await?.changed)
+    }
+}
+
+/// Marks a partition for all other sites when it is dropped.
+///
+/// No owner has minted a restored state, so none has noted it. A merge that is given up may still be written. A mark
+/// before the merge would not do: a comparison could remove it without having seen the state.
+struct Marking<'a> {
+    status: &'a StatusSource,
+    partition: PartitionId,
+}
+
+impl Drop for Marking<'_> {
+    fn drop(&mut self) {
+        for site in self.status.sources().coordinator.site_notes().sites() {
+            site.may_lack_all(self.partition, self.status.now());
         }
-        Ok(merged.changed)
     }
 }
 
