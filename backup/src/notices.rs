@@ -20,7 +20,7 @@ use crate::clock;
 use crate::format::{Manifest, ObjectName};
 use crate::nodes::PAUSE;
 use crate::reading::Reading;
-use crate::store::{Found, Store};
+use crate::store::{Found, Store, UNFINISHED};
 use crate::watcher::Watcher;
 
 /// Time after which no backup is still in progress, and no notice counts.
@@ -151,9 +151,12 @@ async fn post(
 }
 
 /// Returns the names of the notices in a folder that count.
+///
+/// An unfinished one does not: its writer has yet to look for the other side, or was killed.
 async fn current(store: &Store, folder: &str) -> anyhow::Result<Vec<String>> {
     let notices = store.files(folder).await?.into_iter();
-    let notices = notices.filter(|notice| notice.age < SETTLED);
+    let notices =
+        notices.filter(|notice| notice.age < SETTLED && !notice.name.ends_with(UNFINISHED));
     Ok(notices.map(|notice| notice.name).collect())
 }
 
@@ -177,6 +180,24 @@ mod tests {
         assert!(waits(true).await > LONGEST_DELETES);
         memory.age(SETTLED);
         assert_eq!(waits(true).await, Duration::ZERO);
+        remove_settled(&store).await.unwrap();
+        assert!(store.files(DELETES).await.unwrap().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_notice_that_was_never_finished_holds_up_nobody() {
+        use crate::encryption::Keys;
+        use crate::store::Files as _;
+
+        let memory = Memory::default();
+        let keys = Keys::parse("AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=").unwrap();
+        let store = Store::new(std::sync::Arc::new(memory.clone()), keys);
+        let half = format!("{DELETES}/0123456789abcdef{UNFINISHED}");
+        memory.put(&half, Bytes::new()).await.unwrap();
+        let since = clock::now();
+        wait_for_deletes(&store, |_| true, &()).await.unwrap();
+        assert_eq!(since.elapsed(), Duration::ZERO);
+        memory.age(SETTLED);
         remove_settled(&store).await.unwrap();
         assert!(store.files(DELETES).await.unwrap().is_empty());
     }
