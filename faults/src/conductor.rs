@@ -124,7 +124,11 @@ impl Conductor {
             Kind::ClockStep | Kind::ClockLeap => self.set_clock(node, 0),
             Kind::FullDisk => {
                 disk::empty(&self.ring.site.data_dir(node))?;
-                self.ring.process(node).lock().await.start_expected()
+                let mut process = self.ring.process(node).lock().await;
+                if fault.measure == 0 {
+                    process.excuse(); // its last write may just have failed
+                }
+                process.start_expected()
             }
             Kind::DamageTable | Kind::DamageLog => self.look_at_damage().await,
             Kind::Isolate | Kind::Split | Kind::OneWay | Kind::Unplug | Kind::Loss | Kind::Slow => {

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::fault::NodeOrdinal;
 use crate::network;
@@ -21,6 +21,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(20);
 
 /// Time within which a killed process must be gone.
 const KILLED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Time within which a process whose write has failed must be seen to have ended.
+const FAILS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Whether a node's process should be running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub(crate) struct NodeProcess {
     site: Site,
     clocks: Option<WallClocks>,
     child: Option<Child>,
+    /// Until when the running process may still end of a fault that is over.
+    excused_until: Option<Instant>,
     pub(crate) expected: Expected,
 }
 
@@ -58,6 +63,7 @@ impl NodeProcess {
             site,
             clocks,
             child: None,
+            excused_until: None,
             expected: Expected::Down,
         }
     }
@@ -94,6 +100,7 @@ impl NodeProcess {
             .process_group(0)
             .kill_on_drop(true);
         self.child = Some(command.spawn().context("start a node")?);
+        self.excused_until = None;
         self.expected = Expected::Running;
         Ok(())
     }
@@ -103,6 +110,17 @@ impl NodeProcess {
         self.start()?;
         self.expected = Expected::Running;
         Ok(())
+    }
+
+    /// Lets the running process end once in the next moments. One that is started later is not excused.
+    pub(crate) fn excuse(&mut self) {
+        self.excused_until = Some(Instant::now() + FAILS_WITHIN);
+    }
+
+    /// Returns whether an end of the process is still put down to a fault that is over.
+    pub(crate) fn is_excused(&self) -> bool {
+        self.excused_until
+            .is_some_and(|until| Instant::now() < until)
     }
 
     fn environment(&self) -> Vec<(&'static str, PathBuf)> {
@@ -161,7 +179,7 @@ impl NodeProcess {
             )
         };
         let status = status?;
-        if !status.success() {
+        if !status.success() && !self.is_excused() {
             bail!(
                 "node-{} was asked to stop and ended with {status}",
                 self.node + 1

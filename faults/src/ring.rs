@@ -189,11 +189,16 @@ impl Ring {
         }
         if let Some(status) = process.ended() {
             let log = self.site.log_file(node);
-            self.found(format!(
+            let what = format!(
                 "node-{} ended by itself: {status}; see {}",
                 node + 1,
                 log.display()
-            ));
+            );
+            if process.is_excused() {
+                self.note(&format!("{what} (its disk was full a moment ago)"));
+            } else {
+                self.found(what);
+            }
             if let Err(error) = process.start() {
                 self.found(format!(
                     "node-{} can't be started again: {error:#}",
