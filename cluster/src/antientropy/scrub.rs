@@ -23,6 +23,9 @@ use crate::parts::NodeParts;
 /// Time between two checks whether a scrub is due.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
+/// Seconds of reading at the full rate after which a scrub stores how far it is.
+const STORE_EVERY_SECONDS: u64 = 60;
+
 /// Configuration of the scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubSettings {
@@ -63,6 +66,8 @@ pub struct Scrub {
     metrics: ScrubMetrics,
     /// When each vnode is due next, in milliseconds since 1970.
     due_ms: BTreeMap<PartitionId, u64>,
+    /// The block of leaves at which each vnode's next scrub begins; 0 if there is no entry.
+    positions: BTreeMap<PartitionId, u32>,
     pacer: Pacer,
 }
 
@@ -81,6 +86,7 @@ impl Scrub {
             anti_entropy,
             metrics,
             due_ms: BTreeMap::new(),
+            positions: BTreeMap::new(),
         }
     }
 
@@ -123,10 +129,11 @@ impl Scrub {
     }
 
     /// Returns when a vnode was last scrubbed, in milliseconds since 1970. If it never was, a random time is assumed,
-    /// so that not all vnodes are due at once.
-    async fn last_ms(&self, partition: PartitionId, now_ms: u64) -> Option<u64> {
+    /// so that not all vnodes are due at once. Also loads where an interrupted scrub goes on.
+    async fn last_ms(&mut self, partition: PartitionId, now_ms: u64) -> Option<u64> {
         let replica = &self.parts.replica;
-        if let Some(last_ms) = replica.scrubbed_at_ms(partition).await.ok()? {
+        if let Some((last_ms, position)) = replica.scrub_progress(partition).await.ok()? {
+            self.positions.insert(partition, position);
             return Some(last_ms.min(now_ms));
         }
         let share = self.parts.randomness.fraction();
@@ -147,16 +154,27 @@ impl Scrub {
         partition: PartitionId,
     ) -> Result<(), ReplicaError> {
         let (replica, metrics) = (&self.parts.replica, &self.metrics);
-        let (mut next, mut wrong) = (Some(0), 0);
+        let position = self.positions.get(&partition).copied().unwrap_or(0);
+        let store_after = self
+            .settings
+            .bytes_per_second
+            .saturating_mul(STORE_EVERY_SECONDS);
+        let (mut next, mut wrong, mut unstored) = (Some(position), 0, 0_u64);
         while let Some(first) = next {
             let part = replica
                 .scrub(placement.partitions(), partition, first)
                 .await?;
-            metrics.bytes.inc_by(part.bytes as u64);
             metrics.wrong_sums.inc_by(part.wrong as u64);
             metrics.unreadable.inc_by(part.unreadable as u64);
             wrong += part.wrong;
             next = part.next;
+            unstored += part.bytes as u64;
+            if let Some(position) = next.filter(|_| unstored >= store_after) {
+                replica.set_scrub_position(partition, position).await?;
+                self.positions.insert(partition, position);
+                unstored = 0;
+            }
+            metrics.bytes.inc_by(part.bytes as u64);
             self.pacer.spend(part.bytes).await;
         }
         metrics.vnodes.inc();
@@ -166,6 +184,7 @@ impl Scrub {
         }
         let now_ms = self.parts.clock.wall_ms();
         replica.set_scrubbed_at_ms(partition, now_ms).await?;
+        self.positions.remove(&partition);
         self.put_off(partition, self.settings.interval);
         Ok(())
     }

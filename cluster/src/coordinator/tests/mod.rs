@@ -58,6 +58,8 @@ mod placements;
 mod reads;
 #[cfg(test)]
 mod reaping;
+#[cfg(test)]
+mod scrubs;
 mod settings;
 #[cfg(test)]
 mod sloppy;

@@ -20,6 +20,8 @@ const MOST_IN_TURN: usize = 16 * 1024 * 1024;
 
 /// Prefix of the key under which the time of the last scrub is stored, in milliseconds since 1970, little-endian. The
 /// partition follows it.
+///
+/// During a long scrub, the block of leaves at which it goes on follows the time. Earlier programs ignore such a record.
 const KEY_PREFIX: &[u8] = b"scrubbed/";
 
 impl Replica {
@@ -65,23 +67,52 @@ impl Replica {
         &self,
         partition: PartitionId,
     ) -> Result<Option<u64>, ReplicaError> {
+        let progress = self.scrub_progress(partition).await?;
+        Ok(progress.map(|(at_ms, _)| at_ms))
+    }
+
+    /// Returns when a vnode was last scrubbed, and the block of leaves at which the next scrub begins.
+    pub async fn scrub_progress(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Option<(u64, u32)>, ReplicaError> {
         let engine = self.shared.engine.clone();
         let read = self.on_disk(move || engine.get(Space::Meta, &key_of(partition)));
         let record = read.await??;
         // A malformed record counts as none: at worst this causes one more scrub.
-        Ok(record.and_then(|record| record[..].try_into().ok().map(u64::from_le_bytes)))
+        Ok(record.and_then(|record| decode(&record)))
     }
 
-    /// Stores when a vnode was last scrubbed. A crash may lose it.
+    /// Stores the block of leaves at which an interrupted scrub of a vnode goes on. A crash may lose it.
+    pub async fn set_scrub_position(
+        &self,
+        partition: PartitionId,
+        next: u32,
+    ) -> Result<(), ReplicaError> {
+        let at_ms = self.scrubbed_at_ms(partition).await?.unwrap_or(0);
+        let record = [&at_ms.to_le_bytes()[..], &next.to_le_bytes()[..]].concat();
+        self.store_scrub(partition, record).await
+    }
+
+    /// Stores when a vnode was last scrubbed, so that the next scrub reads all of it. A crash may lose it.
     pub async fn set_scrubbed_at_ms(
         &self,
         partition: PartitionId,
         at_ms: u64,
     ) -> Result<(), ReplicaError> {
+        let record = at_ms.to_le_bytes().to_vec();
+        self.store_scrub(partition, record).await
+    }
+
+    async fn store_scrub(
+        &self,
+        partition: PartitionId,
+        record: Vec<u8>,
+    ) -> Result<(), ReplicaError> {
         let engine = self.shared.engine.clone();
         let written = self.on_disk(move || {
             let mut batch = Batch::new();
-            batch.put(Space::Meta, key_of(partition), at_ms.to_le_bytes().to_vec());
+            batch.put(Space::Meta, key_of(partition), record);
             engine.write(&batch, Persistence::Buffered)
         });
         Ok(written.await??)
@@ -133,6 +164,12 @@ fn read_part(
         number += 1;
     }
     Ok((suspects, part))
+}
+
+fn decode(record: &[u8]) -> Option<(u64, u32)> {
+    let (at_ms, rest) = record.split_first_chunk::<8>()?;
+    let next = rest.try_into().map_or(0, u32::from_le_bytes);
+    Some((u64::from_le_bytes(*at_ms), next))
 }
 
 fn key_of(partition: PartitionId) -> Vec<u8> {
