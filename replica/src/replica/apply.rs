@@ -9,6 +9,7 @@
 //! | adding to an absent value | the same: the value may just not have arrived here yet |
 //! | deleting or replacing a key with members | what a read quorum knows of the members, and what this replica has now |
 //! | adding to a key with members that expires, or changing when it does | whether a read quorum knows any members |
+//! | adding members after all clocks were set back | what a read quorum knows of the key's record |
 //!
 //! Members lie in records of their own. The key's record says of which kind they are, when they expire, and which of
 //! them are deleted ([`Cut`]); each change of that record carries the cut on.
@@ -262,6 +263,9 @@ impl Turn<'_> {
     /// Returns the key if it is a collection of this kind, or may become one.
     fn collection(&mut self, step: &PlacedStep, kind: Kind) -> Result<Collection, Stop> {
         let address = &step.address;
+        if self.may_be_cut_ahead(address) && !self.is_seen(address) {
+            return Err(Stop::Unsure);
+        }
         let state = self.records.state(address);
         let whole = state.and_then(|state| Whole::of(state, self.now_ms));
         let is_of_kind = whole == Some(Whole::Members(kind));

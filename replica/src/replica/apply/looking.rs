@@ -272,10 +272,23 @@ impl Turn<'_> {
     /// Returns the stamp of the vnode's last write, unless all clocks were set back since: other owners would refuse
     /// new records with stamps above it.
     pub(super) fn last_stamp(&self) -> HlcStamp {
-        if self.latest.ms().saturating_sub(self.now_ms) > MOST_AHEAD_MS {
+        if self.is_from_future(self.latest) {
             return HlcStamp::default();
         }
         self.latest
+    }
+
+    /// Returns whether a cut that this copy has missed may cover the key's next members.
+    ///
+    /// Usually none can, because each stamp follows [`Self::last_stamp`]. That ends when all clocks are set back.
+    pub(super) fn may_be_cut_ahead(&self, address: &KeyAddress) -> bool {
+        let own = self.records.state(address).and_then(KeyState::max_stamp);
+        self.is_from_future(self.latest.max(own.unwrap_or_default()))
+    }
+
+    /// Returns whether a stamp shows that all clocks were set back.
+    fn is_from_future(&self, stamp: HlcStamp) -> bool {
+        stamp.ms().saturating_sub(self.now_ms) > MOST_AHEAD_MS
     }
 
     /// Returns the stamp that an addition follows: the vnode's last one, unless that leads past the expiry in the

@@ -59,3 +59,54 @@ async fn what_is_added_just_before_a_counter_expires_ends_with_it() {
     owner.clock.set_wall_ms(NOW_MS + HOUR_MS);
     assert_eq!(show(&owner, &counter).await.0, None);
 }
+
+/// Makes a set whose first owner has added a member an hour ahead, and sets the clocks back. Then the other owner
+/// deletes the set, which the first one misses.
+async fn deleted_after_set_back() -> (Fixture, Fixture, KeyAddress) {
+    let (one, other, group) = two(vec![members(Kind::Set, [put("old")])]).await;
+    for owner in [&one, &other] {
+        owner.clock.set_wall_ms(NOW_MS + HOUR_MS);
+    }
+    update(&one, &group, members(Kind::Set, [put("ahead")])).await;
+    exchange(&one, &other).await;
+    for owner in [&one, &other] {
+        owner.clock.set_wall_ms(NOW_MS + 10_000);
+    }
+    assert!(update(&other, &group, Change::Delete).await.existed);
+    (one, other, group)
+}
+
+/// Returns an update that adds the member "new" to a set.
+fn adding_new(group: &KeyAddress, seen: Seen) -> Apply {
+    Apply {
+        steps: vec![step(group, members(Kind::Set, [put("new")]))].into(),
+        seen,
+        deadline: soon(),
+        fence: EPOCH,
+    }
+}
+
+/// Asserts that the owner of [`deleted_after_set_back`] asks for the set's record before it adds a member.
+async fn assert_asks_first(one: &Fixture, other: &Fixture, group: &KeyAddress) {
+    let applied = one.replica.apply(adding_new(group, Seen::default())).await;
+    match applied.unwrap() {
+        Applied::Unsure(unsure) => {
+            assert!(matches!(&unsure[..], [Unsure::Record(it)] if it.member().is_none()));
+        }
+        Applied::Done { written, .. } => {
+            for (address, minted) in written {
+                let sent = merge(&address, &minted.state);
+                other.replica.merge(sent).await.unwrap();
+            }
+            let shown = show(other, group).await.1;
+            assert_eq!(shown, ["new"], "it was acknowledged");
+        }
+        Applied::Refused { why, .. } => panic!("{why:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_missed_deletion_takes_no_later_member_after_all_clocks_were_set_back() {
+    let (one, other, group) = deleted_after_set_back().await;
+    assert_asks_first(&one, &other, &group).await;
+}
