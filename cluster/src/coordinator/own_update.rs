@@ -56,7 +56,7 @@ impl Coordinator {
         placement: &Arc<Placement>,
         placed: &Placed,
     ) -> Result<Updated, RoundError> {
-        let mut seen = Seen::new(placed.short_pops);
+        let mut seen = nothing_seen(placement, placed);
         let (records, ends) = surely_unsure(&placed.steps);
         if let Some(refused) = self
             .see_named(placement, placed, records, &mut seen)
@@ -209,4 +209,13 @@ impl Coordinator {
         }
         verdict
     }
+}
+
+/// Returns what an update knows before it has read anything.
+fn nothing_seen(placement: &Placement, placed: &Placed) -> Seen {
+    let mut seen = Seen::new(placed.short_pops);
+    if placement.owners(placed.address().partition()).len() == 1 {
+        seen.no_other_owner();
+    }
+    seen
 }

@@ -58,6 +58,8 @@ pub(super) enum Outcome {
     },
     /// More must be read from other owners first; nothing changes until then.
     Unsure(Vec<Unsure>),
+    /// A key's cut for this vnode lies this many milliseconds in the future; nothing changes.
+    CutAhead(u64),
 }
 
 /// The data that an update is applied to.
@@ -114,6 +116,7 @@ pub(super) fn apply(
                 });
             }
             Err(Stop::Refused(_)) => break,
+            Err(Stop::CutAhead(ahead_ms)) => return Ok(Outcome::CutAhead(ahead_ms)),
             Err(Stop::Unsound(error)) => return Err(error),
         }
     }
@@ -133,6 +136,8 @@ enum Stop {
     Refused(Refusal),
     /// More must be read first: see [`Turn::unsure`].
     Unsure,
+    /// See [`Outcome::CutAhead`].
+    CutAhead(u64),
     Unsound(EpochError),
 }
 
@@ -437,6 +442,7 @@ impl Turn<'_> {
     }
 
     fn write(&mut self, address: &KeyAddress, writing: Writing<'_>) -> Result<(), Stop> {
+        self.check_cut(address, writing.above)?;
         let previous = self.last_stamp();
         let Some(touched) = self.records.get_mut(address) else {
             return Ok(()); // all that a step names was read
@@ -466,6 +472,7 @@ impl Turn<'_> {
         (by, label): (i64, Bytes),
         cut: &Cut,
     ) -> Result<(), Stop> {
+        self.check_cut(address, cut)?;
         let previous = self.stamp_before_sum(address);
         let Some(touched) = self.records.get_mut(address) else {
             return Ok(()); // all that a step names was read

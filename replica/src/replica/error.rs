@@ -65,6 +65,14 @@ pub enum ReplicaError {
     /// This node's own clock may be wrong. Until it is not, the node accepts no new writes and drops no expired data.
     #[error(transparent)]
     ClockInDoubt(#[from] ClockDoubt),
+    /// A collection's deletion covers what this vnode would stamp now. Another owner may take the change.
+    #[error(
+        "the collection was deleted or has expired, and the clocks were set back: this node can change its members again in {ahead_ms} ms; use another key until then"
+    )]
+    CutAhead {
+        /// Milliseconds by which the cut is ahead of this node's wall time.
+        ahead_ms: u64,
+    },
     /// The key's record is damaged. Other replicas may have it.
     #[error("partition {partition}: a stored record is damaged: {detail}")]
     Corrupt {
@@ -165,6 +173,7 @@ impl ReplicaError {
             | Self::VnodeUnsound { .. }
             | Self::ClockSkew(_)
             | Self::ClockInDoubt(_)
+            | Self::CutAhead { .. }
             | Self::Corrupt { .. }
             | Self::Rebuilding { .. }
             | Self::Unrecognised { .. }

@@ -130,6 +130,8 @@ pub struct Seen {
     elements: [BTreeMap<Bytes, Elements>; 2],
     /// Whether each pop takes only as many of these elements as fit a short answer.
     pub(super) short_pops: bool,
+    /// Whether no other owner has to accept the update's stamps.
+    pub(super) is_only_owner: bool,
 }
 
 /// The first elements from one end of a list.
@@ -150,6 +152,11 @@ impl Seen {
             short_pops,
             ..Self::default()
         }
+    }
+
+    /// Notes that the keys have no other owner.
+    pub fn no_other_owner(&mut self) {
+        self.is_only_owner = true;
     }
 
     /// Notes that this replica knows what a read quorum knows of a record.

@@ -171,6 +171,7 @@ impl Committer {
         let outcome = outcome.map_err(|error| ReplicaError::VnodeUnsound { partition, error });
         Ok(Some(match sound(vnode, outcome)? {
             Outcome::Unsure(unsure) => Applied::Unsure(unsure),
+            Outcome::CutAhead(ahead_ms) => return Err(ReplicaError::CutAhead { ahead_ms }),
             Outcome::Refused {
                 step,
                 why,

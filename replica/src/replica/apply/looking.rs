@@ -286,6 +286,18 @@ impl Turn<'_> {
         self.is_from_future(self.latest.max(own.unwrap_or_default()))
     }
 
+    /// Stops a change of a member if other owners would refuse a stamp above its key's cut.
+    ///
+    /// Such a member would stay on this copy alone, and make reads of the key fail.
+    pub(super) fn check_cut(&self, member: &KeyAddress, cut: &Cut) -> Result<(), Stop> {
+        let least = cut.of(self.clock.vnode_id());
+        let known = self.records.state(member).and_then(KeyState::latest_stamp);
+        if self.seen.is_only_owner || least.check_ahead(self.now_ms, known).is_ok() {
+            return Ok(());
+        }
+        Err(Stop::CutAhead(least.ms().saturating_sub(self.now_ms)))
+    }
+
     /// Returns whether a stamp shows that all clocks were set back.
     fn is_from_future(&self, stamp: HlcStamp) -> bool {
         stamp.ms().saturating_sub(self.now_ms) > MOST_AHEAD_MS

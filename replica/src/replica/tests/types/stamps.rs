@@ -1,5 +1,7 @@
 //! Tests of updates at an owner whose last stamp is ahead of its wall clock.
 
+use annulus_proto::model::{ErrorCode, Outcome};
+
 use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -109,4 +111,23 @@ async fn assert_asks_first(one: &Fixture, other: &Fixture, group: &KeyAddress) {
 async fn a_missed_deletion_takes_no_later_member_after_all_clocks_were_set_back() {
     let (one, other, group) = deleted_after_set_back().await;
     assert_asks_first(&one, &other, &group).await;
+}
+
+#[tokio::test]
+async fn an_owner_whose_cut_lies_in_the_future_leaves_new_members_to_the_next() {
+    let (one, other, group) = deleted_after_set_back().await;
+    exchange(&one, &other).await;
+    let mut seen = Seen::default();
+    seen.record(&group);
+    seen.members(&group, crowd(&one, &group).await);
+    let applied = one.replica.apply(adding_new(&group, seen)).await;
+    let error = applied.expect_err("no other owner would take its stamp");
+    assert_eq!(error.outcome(), Outcome::Rejected);
+    assert_eq!(error.code(), ErrorCode::Unavailable);
+
+    update(&other, &group, members(Kind::Set, [put("new")])).await;
+    exchange(&one, &other).await;
+    for owner in [&one, &other] {
+        assert_eq!(show(owner, &group).await.1, ["new"]);
+    }
 }
