@@ -375,6 +375,17 @@ impl CommitBatch {
         self.asides.insert((space, key), record);
     }
 
+    /// Adds a record to the log write of a keyspace's changes, so that it costs no fsync of its own.
+    pub(super) fn put_meta(&mut self, keyspace: &Keyspace, key: Bytes, record: Bytes) {
+        // The synced log write comes last, and may have an earlier record under this key.
+        if self.durability(keyspace) == Durability::Async && !self.synced.batch.is_empty() {
+            self.synced
+                .batch
+                .put(Space::Meta, key.clone(), record.clone());
+        }
+        self.log_for(keyspace).batch.put(Space::Meta, key, record);
+    }
+
     /// Returns the durability that an operation of this keyspace has in this batch: that of its rules, or more.
     pub(super) fn durability(&self, keyspace: &Keyspace) -> Durability {
         if self.in_synced.contains(&keyspace.name) {

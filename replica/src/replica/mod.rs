@@ -15,6 +15,7 @@
 //! | [`updating`], [`crowds`], [`lists`] | the same in the committer thread; member counts; the ends of lists |
 //! | [`recent`] | the table in which counts and ends are remembered |
 //! | [`memo`], [`stored_memos`] | counts, ends and gaps in their stored form (pure); how they outlast a restart |
+//! | [`last_stamp`] | how the stamp of a vnode's last typed change outlasts a restart |
 //! | [`ancestries`] | what the last writes began with, in memory |
 //! | [`changed_leaves`] | where records were written since a reader last looked |
 //! | [`caches`] | eviction of keys from caches that are full |
@@ -63,6 +64,7 @@ mod error;
 mod fatal;
 mod gaps;
 mod handle;
+mod last_stamp;
 mod lists;
 mod memo;
 mod metrics;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::caches;
 use super::deleted::DeletedKeys;
+use super::last_stamp;
 use super::rebuilding::{Origin, Rebuilding};
 use super::vnode::Vnode;
 use super::vnode_record::{leave_out_rule, put_record, record_key};
@@ -141,6 +142,7 @@ pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), E
     batch.delete(Space::Meta, joined_key(partition));
     batch.delete(Space::Meta, began_empty_key(partition));
     batch.delete(Space::Meta, voting::key_of(partition));
+    batch.delete(Space::Meta, last_stamp::key_of(partition));
     engine.write(&batch, Persistence::Synced)?;
     drop_files(engine, partition)
 }

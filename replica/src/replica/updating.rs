@@ -14,6 +14,7 @@ use super::commit_batch::{CommitBatch, Waiter};
 use super::committer::{Committer, leased};
 use super::damage::{damaged, intact, sound};
 use super::error::ReplicaError;
+use super::last_stamp;
 use super::operation::{Durable, Minted};
 use super::record::{self, Record};
 use super::update::{Applied, Apply};
@@ -155,15 +156,15 @@ impl Committer {
         }
         let now_ms = self.clock.wall_ms();
         let events = apply.events();
+        let last = last_stamp::get(self.engine.as_ref(), vnode)?;
         let outcome = leased(&self.fatal, self.engine.as_ref(), vnode, events, |clock| {
             let seen = &apply.seen;
-            let latest = vnode.crowds.lock().latest;
             let known = Known {
                 records,
                 seen,
                 spans,
                 counted,
-                latest,
+                latest: last,
             };
             apply::apply(clock, now_ms, known, &apply.steps)
         })?;
@@ -187,7 +188,9 @@ impl Committer {
                 relied_on,
                 latest,
             } => {
-                vnode.crowds.lock().latest = latest;
+                if let Some(first) = changed.first() {
+                    last_stamp::set(vnode, (last, latest), first.address.keyspace(), batch);
+                }
                 let changed = changed.into_iter();
                 let write = |touched| write_touched(touched, (vnode, apply.fence), batch);
                 Applied::Done {

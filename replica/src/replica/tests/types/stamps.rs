@@ -131,3 +131,11 @@ async fn an_owner_whose_cut_lies_in_the_future_leaves_new_members_to_the_next() 
         assert_eq!(show(owner, &group).await.1, ["new"]);
     }
 }
+
+#[tokio::test]
+async fn a_restarted_owner_still_knows_that_its_stamps_were_ahead() {
+    let (one, other, group) = deleted_after_set_back().await;
+    one.replica.stop().await.unwrap();
+    let one = one.restart().await;
+    assert_asks_first(&one, &other, &group).await;
+}
