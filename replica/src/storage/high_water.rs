@@ -83,15 +83,7 @@ struct State {
 impl HighWater {
     /// Compares the mark in `path` with the end of the database, and continues from there.
     pub fn open(path: &Path, found: u64) -> Result<Self, HighWaterError> {
-        let io = |error| HighWaterError::Io {
-            path: path.to_owned(),
-            error,
-        };
-        let marked = match atomic_file::read(path) {
-            // A bad sector says as little as wrong bytes. If the whole disk fails, so does the write of the new mark.
-            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => None,
-            read => read.map_err(io)?.and_then(|record| decode(&record)),
-        };
+        let marked = Self::read(path)?;
         if marked == Some(LOG_DAMAGED) {
             return Err(HighWaterError::LogDamaged);
         }
@@ -99,6 +91,19 @@ impl HighWater {
             return Err(HighWaterError::DataLost { marked, found });
         }
         Self::begin(path, found)
+    }
+
+    /// Reads the mark in `path`; `None` if it is missing or damaged.
+    pub(super) fn read(path: &Path) -> Result<Option<u64>, HighWaterError> {
+        match atomic_file::read(path) {
+            Ok(record) => Ok(record.and_then(|record| decode(&record))),
+            // A bad sector says as little as wrong bytes. If the whole disk fails, so does the write of the new mark.
+            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => Ok(None),
+            Err(error) => Err(HighWaterError::Io {
+                path: path.to_owned(),
+                error,
+            }),
+        }
     }
 
     /// Records that the log was damaged. Every later [`Self::open`] reports it, until the mark is started again.

@@ -73,6 +73,18 @@ impl RocksEngine {
         Self::open_as(&options.salvaging(), directory, options).map(drop)
     }
 
+    /// Writes the log into tables, although a log file may not continue the one before it.
+    pub(super) fn close_gaps(directory: &Path, options: &RocksOptions) -> Result<(), EngineError> {
+        Self::open_as(&options.ignoring_gaps(), directory, options).map(drop)
+    }
+
+    /// Replaces the first log file of this run, which must have only records of [`Space::Meta`].
+    ///
+    /// That file does not name the one before it. With it, a manifest could lose the last run's writes unnoticed.
+    pub(super) fn leave_first_log(&self) -> Result<(), EngineError> {
+        self.flush_spaces(&[Space::Meta], true)
+    }
+
     fn open_as(
         database: &Options,
         directory: &Path,

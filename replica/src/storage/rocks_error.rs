@@ -52,6 +52,24 @@ pub(super) fn again_if_unreadable<T>(
     }
 }
 
+/// Returns whether RocksDB has refused a gap in the log that an ordinary crash can leave. `marked`: the high-water mark.
+pub(super) fn is_gap_of_a_crash(detail: &str, marked: Option<u64>) -> bool {
+    // A new log file may reach the disk before the unsynced end of the one before it.
+    let last_change = || -> Option<u64> {
+        let (_, rest) = detail.split_once("Mismatched last sequence number")?;
+        let (_, rest) = rest.split_once("Recorded ")?;
+        rest.split_once('.')?.0.parse().ok()
+    };
+    let was_unsynced = last_change()
+        .zip(marked)
+        .is_some_and(|(last, marked)| last > marked);
+    // The manifest and the mark judge the other two: a shorter file with the same last change, and a first start that
+    // ended before it had a log.
+    was_unsynced
+        || detail.contains("Mismatched size of the WAL")
+        || detail.contains("Opening an existing DB with no WAL files")
+}
+
 /// Parts of RocksDB's messages about files that a later version wrote. RocksDB itself calls them corrupt.
 const OF_A_NEWER_ROCKSDB: [&str; 5] = [
     "unsupported format_version",

@@ -156,6 +156,14 @@ impl RocksOptions {
 
     /// Returns the options of the whole database.
     pub(super) fn database(&self) -> Options {
+        // Each log file tells how the one before it ended. The Rust library has no setter for this.
+        self.ignoring_gaps()
+            .get_options_from_string("track_and_verify_wals=true")
+            .expect("the linked RocksDB has this option")
+    }
+
+    /// Returns the options of the whole database, without the check that each log file continues the one before it.
+    pub(super) fn ignoring_gaps(&self) -> Options {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
@@ -179,7 +187,7 @@ impl RocksOptions {
     /// Returns the options for a database whose log is damaged: every readable log record is used, and log files may
     /// be missing.
     pub(super) fn salvaging(&self) -> Options {
-        let mut options = self.database();
+        let mut options = self.ignoring_gaps();
         options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
         options.set_track_and_verify_wals_in_manifest(false);
         options

@@ -12,6 +12,7 @@ use super::high_water::{HighWater, HighWaterError};
 use super::memory::MemoryEngine;
 use super::recovery::{self, Recovered};
 use super::rocks::RocksEngine;
+use super::rocks_error::is_gap_of_a_crash;
 use super::rocks_options::RocksOptions;
 
 /// The reason why a store can't be opened. Its data must not be served.
@@ -74,8 +75,9 @@ impl Store {
         if free_space.is_short() {
             release_log_space(&data_dir.database());
         }
-        let engine = RocksEngine::open(&data_dir.database(), options)?;
         let mark = Self::high_water_mark(data_dir);
+        let engine = open_engine(&data_dir.database(), options, HighWater::read(&mark)?)?;
+        let had_writes = engine.sequence() > 0;
         let high_water = match HighWater::open(&mark, engine.sequence()) {
             Err(error @ (HighWaterError::DataLost { .. } | HighWaterError::LogDamaged)) => {
                 when_cut(&engine, error)?
@@ -84,6 +86,9 @@ impl Store {
         };
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
+        if had_writes && let Err(error) = engine.leave_first_log() {
+            tracing::warn!(%error, "the first log file of this run stays until the next flush");
+        }
         // RocksDB allocates more than its largest memtable for the first log file, and frees that only with a flush.
         // None may ever come if values are refused for lack of just this space.
         if free_space.is_short()
@@ -141,6 +146,21 @@ impl Store {
     /// Returns the findings about the last run.
     pub fn recovered(&self) -> Recovered {
         self.recovered
+    }
+}
+
+/// Opens the database, also if its log has a gap that an ordinary crash can leave. `marked`: the high-water mark.
+fn open_engine(
+    database: &Path,
+    options: &RocksOptions,
+    marked: Option<u64>,
+) -> Result<RocksEngine, EngineError> {
+    match RocksEngine::open(database, options) {
+        Err(EngineError::Corruption { detail, .. }) if is_gap_of_a_crash(&detail, marked) => {
+            RocksEngine::close_gaps(database, options)?;
+            RocksEngine::open(database, options)
+        }
+        opened => opened,
     }
 }
 

@@ -5,6 +5,7 @@ mod child;
 mod damaged_files;
 mod files;
 mod killed;
+mod log_gaps;
 mod lost_database;
 #[path = "../no_destructors/mod.rs"]
 mod no_destructors;
