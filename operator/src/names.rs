@@ -58,9 +58,11 @@ pub const DESTROYED_ANNOTATION: &str = "annulus.dev/destroyed-disks";
 pub const POOL_NODES_ANNOTATION: &str = "annulus.dev/pool-nodes";
 /// Annotation of a KVNode for the operator's own use: the uid by which certificates name the cluster.
 pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
-/// Annotation of a KVNode for the operator's own use: the uid of a claim that the node must not run on, and the ring that
-/// was found there.
+/// Annotation of a KVNode for the operator's own use: the uid of a claim with a foreign disk, and the ring that was
+/// found there.
 pub(crate) const FOREIGN_DISK_ANNOTATION: &str = "annulus.dev/foreign-disk";
+/// Annotation of a pod: the cluster id of the only ring that its node may serve.
+pub(crate) const CLUSTER_ID_ANNOTATION: &str = "annulus.dev/cluster-id";
 /// Annotation of a KVKeyspace: the manager, as nodes know it, of a keyspace that was handed over to this object.
 pub(crate) const SUCCEEDS_ANNOTATION: &str = "annulus.dev/succeeds";
 /// Annotation of a KVNode: the value `true` has its data moved away.

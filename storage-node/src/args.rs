@@ -22,6 +22,9 @@ pub struct Args {
     /// The name of the cluster that the node runs for; as `cluster_name` in the file.
     #[arg(long, value_name = "NAME", env = "ANNULUS_NODE_CLUSTER_NAME")]
     pub cluster_name: Option<String>,
+    /// The cluster id of the ring that the node runs for; as `cluster_id` in the file. An empty one counts as not given.
+    #[arg(long, value_name = "UUID", env = "ANNULUS_NODE_CLUSTER_ID")]
+    pub cluster_id: Option<String>,
     /// The data directory; as `data_dir` in the file.
     #[arg(long, value_name = "DIR", env = "ANNULUS_NODE_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
@@ -88,6 +91,10 @@ impl Args {
         };
         set(&mut config.name, self.name);
         set(&mut config.cluster_name, self.cluster_name);
+        if let Some(id) = self.cluster_id.filter(|id| !id.is_empty()) {
+            let wrong = |error: uuid::Error| ConfigError::field("cluster_id", error.to_string());
+            config.cluster_id = Some(id.parse().map_err(wrong)?);
+        }
         set(&mut config.data_dir, self.data_dir);
         set(&mut config.context_key_file, self.context_key_file);
         set(&mut config.tls_dir, self.tls_dir);

@@ -1,7 +1,7 @@
 //! The composition root: builds the node from its parts, and starts and stops them in order.
 //!
 //! Start: data directory → storage → replica → placement → transport → coordinator → ports.
-//! A node without a placement is alive but not ready.
+//! A node without a placement is alive but not ready. So is one whose disk holds another ring than it runs for.
 //!
 //! Stop ([`Node::drain`]): readiness is withdrawn → the clients' ports finish their requests → connections to other
 //! nodes and background work end → storage records a clean end → the admin port closes last.
@@ -247,7 +247,7 @@ impl Node {
             sites.serve(config, components.coordinator.clone(), &metrics);
         }
 
-        let phase = Arc::new(PhaseSetter::new());
+        let phase = Arc::new(first_phase(config, &data));
         let (membership, others) = (components.membership.clone(), OtherCopies(parts.clone()));
         let core = Core {
             data,
@@ -349,6 +349,27 @@ impl Node {
             );
         }
     }
+}
+
+/// Returns the phase in which the node starts.
+///
+/// A node on a disk of another ring does not end, because only it can tell the operator what is on the disk.
+fn first_phase(config: &Config, data: &Data) -> PhaseSetter {
+    let phase = PhaseSetter::new();
+    let placed = data.placement.current().map(|it| it.cluster_id());
+    let held = placed.or_else(|| data.dir.as_ref()?.cluster_id());
+    if let (Some(held), Some(meant)) = (held, config.cluster_id)
+        && held != meant
+    {
+        tracing::error!(
+            %held,
+            %meant,
+            "this disk holds another ring than the node runs for, so it serves no clients: give the node its own disk \
+             or an empty one"
+        );
+        phase.set(Phase::OtherRing);
+    }
+    phase
 }
 
 /// Returns the operating system's network, encrypted if the node has certificates.

@@ -18,12 +18,13 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
 
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
-    NodeRecord, NodeSource, Revision, authority_map, cluster_objects, fitted, node_objects, pod,
-    revision_id, with_families, without_growth,
+    NodeRecord, NodeSource, Revision, authority_map, cluster_objects, fitted, for_ring,
+    node_objects, pod, revision_id, with_families, without_growth,
 };
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::clashes::apply_over;
@@ -32,6 +33,7 @@ use crate::cluster_controller::covers::covers;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
+use crate::cluster_controller::foreign_disks::ring_for_pods;
 use crate::cluster_controller::given_up::gives_up;
 use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::lost_labels::check_labels;
@@ -86,6 +88,7 @@ pub(crate) async fn apply<N: NodeClient>(
     errors.extend(key.err());
     let is_member = |name: &String| evictions.members.contains(name);
     let (members, others): (Vec<_>, Vec<_>) = seats.iter().partition(|(name, _)| is_member(name));
+    let ring = ring_for_pods(world);
     let mut is_share_needed = false;
     for (name, seat) in members.into_iter().chain(others) {
         let view = world.nodes.entry(name.clone()).or_default();
@@ -95,7 +98,7 @@ pub(crate) async fn apply<N: NodeClient>(
             .as_deref()
             .is_some_and(|pod| pod_state::revision(pod) != wanted.get(name).map(String::as_str));
         let revision = rollout.revisions.get(name).and_then(|id| revisions.get(id));
-        let to = (cluster, world.issuing.as_ref());
+        let to = (cluster, world.issuing.as_ref(), ring);
         let mut told = apply_node(to, name, seat, (view, revision), context).await;
         let other = wanted.get(name).and_then(|id| revisions.get(id));
         if view.pod.is_none() && told.iter().any(refuses_pod) && other != revision {
@@ -187,7 +190,7 @@ async fn apply_cluster<N: NodeClient>(
 /// Creates or updates a node's KVNode, claim and pod, in this order, because a pod needs the other two to exist, though
 /// not in their latest form. Returns the errors.
 async fn apply_node<N: NodeClient>(
-    (cluster, issuing): (&ValidCluster, Option<&Issuing>),
+    (cluster, issuing, ring): (&ValidCluster, Option<&Issuing>, Option<Uuid>),
     name: &str,
     seat: &NodeSeat,
     (view, revision): (&mut NodeView, Option<&Revision>),
@@ -214,7 +217,8 @@ async fn apply_node<N: NodeClient>(
     }
     // Without a revision the pod could not be written either; the error is reported already.
     if let (Some(_), Some(revision)) = (&claim, revision) {
-        let (desired, now) = (pod(cluster, &source, &node, revision), (context.now)());
+        let desired = for_ring(pod(cluster, &source, &node, revision), ring);
+        let now = (context.now)();
         errors.extend(to.apply_pod(&desired, &node, view, now).await.err());
     }
     view.node = Some(node);

@@ -1,7 +1,8 @@
 //! Stops nodes that run on a disk of another ring, or of another node.
 //!
-//! A node is ready with whatever ring it finds on its disk. Only without a pod is it out of all Services, the headless
-//! one included, and rid of the connections that clients have already. Other nodes need nothing for this.
+//! A pod names the ring of the KVRing, and its node serves no other. That is not enough for a pod that was made without
+//! a KVRing, for an earlier image, or for the disk of another member. Only without a pod is such a node out of all
+//! Services, the headless one included, and rid of the connections that clients have already.
 //!
 //! A stopped node can't be asked, so its KVNode notes which ring was found on which claim. Each run decides anew from
 //! that note: the node starts again when it has another claim, or when its ring has become the cluster's.
@@ -19,7 +20,7 @@ use crate::cluster_controller::apply::{delete, described, patch_params};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVNode;
-use crate::names::FOREIGN_DISK_ANNOTATION;
+use crate::names::{CLUSTER_ID_ANNOTATION, FOREIGN_DISK_ANNOTATION};
 use crate::status::{Reason, listed};
 
 /// Tells why a disk does not belong where it is.
@@ -180,7 +181,22 @@ fn held_ring(view: &NodeView) -> Option<Uuid> {
     Uuid::parse_str(ring).ok().filter(|_| is_present)
 }
 
-/// Notes what is on the disks of nodes that must not run, and deletes their pods. Returns the errors.
+/// Returns the ring that new pods name; `None` if there is no KVRing, or if nodes are to run against it.
+pub(super) fn ring_for_pods(world: &ObservedCluster) -> Option<Uuid> {
+    let is_unrecorded = |view: &NodeView| view.foreign == Some(Foreign::Unrecorded);
+    let recorded = world.ring.placement().map(Placement::cluster_id);
+    recorded.filter(|_| !world.nodes.values().any(is_unrecorded))
+}
+
+/// Whether the node does not serve, and its pod names another ring than its disk holds. Only another pod can serve it.
+fn refuses_its_disk(view: &NodeView) -> bool {
+    let pod = view.pod.as_deref().filter(|_| !view.serves());
+    let named = pod.and_then(|pod| pod.annotations().get(CLUSTER_ID_ANNOTATION));
+    let both = named.zip(held_ring(view));
+    both.is_some_and(|(named, held)| *named != held.to_string())
+}
+
+/// Notes what is on foreign disks, and deletes the pods that must not or can't serve theirs. Returns the errors.
 pub(super) async fn stop_foreign_nodes(
     world: &ObservedCluster,
     client: &Client,
@@ -188,7 +204,7 @@ pub(super) async fn stop_foreign_nodes(
     let mut errors = Vec::new();
     for view in world.nodes.values() {
         errors.extend(write_note(view, client).await.err());
-        let goes = view.is_stopped() && !view.loses_disk_with_pod();
+        let goes = (view.is_stopped() || refuses_its_disk(view)) && !view.loses_disk_with_pod();
         let pod = view.pod.as_deref();
         if let Some(pod) = pod.filter(|pod| goes && pod.metadata.deletion_timestamp.is_none()) {
             let namespace = pod.namespace().unwrap_or_default();
@@ -199,13 +215,15 @@ pub(super) async fn stop_foreign_nodes(
     errors
 }
 
-/// Writes the note of a node that answers, or removes it if the node may run.
+/// Writes the note of a node that answers, or removes it if its disk is not foreign.
 async fn write_note(view: &NodeView, client: &Client) -> Result<(), WriteError> {
     let Some(node) = view.node.as_deref().filter(|_| view.report.is_some()) else {
         return Ok(());
     };
     let claim = view.claim.as_deref().and_then(ResourceExt::uid);
-    let found = claim.zip(held_ring(view)).filter(|_| view.is_stopped());
+    let found = claim
+        .zip(held_ring(view))
+        .filter(|_| view.foreign.is_some());
     let note = found.map(|(claim, ring)| format!("{claim} {ring}"));
     if node.annotations().get(FOREIGN_DISK_ANNOTATION) == note.as_ref() {
         return Ok(());

@@ -184,7 +184,7 @@ impl Lab {
         }
     }
 
-    /// Starts the pods whose claim exists, on the disk of that claim. They are ready once they hold a placement. The
+    /// Starts the pods whose claim exists, on the disk of that claim. They are ready once their node serves. The
     /// disk of a deleted claim is gone.
     fn kubelet(&self) {
         let claims: Vec<Value> = self.api.all("persistentvolumeclaims");
@@ -249,11 +249,7 @@ impl Lab {
                 .or_insert(fresh)
                 .clone();
             node.certificates = certificates;
-            let ready = if node.placement.is_some() {
-                "True"
-            } else {
-                "False"
-            };
+            let ready = if serves(&node, &pod) { "True" } else { "False" };
             let mut pod = serde_json::to_value(pod).unwrap();
             let ip = format!("10.0.0.{at}");
             let machine = &mut pod["spec"]["nodeName"];
@@ -311,6 +307,26 @@ impl Lab {
     fn ring(&self) -> Option<KVRing> {
         self.api.all("kvrings").pop()
     }
+}
+
+/// Whether a node holds a placement, and its pod names no other ring.
+fn serves(node: &FakeNode, pod: &Pod) -> bool {
+    let told = variable_from_annotation(pod, "ANNULUS_NODE_CLUSTER_ID");
+    let held = node
+        .placement
+        .as_ref()
+        .map(|it| it.cluster_id().to_string());
+    held.is_some_and(|held| told.is_none_or(|told| *told == held))
+}
+
+/// Returns the value that the node's process finds in a variable that refers to an annotation.
+fn variable_from_annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a String> {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut variables = containers.flat_map(|it| it.env.iter().flatten());
+    let source = variables.find(|it| it.name == name)?.value_from.as_ref()?;
+    let path = &source.field_ref.as_ref()?.field_path;
+    let key = path.strip_prefix("metadata.annotations['")?;
+    pod.annotations().get(key.strip_suffix("']")?)
 }
 
 fn image(pod: &Pod) -> &str {

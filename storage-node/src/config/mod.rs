@@ -38,6 +38,7 @@ use annulus_cluster::membership::GossipOptions;
 use annulus_proto::model::Consistency;
 use http::Uri;
 use serde::Deserialize;
+use uuid::Uuid;
 
 pub use anti_entropy::AntiEntropy;
 pub use limits::Limits;
@@ -68,6 +69,10 @@ pub struct Config {
     /// never talk to each other, even if the disks of one are copies of the other's. Default: none.
     #[serde(default)]
     pub cluster_name: String,
+    /// The cluster id of the ring that the node runs for. A node whose disk holds another ring serves no clients.
+    /// Default: none, and the node serves the ring that it finds.
+    #[serde(default)]
+    pub cluster_id: Option<Uuid>,
     /// Directory for all data that must survive a restart.
     #[serde(default)]
     pub data_dir: PathBuf,

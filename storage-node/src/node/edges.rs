@@ -146,6 +146,7 @@ pub(super) struct Edges {
 }
 
 impl Edges {
+    /// Serves the ports. Those for clients are closed instead if the disk holds another ring.
     pub(super) fn serve(
         listeners: Listeners,
         core: Core,
@@ -153,28 +154,65 @@ impl Edges {
         phase: &Arc<PhaseSetter>,
     ) -> Self {
         let limits = &config.limits;
-        let (clients, clients_stop) = (TaskTracker::new(), Stop::default());
-        let (requests, admin_stop) = (TaskTracker::new(), Stop::default());
         let status = status_source(&core, config, phase, listeners.shown.clone());
         let overview = Overview::new(status.clone(), core.data.brought, &config.cluster_name);
         core.parts.tasks.until_stopped(overview.clone().follow());
         let lately = core.metrics.requests.lately().clone();
         let clock: Arc<dyn Clock> = Arc::new(core.clock.clone());
-        core.parts.tasks.until_stopped(lately.follow(clock.clone()));
+        core.parts.tasks.until_stopped(lately.follow(clock));
         let (health, follower) = health(&core, phase);
         core.parts.tasks.until_stopped(follower.follow());
         serve_peers(listeners.peer, &core, config);
 
-        let metrics = core.metrics.requests.clone();
-        let serve = |listener: Listener, served: Served, stop: &Stop| {
-            listener.serve(served, limits.clone(), metrics.clone(), stop.clone())
-        };
+        let (metrics, admin_stop) = (core.metrics.requests.clone(), Stop::default());
         let (agreement, all_metrics) = (core.agreement.clone(), core.metrics.clone());
-        let admin = admin::router(status, agreement, all_metrics, limits);
-        let admin = tokio::spawn(serve(listeners.admin, admin.into(), &admin_stop));
+        let admin: Served = admin::router(status, agreement, all_metrics, limits).into();
+        let admin = listeners
+            .admin
+            .serve(admin, limits.clone(), metrics, admin_stop.clone());
+        let edges = Self {
+            addresses: listeners.addresses,
+            clients: TaskTracker::new(),
+            clients_stop: Stop::default(),
+            requests: TaskTracker::new(),
+            admin: tokio::spawn(admin),
+            admin_stop,
+        };
+        if phase.get() != Phase::OtherRing {
+            let ports = [
+                listeners.http,
+                listeners.grpc,
+                listeners.redis,
+                listeners.redis_cluster,
+            ];
+            edges.serve_clients(ports, core, config, phase, (overview, health));
+        }
+        edges.clients.close();
+        edges
+    }
+
+    fn serve_clients(
+        &self,
+        [http_port, grpc_port, redis_port, redis_cluster_port]: [Listener; 4],
+        core: Core,
+        config: &Config,
+        phase: &PhaseSetter,
+        (overview, health): (Overview, HealthService),
+    ) {
+        let (clients, clients_stop) = (&self.clients, &self.clients_stop);
+        let metrics = core.metrics.requests.clone();
+        let serve = |listener: Listener, served: Served| {
+            listener.serve(
+                served,
+                config.limits.clone(),
+                metrics.clone(),
+                clients_stop.clone(),
+            )
+        };
+        let clock: Arc<dyn Clock> = Arc::new(core.clock.clone());
         let (coordinator, brought) = (core.components.coordinator.clone(), core.data.brought);
-        let (own, addresses) = (core.data.node_id, listeners.addresses);
-        let edge = client_edge(core, config, phase, requests.clone());
+        let (own, addresses) = (core.data.node_id, self.addresses);
+        let edge = client_edge(core, config, phase, self.requests.clone());
         let for_clients = |router| {
             let marks = Marks::new(&config.name, coordinator.clone());
             Served::for_clients(router, edge.request_bytes().clone(), marks)
@@ -183,34 +221,24 @@ impl Edges {
         if addresses.http.ip().is_loopback() {
             http = http::for_this_machine(http);
         }
-        clients.spawn(serve(listeners.http, for_clients(http), &clients_stop));
+        clients.spawn(serve(http_port, for_clients(http)));
         let drain = clients_stop.drain.clone();
         let ring = (coordinator.clone(), brought);
         let (grpc, key_value) = grpc::router(edge.clone(), overview, ring, health, drain);
         let grpc = for_clients(grpc).with_calls(key_value, edge.clone());
-        clients.spawn(serve(listeners.grpc, grpc, &clients_stop));
+        clients.spawn(serve(grpc_port, grpc));
         let port = |address: SocketAddr| i32::from(address.port());
         let above_grpc = port(addresses.redis_cluster) - port(addresses.grpc);
         let listeners_of_channels = Arc::new(redis::Listeners::default());
         coordinator.be_heard_by(listeners_of_channels.clone());
-        for (listener, port_above_grpc) in [
-            (listeners.redis, None),
-            (listeners.redis_cluster, Some(above_grpc)),
-        ] {
+        for (listener, port_above_grpc) in
+            [(redis_port, None), (redis_cluster_port, Some(above_grpc))]
+        {
             let cluster = redis::Cluster::new(coordinator.clone(), own, port_above_grpc);
             let outside = (clock.clone(), coordinator.randomness());
             let heard = listeners_of_channels.clone();
             let door = redis::Door::new(edge.clone(), outside, cluster, heard, &config.redis);
             clients.spawn(door.serve(listener, metrics.clone(), clients_stop.clone()));
-        }
-        clients.close();
-        Self {
-            addresses,
-            clients,
-            clients_stop,
-            requests,
-            admin,
-            admin_stop,
         }
     }
 
@@ -380,7 +408,9 @@ impl Follower {
     async fn report(&self, phases: &watch::Receiver<Phase>) {
         let status = match *phases.borrow() {
             Phase::Serving => ServingStatus::Serving,
-            Phase::WaitingForPlacement | Phase::Draining => ServingStatus::NotServing,
+            Phase::WaitingForPlacement | Phase::Draining | Phase::OtherRing => {
+                ServingStatus::NotServing
+            }
         };
         for service in grpc::SERVICES.into_iter().chain([""]) {
             self.reporter.set_service_status(service, status).await;

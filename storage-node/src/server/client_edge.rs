@@ -442,7 +442,7 @@ impl ClientEdge {
         match *self.0.phase.borrow() {
             // A draining node still answers requests that arrive over open connections.
             Phase::Serving | Phase::Draining => Ok(()),
-            Phase::WaitingForPlacement => Err(RequestError {
+            Phase::WaitingForPlacement | Phase::OtherRing => Err(RequestError {
                 retry_after: Some(self.0.limits.overload_retry_after),
                 ..RequestError::rejected(
                     ErrorCode::Unavailable,

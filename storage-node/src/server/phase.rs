@@ -12,13 +12,15 @@ pub(crate) enum Phase {
     Serving,
     /// Finishing its current requests before it stops.
     Draining,
+    /// Serving no clients until it stops, because the disk holds another ring than the node runs for.
+    OtherRing,
 }
 
 impl Phase {
     /// Returns the phase as the protocol encodes it.
     pub(crate) fn to_wire(self) -> NodePhase {
         match self {
-            Self::WaitingForPlacement => NodePhase::WaitingForPlacement,
+            Self::WaitingForPlacement | Self::OtherRing => NodePhase::WaitingForPlacement,
             Self::Serving => NodePhase::Serving,
             Self::Draining => NodePhase::Draining,
         }
@@ -30,11 +32,12 @@ impl Phase {
             Self::WaitingForPlacement => "waiting_for_placement",
             Self::Serving => "serving",
             Self::Draining => "draining",
+            Self::OtherRing => "disk_of_another_ring",
         }
     }
 }
 
-/// Holder of the node's phase. Only the composition root changes it. It never leaves `Draining`.
+/// Holder of the node's phase. Only the composition root changes it. It never leaves `Draining` or `OtherRing`.
 #[derive(Debug)]
 pub(crate) struct PhaseSetter(watch::Sender<Phase>);
 
@@ -43,15 +46,20 @@ impl PhaseSetter {
         Self(watch::Sender::new(Phase::WaitingForPlacement))
     }
 
+    /// Returns the present phase.
+    pub(crate) fn get(&self) -> Phase {
+        *self.0.borrow()
+    }
+
     /// Returns a receiver of the phase and its changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Phase> {
         self.0.subscribe()
     }
 
-    /// Changes the phase to `next`, unless the node is draining.
+    /// Changes the phase to `next`, unless it is a final one.
     pub(crate) fn set(&self, next: Phase) {
         self.0.send_if_modified(|phase| {
-            let changes = *phase != Phase::Draining && *phase != next;
+            let changes = !matches!(*phase, Phase::Draining | Phase::OtherRing) && *phase != next;
             if changes {
                 *phase = next;
             }

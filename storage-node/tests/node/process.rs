@@ -258,6 +258,30 @@ pub(crate) fn listen(at: Addresses) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_on_a_disk_of_another_ring_answers_only_the_operator() {
+    let mut node = Process::start("").await;
+    node.found().await;
+    let client = reqwest::Client::new();
+    let url = format!("http://{}/readyz", node.addresses.admin);
+    let readiness = async || reqwest::get(&url).await.unwrap().text().await.unwrap();
+    let [own, other] = [9, 10].map(|id| Uuid::from_u128(id).to_string());
+    for (told, serves) in [(other, false), (own, true), (String::new(), true)] {
+        node.terminate().await;
+        let variable = ("ANNULUS_NODE_CLUSTER_ID", PathBuf::from(told));
+        node.child = spawn_with(&node.config, &[variable]);
+        node.until_alive().await;
+        until(async || readiness().await != "waiting_for_placement\n").await;
+        let body = json!({"value": 1}).to_string();
+        let written = client.put(node.data("k")).body(body).send().await;
+        assert_eq!(written.is_ok(), serves, "{written:?}");
+        let said = if serves { "ok" } else { "disk_of_another_ring" };
+        assert_eq!(readiness().await.trim(), said);
+        assert_eq!(node.status().await["epoch"], 1);
+    }
+    node.terminate().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_and_identity_outlive_orderly_and_sudden_ends() {
     let mut node = Process::start("").await;
     node.found().await;

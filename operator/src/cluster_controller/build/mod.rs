@@ -35,7 +35,7 @@ pub(crate) use backups::backups;
 pub(crate) use certificate::certificate;
 pub(crate) use claim::{asked_size, disk_size, fitted, granted, is_pending, without_growth};
 pub(crate) use context_key::{CONTEXT_KEY_FILE, context_key};
-pub(crate) use pod::{has_certificates, pod, shows_issued_certificate};
+pub(crate) use pod::{for_ring, has_certificates, pod, shows_issued_certificate};
 pub(crate) use revision::{Revision, revision, revision_id};
 pub(crate) use ring::ring;
 pub(crate) use service::{sites as sites_service, with_families};

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use uuid::Uuid;
 
 use crate::cluster_controller::build::revision::{CONFIG_FILE, Revision};
 use crate::cluster_controller::build::{NodeSource, node_meta, node_owner, with};
@@ -61,9 +62,16 @@ pub(crate) fn pod(
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.extend(template.annotations.unwrap_or_default());
     annotations.insert(names::REVISION.to_owned(), revision.id.clone());
+    annotations.remove(names::CLUSTER_ID_ANNOTATION); // a template may not name the ring
     metadata.owner_references = Some(vec![node_owner(source.name, node)]);
     let mut spec = revision.pod.spec.clone().unwrap_or_default();
     spec.hostname = Some(source.name.to_owned());
+    // Not in the template, so that pods of earlier revisions get it, too. Without the annotation it is empty.
+    let field = format!("metadata.annotations['{}']", names::CLUSTER_ID_ANNOTATION);
+    if let Some(container) = spec.containers.first_mut() {
+        let variables = container.env.get_or_insert_default();
+        variables.push(from_metadata("ANNULUS_NODE_CLUSTER_ID", &field));
+    }
     let volumes = spec.volumes.get_or_insert_default();
     volumes.insert(0, data_volume(source.name));
     let mut mounts = spec.containers.iter().flat_map(|it| &it.volume_mounts);
@@ -77,6 +85,16 @@ pub(crate) fn pod(
         spec: Some(spec),
         status: None,
     }
+}
+
+/// Returns the pod with the only ring that its node may serve; with `None`, the node serves the ring that it finds.
+pub(crate) fn for_ring(mut pod: Pod, ring: Option<Uuid>) -> Pod {
+    let note = ring.map(|id| (names::CLUSTER_ID_ANNOTATION.to_owned(), id.to_string()));
+    pod.metadata
+        .annotations
+        .get_or_insert_default()
+        .extend(note);
+    pod
 }
 
 /// Whether a pod has a certificate, and so accepts encrypted connections.

@@ -53,6 +53,15 @@ impl Lab {
         }
     }
 
+    /// Returns the names of the pods that the Service leads to.
+    fn ready_pods(&self) -> Vec<String> {
+        let is_ready = |name: &String| {
+            let pod = self.api.get("pods", name).unwrap();
+            pod["status"]["conditions"][0]["status"] == "True"
+        };
+        self.pods().into_iter().filter(is_ready).collect()
+    }
+
     fn problem_of(&self, node: &str) -> String {
         let node = self.api.get("kvnodes", node).unwrap();
         node["status"]["problem"].as_str().unwrap().to_owned()
@@ -141,4 +150,34 @@ async fn a_record_that_no_disk_agrees_with_stops_nobody() {
     lab.give_another_ring("orders");
     lab.runs_only(&NODES).await;
     assert!(lab.message("Stalled").contains("delete the KVRing"));
+}
+
+#[tokio::test]
+async fn a_node_on_a_disk_of_another_ring_is_not_ready_before_the_operator_has_looked() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("old", 3)));
+    lab.api.remove("pods", NODES[2]);
+    lab.run().await.unwrap();
+    assert_eq!(lab.pods().len(), 6);
+    lab.give_another_ring("orders-old");
+    assert_eq!(lab.ready_pods(), NODES);
+    lab.give_another_ring(NODES[2]);
+    assert_eq!(lab.ready_pods(), NODES[..2]);
+}
+
+#[tokio::test]
+async fn pods_that_name_a_ring_without_disks_are_made_anew_once() {
+    let lab = Lab::ready(3).await;
+    for node in NODES {
+        lab.api.remove("pods", node);
+    }
+    lab.run().await.unwrap();
+    lab.give_another_ring("orders");
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+    }
+    let before = lab.uids();
+    lab.runs_only(&NODES).await;
+    assert_eq!(lab.ready_pods(), NODES);
+    assert_eq!(lab.uids(), before);
 }
