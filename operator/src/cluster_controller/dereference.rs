@@ -27,6 +27,7 @@ use crate::cluster_controller::lost_machines::{
 use crate::cluster_controller::orphaned_pods::certified_as;
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
 use crate::cluster_controller::pod_state::revision;
+use crate::cluster_controller::relocating::relocated;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVRing};
@@ -364,7 +365,9 @@ pub(crate) async fn dereference<N: NodeClient>(
         find_stranded_newcomers(&mut nodes, ring, &context.client).await;
     }
     find_ending_claims(&mut nodes, ring.placement());
-    find_foreign_disks(&mut nodes, ring.placement());
+    let is_brought = |ring: &Placement| relocated(ring, &name, &namespace).is_some();
+    let is_brought = ring.placement().is_some_and(is_brought);
+    find_foreign_disks(&mut nodes, ring.placement(), is_brought);
     Ok(ObservedCluster {
         nodes,
         ring,

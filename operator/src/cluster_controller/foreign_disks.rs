@@ -34,12 +34,14 @@ pub(crate) enum Foreign {
     OtherMember,
     /// The disk holds another ring than the KVRing, and the KVRing is what looks wrong.
     Unrecorded,
+    /// The disk belongs to another member, but holds no placement, or that member has no node here.
+    Misplaced,
 }
 
 impl Foreign {
     /// Whether the node must not run.
     pub(crate) fn stops(self) -> bool {
-        self != Self::Unrecorded
+        !matches!(self, Self::Unrecorded | Self::Misplaced)
     }
 
     /// Returns the cause and the ways out, for people.
@@ -63,7 +65,12 @@ impl Foreign {
             Self::OtherMember => format!(
                 "stopped, because the disk is that of another node, or a copy of it ({}). Have the volume kept, and \
                  give the node a new claim with its own volume",
-                owners(world),
+                owners(world, self),
+            ),
+            Self::Misplaced => format!(
+                "the disk is that of another member of the ring ({}). Have the volume kept, and give the node a new \
+                 claim with its own volume",
+                owners(world, self),
             ),
             Self::Unrecorded => String::from(
                 "the disk holds another ring than the KVRing, whose disks are all gone. To go on with the ring on \
@@ -106,7 +113,7 @@ fn advice_to_wait(world: &ObservedCluster) -> Option<String> {
 }
 
 /// Describes whose disks the nodes have that are on the disk of another member.
-fn owners(world: &ObservedCluster) -> String {
+fn owners(world: &ObservedCluster, cause: Foreign) -> String {
     let whose = |name: &str, view: &NodeView| -> Option<String> {
         let owner = &world.ring.placement()?.node_by_id(view.id()?)?.name;
         Some(format!("{name} has the disk of {owner}"))
@@ -114,32 +121,44 @@ fn owners(world: &ObservedCluster) -> String {
     let texts: Vec<String> = world
         .nodes
         .iter()
-        .filter(|(_, view)| view.foreign == Some(Foreign::OtherMember))
+        .filter(|(_, view)| view.foreign == Some(cause))
         .filter_map(|(name, view)| whose(name, view))
         .collect();
     listed(&texts)
 }
 
 /// Finds the nodes whose disks do not belong where they are.
-pub(super) fn find_foreign_disks(nodes: &mut BTreeMap<String, NodeView>, ring: Option<&Placement>) {
+///
+/// `is_brought`: the ring has the names of another cluster, until it is relocated.
+pub(super) fn find_foreign_disks(
+    nodes: &mut BTreeMap<String, NodeView>,
+    ring: Option<&Placement>,
+    is_brought: bool,
+) {
     let recorded = ring.filter(|ring| may_have_a_disk(ring, nodes));
     let meant = recorded
         .map(Placement::cluster_id)
         .or_else(|| most_held(nodes));
     let judge = |name: &str, view: &NodeView| -> Option<Foreign> {
-        let held = held_ring(view)?;
-        match meant {
-            None => return Some(Foreign::Disputed),
-            Some(meant) if meant != held => return Some(Foreign::OtherRing),
-            Some(_) => {}
+        let held = held_ring(view);
+        match (held, meant) {
+            (None, _) if view.report.is_none() => return None,
+            (Some(_), None) => return Some(Foreign::Disputed),
+            (Some(held), Some(meant)) if meant != held => return Some(Foreign::OtherRing),
+            _ => {}
         }
         let ring = ring?;
-        if ring.cluster_id() != held {
+        if held.is_some_and(|held| held != ring.cluster_id()) {
             return Some(Foreign::Unrecorded);
         }
-        // A ring that was brought from another cluster has that one's names, until it is relocated.
         let owner = &ring.node_by_id(view.id()?)?.name;
-        (owner != name && nodes.contains_key(owner)).then_some(Foreign::OtherMember)
+        if owner == name {
+            None
+        } else if held.is_some() && nodes.contains_key(owner) {
+            Some(Foreign::OtherMember)
+        } else {
+            (!is_brought).then_some(Foreign::Misplaced)
+        }
     };
     let found: Vec<Option<Foreign>> = nodes.iter().map(|(name, view)| judge(name, view)).collect();
     for (view, foreign) in nodes.values_mut().zip(found) {

@@ -98,9 +98,10 @@ pub(crate) fn gather_facts(
     let ailments = ailments(world);
     let problems = problems(world, &ailments);
     let growth = valid.map(|valid| growth(valid, world)).unwrap_or_default();
+    let foreign = foreign_disks(world);
     Facts {
         generation: cluster.metadata.generation.unwrap_or_default(),
-        stalled: stalled(valid, world, round, &growth),
+        stalled: stalled(valid, world, round, &growth, foreign.clone()),
         retrying: round.errors().find_map(|error| match error {
             WriteError::Unknown { .. } => Some(error.to_string()),
             WriteError::Refused { .. } => None,
@@ -108,7 +109,10 @@ pub(crate) fn gather_facts(
         waiting_for: waiting_for(world, round, &problems),
         ring: ring.map(|ring| ring_facts(ring, valid, world, &ready, &ailments)),
         is_ring_unknown: is_ring_unknown(cluster, world),
-        disks: disks(world, round),
+        disks: foreign
+            .into_iter()
+            .chain(lost_disks(world, round))
+            .collect(),
         unknown_disks: valid.and_then(|valid| unknown_disks(&valid.destroyed, world)),
         eviction_refused: eviction_refused(round),
         outdated: outdated.map(|(name, _)| name.clone()).collect(),
@@ -305,6 +309,7 @@ fn stalled(
     world: &ObservedCluster,
     round: &PassResults,
     growth: &Growth,
+    foreign: Option<(Reason, String)>,
 ) -> Option<(Reason, String)> {
     let is_paused = valid.is_some_and(|valid| valid.rollout.paused);
     let plan = round
@@ -320,7 +325,6 @@ fn stalled(
         _ => None,
     };
     let mut findings = plan.iter().flat_map(|plan| &plan.findings);
-    let foreign = foreign_disks(world);
     // Nodes on foreign disks are missing from every plan, and more nodes are not the way out.
     let waits = moving(round).and_then(waits_for_a_person);
     let waits = waits.filter(|(reason, _)| foreign.is_none() || *reason != Reason::PlanImpossible);
@@ -410,7 +414,8 @@ fn wish_beyond_the_ring(finding: &Finding) -> Option<(Reason, String)> {
     }
 }
 
-fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> {
+/// Returns the problems of disks that are lost, or will be lost with their pods.
+fn lost_disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> {
     let plan = round
         .membership
         .as_ref()
@@ -418,9 +423,7 @@ fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> 
     let findings = plan
         .map(|plan| plan.findings.as_slice())
         .unwrap_or_default();
-    let is_told = |node: &String| world.nodes.get(node).is_some_and(|it| it.foreign.is_some());
     let disk = |finding: &Finding| match finding {
-        Finding::Replaced { node, .. } | Finding::ForeignDisk { node } if is_told(node) => None,
         Finding::Replaced { node, lost, wait } => Some((
             Reason::NodeReplaced,
             format!(
@@ -432,15 +435,11 @@ fn disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> 
             Reason::MachineGone,
             with_its_machine(node, wait.as_deref(), world),
         )),
-        Finding::ForeignDisk { node } => Some((
-            Reason::ForeignDisk,
-            format!("{node} runs on a disk that is not its own"),
-        )),
-        Finding::OtherShape { .. } => None,
+        // `foreign_disks` tells of every foreign disk, also of those whose nodes are stopped.
+        Finding::ForeignDisk { .. } | Finding::OtherShape { .. } => None,
     };
     let lost = findings.iter().filter_map(disk);
-    let foreign = foreign_disks(world).into_iter();
-    foreign.chain(lost).chain(ending_disks(world)).collect()
+    lost.chain(ending_disks(world)).collect()
 }
 
 /// Describes the disks that are declared destroyed and are no members. That stalls nothing, because every disk that was

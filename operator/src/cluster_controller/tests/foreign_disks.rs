@@ -181,3 +181,18 @@ async fn pods_that_name_a_ring_without_disks_are_made_anew_once() {
     assert_eq!(lab.ready_pods(), NODES);
     assert_eq!(lab.uids(), before);
 }
+
+#[tokio::test]
+async fn swapped_disks_without_a_placement_stall_the_cluster_and_stop_nobody() {
+    let lab = Lab::ready(3).await;
+    lab.swap_disks(NODES[1], NODES[2]);
+    lab.every_node(|node| {
+        if node.name != NODES[0] {
+            node.placement = None;
+        }
+    });
+    lab.kubelet();
+    lab.runs_only(&NODES).await;
+    let whose = format!("{} has the disk of {}", NODES[1], NODES[2]);
+    assert!(lab.message("Stalled").contains(&whose));
+}
