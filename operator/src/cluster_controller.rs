@@ -18,6 +18,7 @@ mod clashes;
 mod connections;
 mod context_keys;
 mod covers;
+mod cut_off;
 mod dereference;
 mod destroyed_disks;
 mod drive_membership;
@@ -81,6 +82,7 @@ use crate::cluster_controller::auto_grow::grown;
 use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
+use crate::cluster_controller::cut_off::withhold_readiness;
 use crate::cluster_controller::dereference::{ObservedCluster, dereference};
 use crate::cluster_controller::destroyed_disks::unname_live_disks;
 use crate::cluster_controller::drive_membership::drive_membership;
@@ -212,6 +214,7 @@ async fn run<N: NodeClient>(
         let unwritten = admit_users(valid, &world, context).await;
         round.errors.extend(unwritten);
     }
+    withhold_readiness(&world, context).await;
     let facts = gather_facts(cluster, valid.as_ref(), &world, &round);
     if let Some(valid) = valid.as_ref().filter(|_| facts.steady()) {
         end_approval(cluster, valid.approval, context).await;

@@ -17,6 +17,7 @@ use annulus_proto::admin::v1::{
     Access, GetMovesRequest, GetMovesResponse, GetPlacementRequest, GetStatusRequest,
     GetStatusResponse, HintBacklog, InstallAccessRequest, InstallPlacementRequest, Liveness,
     MoveReport as WireMove, NodePhase as WirePhase, PeerStatus, SetStreamRateRequest,
+    WithholdReadinessRequest,
 };
 use annulus_ring::{MoveReport, NodeId, PartitionId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport};
@@ -171,6 +172,12 @@ pub(crate) trait NodeClient: Send + Sync + 'static {
         address: &NodeAddress,
         bytes_per_second: u64,
     ) -> impl Future<Output = Result<(), NodeError>> + Send;
+    /// Has the node be not ready during the next `seconds`, whenever it is connected to no other; 0 ends that.
+    fn withhold_readiness(
+        &self,
+        address: &NodeAddress,
+        seconds: u32,
+    ) -> impl Future<Output = Result<(), NodeError>> + Send;
     /// Tells the node the users and their rights, which it has written to its disk when this returns. Idempotent.
     fn install_access(
         &self,
@@ -251,6 +258,17 @@ impl NodeClient for GrpcNodeClient {
         let mut client = Self::connect(address).await?;
         let request = SetStreamRateRequest { bytes_per_second };
         client.set_stream_rate(request).await.map_err(refusal)?;
+        Ok(())
+    }
+
+    async fn withhold_readiness(
+        &self,
+        address: &NodeAddress,
+        seconds: u32,
+    ) -> Result<(), NodeError> {
+        let mut client = Self::connect(address).await?;
+        let request = WithholdReadinessRequest { seconds };
+        client.withhold_readiness(request).await.map_err(refusal)?;
         Ok(())
     }
 

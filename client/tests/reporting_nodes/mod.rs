@@ -175,6 +175,13 @@ impl Admin for Reporting {
         Err(only_reports())
     }
 
+    async fn withhold_readiness(
+        &self,
+        _: Request<pb::WithholdReadinessRequest>,
+    ) -> Result<Response<pb::WithholdReadinessResponse>, Status> {
+        Err(only_reports())
+    }
+
     async fn list_hot_keys(
         &self,
         _: Request<pb::ListHotKeysRequest>,

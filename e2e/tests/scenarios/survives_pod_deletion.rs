@@ -1,10 +1,12 @@
 //! Deletes pods, which is routine in Kubernetes. Writers at quorum may see only retryable errors, and no acknowledged
-//! write may be lost. Then a pod is cut off from the others, which the status must say.
+//! write may be lost. Then a pod is cut off from the others: it must leave the Service, and the status must say
+//! why.
 
 use std::time::Duration;
 
 use annulus_e2e::{
     cluster::Lab,
+    conditions::eventually,
     kvcluster::{FOUNDING, KvCluster, three_nodes},
     namespace::with_namespace,
     workload::{Workload, read_back},
@@ -50,7 +52,7 @@ async fn acknowledged_writes_survive_the_deletion_of_pods() -> Result<()> {
 
         cluster.await_ready(RECOVERY).await?;
         read_back(&cluster.all_endpoints(3).await?, &account.acknowledged).await?;
-        a_pod_that_is_cut_off_is_named(&cluster).await
+        a_pod_that_is_cut_off_leaves_the_service(&cluster).await
     })
     .await
 }
@@ -68,17 +70,23 @@ async fn delete_pods_in_turn(cluster: &KvCluster) -> Result<()> {
     Ok(())
 }
 
-/// Blocks the port between nodes for one pod. It stays ready, and answers the operator. This needs nodes that have run
-/// for a minute, as these have.
-async fn a_pod_that_is_cut_off_is_named(cluster: &KvCluster) -> Result<()> {
+/// Blocks the port between nodes for one pod, which still answers its kubelet and the operator.
+async fn a_pod_that_is_cut_off_leaves_the_service(cluster: &KvCluster) -> Result<()> {
     let Lab::Netns(lab) = Lab::detect()? else {
         eprintln!("left out: only the lab can block a port");
         return Ok(());
     };
     let victim = cluster.all_endpoints(3).await?.remove(0);
     lab.block(Some(&victim.address(9602)))?;
+    let left = eventually("only the other pods are ready", RECOVERY, || async {
+        let ready = cluster.all_endpoints(2).await?;
+        ensure!(ready.iter().all(|it| it.pod != victim.pod), "{ready:?}");
+        Ok(())
+    })
+    .await;
     let told = cluster.await_condition("Degraded", "True", RECOVERY).await;
     lab.block(None)?;
+    left?;
     let told = told?;
     ensure!(
         told.reason == "NodesDisconnected" && told.message.contains(&victim.pod),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use annulus_ring::NodeId;
 
+use crate::cluster_controller::cut_off::is_withheld;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::node_client::{NodeReport, Room};
@@ -27,6 +28,7 @@ fn of_node(view: &NodeView, hung: &BTreeSet<NodeId>, world: &ObservedCluster) ->
     let lacks = view.serves() && id.is_some_and(|id| repairs_awaited(id, Some(view), world) > 0);
     let mut found = view.report.as_ref().map(own).unwrap_or_default();
     found.extend(hangs.then_some(Ailment::DiskHangs));
+    found.extend(is_withheld(view).then_some(Ailment::CutOff));
     found.extend(lacks.then_some(Ailment::LacksWrites));
     found.sort_unstable();
     found

@@ -28,6 +28,7 @@ use crate::node_client::Health;
 use crate::watches::Cache;
 
 mod backups;
+mod cut_off;
 mod disks;
 mod encryption;
 mod ending_claims;
@@ -231,6 +232,7 @@ impl Lab {
                 data_bytes: 0,
                 percent_used: 0,
                 is_cut_off: false,
+                withheld: 0,
                 is_silent: false,
                 owes: BTreeMap::new(),
                 read: "quorum".into(),

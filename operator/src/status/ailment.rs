@@ -20,6 +20,8 @@ pub(crate) enum Ailment {
     CertificateExpired,
     /// The node has reached too few others to judge its clock.
     HearsTooFew,
+    /// The node is not ready, and reaches no other node.
+    CutOff,
     /// Some of the node's copies are being repaired or filled again.
     MendsCopies,
     /// The node was away for so long that not all the writes that it missed were kept for it.
@@ -38,7 +40,7 @@ impl Ailment {
             Self::DiskFull => Reason::DiskFull,
             Self::ClockWrong => Reason::ClockWrong,
             Self::CertificateExpired => Reason::CertificateExpired,
-            Self::HearsTooFew => Reason::NodesDisconnected,
+            Self::HearsTooFew | Self::CutOff => Reason::NodesDisconnected,
             Self::MendsCopies => Reason::CopiesMended,
             Self::LacksWrites => Reason::WritesMissed,
             Self::DiskNearlyFull => Reason::DiskNearlyFull,
@@ -55,6 +57,7 @@ impl Ailment {
             Self::HearsTooFew => {
                 "it has reached too few nodes since it started, it stamps no writes"
             }
+            Self::CutOff => "it reaches no other node",
             Self::MendsCopies => "it mends copies, which answer nothing meanwhile",
             Self::LacksWrites => "it lacks writes that nobody kept for it, and is compared",
             Self::DiskNearlyFull => "its disk is nearly full, copies are not mended",

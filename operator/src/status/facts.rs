@@ -153,7 +153,8 @@ impl Facts {
     fn keeps_from_serving(&self) -> Option<Ailment> {
         let cause = |name: &String| {
             let mut ailments = self.ailments.get(name)?.iter().copied();
-            ailments.find(|it| matches!(it, Ailment::DiskHangs | Ailment::ClockWrong))
+            let causes = [Ailment::DiskHangs, Ailment::ClockWrong, Ailment::CutOff];
+            ailments.find(|it| causes.contains(it))
         };
         let causes: Option<Vec<Ailment>> = self.missing_names().map(cause).collect();
         causes?.into_iter().min()

@@ -86,3 +86,32 @@ async fn a_node_that_stops_in_order_is_known_to_be_down_at_once() {
     stopped.terminate().await;
     until_seen(&[&one, &two], &id, "down").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_reaches_nobody_is_ready_unless_the_operator_says_that_others_serve() {
+    let (node, mut other) = (Process::start(GOSSIP).await, Process::start(GOSSIP).await);
+    found_ring(&[&node, &other]).await;
+    let id = other.status().await["node_id"].clone();
+    let address = format!("http://{}", node.addresses().admin);
+    let admin = AdminClient::connect(address.clone()).await.unwrap();
+    let withhold = async |seconds: u32| {
+        let (mut admin, request) = (admin.clone(), pb::WithholdReadinessRequest { seconds });
+        admin.withhold_readiness(request).await.unwrap();
+    };
+    let readiness = async || {
+        let answer = reqwest::get(format!("{address}/readyz")).await;
+        answer.unwrap().status().as_u16()
+    };
+
+    other.kill().await;
+    until(async || peer(&node, &id).await["connected"] == false).await;
+    assert_eq!(readiness().await, 200);
+    withhold(3600).await;
+    assert_eq!(readiness().await, 503);
+    withhold(0).await;
+    assert_eq!(readiness().await, 200);
+
+    withhold(3600).await;
+    other.restart().await;
+    node.until_ready().await;
+}

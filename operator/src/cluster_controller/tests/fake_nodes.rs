@@ -34,6 +34,8 @@ pub(super) struct FakeNode {
     pub(super) percent_used: u64,
     /// Whether the node can reach no other node.
     pub(super) is_cut_off: bool,
+    /// Time in seconds for which it was last told to withhold its readiness.
+    pub(super) withheld: u32,
     /// Whether the operator cannot reach the node.
     pub(super) is_silent: bool,
     pub(super) owes: BTreeMap<NodeId, u64>,
@@ -167,6 +169,18 @@ impl NodeClient for FakeNodes {
         let node = nodes.get_mut(&address.at);
         let node = node.ok_or_else(|| NodeError::Unreachable(address.to_string()))?;
         node.rate = bytes_per_second;
+        Ok(())
+    }
+
+    async fn withhold_readiness(
+        &self,
+        address: &NodeAddress,
+        seconds: u32,
+    ) -> Result<(), NodeError> {
+        let mut nodes = self.0.lock();
+        let node = nodes.get_mut(&address.at);
+        let node = node.ok_or_else(|| NodeError::Unreachable(address.to_string()))?;
+        node.withheld = seconds;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ mod guard;
 mod probes;
 mod service;
 mod status;
+mod withheld;
 
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use self::copies::{CopiesService, MAX_STATES_BYTES};
 use self::guard::Guard;
 use self::service::AdminService;
 pub(crate) use self::status::{Sources, StatusSource};
+use self::withheld::Withheld;
 use super::answer_bytes::AnswerPlaces;
 use super::grpc::KeyspacesService;
 use super::request_bytes::RequestBytes;
@@ -59,7 +61,8 @@ pub(crate) fn router(
     metrics: Metrics,
     limits: &Limits,
 ) -> Router {
-    let service = AdminServer::new(AdminService::new(status.clone()))
+    let withheld = Withheld::default();
+    let service = AdminServer::new(AdminService::new(status.clone(), withheld.clone()))
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(MAX_ANSWER_BYTES);
     let copies = CopiesServer::new(CopiesService::new(status.clone(), agreement.clone()))
@@ -89,7 +92,7 @@ pub(crate) fn router(
     };
     let router = grpc
         .into_axum_router()
-        .merge(probes::router(status, metrics))
+        .merge(probes::router(status, metrics, withheld))
         .layer(middleware::from_fn_with_state(guard, guard::guard));
     unserved::refuse_others(router, "/livez, /readyz, /metrics, /v1/status and gRPC")
 }

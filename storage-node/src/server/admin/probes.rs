@@ -8,6 +8,7 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 
 use super::status::StatusSource;
+use super::withheld::Withheld;
 use crate::server::phase::Phase;
 use crate::telemetry::{Metrics, OPENMETRICS};
 
@@ -15,15 +16,20 @@ use crate::telemetry::{Metrics, OPENMETRICS};
 struct Probed {
     status: StatusSource,
     metrics: Metrics,
+    withheld: Withheld,
 }
 
-pub(super) fn router(status: StatusSource, metrics: Metrics) -> Router {
+pub(super) fn router(status: StatusSource, metrics: Metrics, withheld: Withheld) -> Router {
     Router::new()
         .route("/metrics", get(scrape))
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/v1/status", get(tell))
-        .with_state(Probed { status, metrics })
+        .with_state(Probed {
+            status,
+            metrics,
+            withheld,
+        })
 }
 
 async fn scrape(State(probed): State<Probed>) -> Response {
@@ -38,12 +44,20 @@ async fn scrape(State(probed): State<Probed>) -> Response {
     }
 }
 
-/// Answers `/readyz`: a node is ready while it serves, unless its clock is wrong or its disk hangs; it is not while it
-/// drains. `/livez` needs no check: a node whose storage failed has ended.
+/// Answers `/readyz`: a node is ready while it serves.
+///
+/// It is not while it drains, its clock is wrong, its disk hangs, or it is cut off from nodes that serve. `/livez` needs
+/// no check: a node whose storage failed has ended.
 async fn ready(State(probed): State<Probed>) -> Response {
     let not_ready = |why: String| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
     if probed.status.replica().disk_hangs() {
         return not_ready("the disk does not answer".to_owned()).into_response();
+    }
+    let peers = probed.status.sources().transport.peers();
+    let connected = peers.into_iter().map(|(_, connected)| connected);
+    if probed.withheld.applies(connected, probed.status.now()) {
+        return not_ready("this node reaches no other, and others serve".to_owned())
+            .into_response();
     }
     match (probed.status.phase(), probed.status.clock_problem()) {
         (Phase::Serving, None) => "ok\n".into_response(),

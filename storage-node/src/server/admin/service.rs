@@ -1,5 +1,7 @@
 //! The `Admin` service.
 
+use std::time::Duration;
+
 use annulus_cluster::access::AccessError;
 use annulus_cluster::antientropy::{ComparisonStatus, Reason};
 use annulus_cluster::coordinator::HotKey;
@@ -20,16 +22,18 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use super::status::StatusSource;
+use super::withheld::Withheld;
 
 /// The service through which the operator manages this node.
 #[derive(Debug, Clone)]
 pub(super) struct AdminService {
     status: StatusSource,
+    withheld: Withheld,
 }
 
 impl AdminService {
-    pub(super) fn new(status: StatusSource) -> Self {
-        Self { status }
+    pub(super) fn new(status: StatusSource, withheld: Withheld) -> Self {
+        Self { status, withheld }
     }
 }
 
@@ -177,6 +181,15 @@ impl Admin for AdminService {
             tracing::info!(bytes_per_second, "the rate of moves was changed");
         }
         Ok(Response::new(pb::SetStreamRateResponse {}))
+    }
+
+    async fn withhold_readiness(
+        &self,
+        call: Request<pb::WithholdReadinessRequest>,
+    ) -> Result<Response<pb::WithholdReadinessResponse>, Status> {
+        let time = Duration::from_secs(call.into_inner().seconds.into());
+        self.withheld.set(time, self.status.now());
+        Ok(Response::new(pb::WithholdReadinessResponse {}))
     }
 
     async fn install_access(

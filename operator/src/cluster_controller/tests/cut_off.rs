@@ -1,0 +1,76 @@
+//! Tests of members that run, but reach no other member.
+
+use super::*;
+
+const VICTIM: &str = "orders-default-2";
+
+impl Lab {
+    /// Lets the nodes whose names end in these numbers reach nobody. All nodes have run for a while.
+    fn isolate(&self, numbers: &[char]) {
+        let all: BTreeSet<NodeId> = self.nodes.0.lock().values().map(|it| it.id).collect();
+        self.every_node(|node| {
+            let (own, is_cut_off) = (node.id, node.name.ends_with(numbers));
+            let missed = all.iter().filter(|id| is_cut_off && **id != own);
+            node.health.disconnected = missed.copied().collect();
+            node.health.has_settled = true;
+            node.is_cut_off = is_cut_off;
+        });
+    }
+
+    /// Returns the names of the nodes that withhold their readiness.
+    fn withholding(&self) -> Vec<String> {
+        let nodes = self.nodes.0.lock();
+        let told = nodes.values().filter(|node| node.withheld > 0);
+        told.map(|node| node.name.clone()).collect()
+    }
+
+    /// Runs the reconcile loop once, while the victim's pod is not ready.
+    async fn run_without_victim(&self) {
+        let mut pod = self.api.get("pods", VICTIM).unwrap();
+        pod["status"]["conditions"][0]["status"] = json!("False");
+        self.api.put("pods", pod);
+        self.run().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_cut_off_node_that_is_not_ready_gives_the_cut_as_the_reason_and_keeps_others_in_place() {
+    let lab = Lab::ready(3).await;
+    lab.isolate(&['2']);
+    lab.run_without_victim().await;
+    let reasons = ["Ready", "Degraded"].map(|kind| lab.condition(kind).1);
+    assert_eq!(reasons, ["NodesDisconnected"; 2]);
+    assert_eq!(lab.condition("Available").0, "True");
+    assert_eq!(lab.condition("DisruptionAllowed").1, "NoCopyToSpare");
+}
+
+#[tokio::test]
+async fn a_cut_off_node_withholds_its_readiness_as_long_as_the_others_serve() {
+    let lab = Lab::ready(3).await;
+    lab.isolate(&['2']);
+    lab.run().await.unwrap();
+    assert_eq!(lab.withholding(), [VICTIM]);
+    lab.run_without_victim().await;
+    assert_eq!(lab.withholding(), [VICTIM], "its own pod decides nothing");
+
+    lab.every_node(|node| node.is_silent = node.name != VICTIM);
+    lab.run_without_victim().await;
+    assert!(lab.withholding().is_empty(), "it may be the last one alive");
+}
+
+#[tokio::test]
+async fn nodes_that_are_all_cut_off_stay_ready() {
+    let lab = Lab::ready(3).await;
+    lab.isolate(&['0', '1', '2']);
+    lab.run().await.unwrap();
+    assert!(lab.withholding().is_empty());
+}
+
+#[tokio::test]
+async fn a_node_that_has_just_started_is_not_taken_for_cut_off() {
+    let lab = Lab::ready(3).await;
+    lab.isolate(&['2']);
+    lab.every_node(|node| node.health.has_settled = node.name != VICTIM);
+    lab.run().await.unwrap();
+    assert!(lab.withholding().is_empty());
+}
