@@ -43,6 +43,7 @@ pub struct Observed {
 
 /// Observed state of one node.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct ObservedNode {
     /// Zone of the node, once known.
     pub zone: Option<String>,
@@ -63,6 +64,8 @@ pub struct ObservedNode {
     pub machine_gone_since: Option<Timestamp>,
     /// Report of the node about itself; `None` if it does not answer.
     pub report: Option<NodeReport>,
+    /// Whether the node gets no requests of clients, because its pod is not ready.
+    pub is_unready: bool,
     /// Report of the node about its moves; `None` if it does not answer.
     pub moves: Option<MovesReport>,
     /// Time since when the ring's member of this name has been missing; `None` if it was there at the last look.

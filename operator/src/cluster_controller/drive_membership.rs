@@ -493,6 +493,7 @@ fn observed<N>(
                     claim_ends: view.claim_ends(),
                     machine_gone_since: view.machine_gone_since(now),
                     report: view.report.as_ref().map(NodeReport::of_ring),
+                    is_unready: !view.serves(),
                     moves: view.moves.clone(),
                     missing_since: view.missing_since(),
                     drain: view.drains(),

@@ -3,6 +3,9 @@
 //! A node first becomes a member without vnodes, because only members gossip. It gets vnodes when every member that
 //! answers sees it, and it sees every one of them. A node that only some can reach would count for quorums that the
 //! others cannot collect.
+//!
+//! While all members answer, its pod has to be ready, too. Otherwise it may have too few to compare its clock with, and
+//! then becomes ready only once it has data.
 
 use annulus_ring::{Node, Placement};
 
@@ -31,6 +34,10 @@ pub(super) fn passes(ring: &Placement, observed: &Observed, joins: &Node) -> Res
         if !newcomer.sees.contains(&member.id) {
             return Err(format!("{} does not see {} yet", joins.name, member.name));
         }
+    }
+    let answers = |member: &Node| observed.report_of(member).is_some();
+    if seen.is_some_and(|node| node.is_unready) && ring.nodes().iter().all(answers) {
+        return Err(format!("{} is not ready yet", joins.name));
     }
     Ok(())
 }

@@ -200,3 +200,20 @@ async fn restarts_wait_for_a_third_copy_but_not_for_ever() {
     }
     assert_eq!(lab.images(), ["node:2"; 3], "that may free a machine");
 }
+
+#[tokio::test]
+async fn no_copy_moves_to_a_node_whose_pod_is_not_ready() {
+    let lab = with_two_copies().await;
+    lab.edit(|cluster| cluster.spec.pools = vec![fixtures::pool("fast", 2)]);
+    for _ in 0..10 {
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("Available").1, "QuorumAvailable");
+        for name in &nodes_of("fast")[..2] {
+            let mut pod = lab.api.get("pods", name).unwrap();
+            pod["status"]["conditions"][0]["status"] = json!("False");
+            lab.api.put("pods", pod);
+        }
+    }
+    lab.settle_in_service().await;
+    assert_eq!(lab.members(), nodes_of("fast")[..2]);
+}

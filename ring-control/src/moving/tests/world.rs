@@ -141,6 +141,7 @@ impl World {
                 claim_ends: self.ending.contains(name),
                 machine_gone_since: disk.without_machine,
                 report: disk.up.then(|| self.report(name, disk)),
+                is_unready: false,
                 moves: disk.up.then(|| self.moves(name, disk)),
                 missing_since: disk.missing_since,
                 drain: disk.drain,
