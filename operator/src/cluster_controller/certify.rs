@@ -151,7 +151,10 @@ pub(crate) async fn certify<N>(
         Encryption::Required => 3,
     };
     let plain = come_back_plain(cluster, world, context);
-    let presumed = stages(world, &plain, presumably_goes_by);
+    let mut presumed = stages(world, &plain, presumably_goes_by);
+    // The pod of a node that has left outlasts its KVNode, which recorded what the node was given.
+    presumed
+        .retain(|name, _| cluster.nodes.contains_key(*name) || world.nodes[*name].node.is_some());
     let stages = stages(world, &plain, goes_by);
     let places: Vec<Place> = stages.values().copied().collect();
     let stage = next(&places, target);

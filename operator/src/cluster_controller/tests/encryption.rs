@@ -418,3 +418,23 @@ async fn a_node_that_will_come_back_without_a_certificate_is_waited_for() {
     lab.edit(|cluster| cluster.spec.rollout.paused = false);
     lab.run_until_encryption_is("ConnectionsEncrypted").await;
 }
+
+#[tokio::test]
+async fn the_pod_of_a_node_that_has_left_leaves_a_cluster_encrypted() {
+    const LEAVER: &str = "orders-default-3";
+    let lab = Lab::new(4);
+    lab.edit(|cluster| cluster.spec.partitions = 16);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    for _ in 0..200 {
+        if lab.api.get("kvnodes", LEAVER).is_some() {
+            lab.run().await.unwrap();
+            pass(1);
+        }
+    }
+    assert_eq!(lab.api.get("kvnodes", LEAVER), None);
+    assert!(lab.api.get("pods", LEAVER).is_some());
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("Encrypted").1, "ConnectionsEncrypted");
+}
