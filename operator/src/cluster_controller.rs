@@ -49,6 +49,7 @@ mod revisions;
 mod ring_facts;
 mod ring_first;
 mod rollout;
+mod rollout_first;
 mod rules;
 mod safe;
 mod scale;

@@ -75,6 +75,10 @@ pub(crate) async fn apply<N: NodeClient>(
     errors.extend(release_kept_claims(cluster, &seats, world, &context.client).await);
     let revisions = Revisions::complete(cluster, world, context, &mut errors).await;
     let wanted = wanted_revisions(cluster, &seats);
+    for (name, view) in &mut world.nodes {
+        let is_other = |pod: &Pod| pod_state::revision(pod) != wanted.get(name).map(String::as_str);
+        view.outdated = seats.contains_key(name) && view.pod.as_deref().is_some_and(is_other);
+    }
     let planned = Planned {
         cluster,
         world,
@@ -93,10 +97,6 @@ pub(crate) async fn apply<N: NodeClient>(
     for (name, seat) in members.into_iter().chain(others) {
         let view = world.nodes.entry(name.clone()).or_default();
         view.gives_way = is_share_needed && !is_member(name);
-        view.outdated = view
-            .pod
-            .as_deref()
-            .is_some_and(|pod| pod_state::revision(pod) != wanted.get(name).map(String::as_str));
         let revision = rollout.revisions.get(name).and_then(|id| revisions.get(id));
         let to = (cluster, world.issuing.as_ref(), ring);
         let mut told = apply_node(to, name, seat, (view, revision), context).await;

@@ -29,6 +29,7 @@ use crate::cluster_controller::earlier_claims::earlier_claims;
 use crate::cluster_controller::ending_claims::is_empty;
 use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
 use crate::cluster_controller::relocating::relocated;
+use crate::cluster_controller::rollout_first::after_rollout;
 use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::unheard_owners::held_back;
 use crate::cluster_controller::validate::ValidCluster;
@@ -82,7 +83,7 @@ pub(crate) async fn drive_membership<N: NodeClient>(
     let mut recorded = false;
     for _ in 0..MAX_STEPS {
         let seen = observed(cluster, world, context, &offered);
-        let plan = held_back(next(&seen, &desired), cluster, world);
+        let plan = decide(&seen, &desired, cluster, world);
         let step = plan.step.clone();
         match &step {
             Step::Record(_) if recorded => break,
@@ -122,7 +123,18 @@ pub(super) fn next_plan<N>(
 ) -> Plan {
     let offered: BTreeSet<String> = world.nodes.keys().cloned().collect();
     let seen = observed(cluster, world, context, &offered);
-    held_back(next(&seen, &desired(cluster, world)), cluster, world)
+    decide(&seen, &desired(cluster, world), cluster, world)
+}
+
+/// Returns the ring's plan, without its next epoch if the operator holds that back.
+fn decide(
+    seen: &Observed,
+    desired: &Desired,
+    cluster: &ValidCluster,
+    world: &ObservedCluster,
+) -> Plan {
+    let plan = held_back(next(seen, desired), cluster, world);
+    after_rollout(plan, cluster, world)
 }
 
 /// Returns the node that is to get another disk now, because its own was lost with its machine.

@@ -178,7 +178,7 @@ fn ending(ring: &Placement, world: &ObservedCluster) -> (Vec<NodeId>, Vec<String
 /// Returns a function that says how many copies a request needs of a partition with a given number of owners.
 ///
 /// `strong` keyspaces need a majority whatever the levels are. It counts unless it would never let a node go.
-fn needed(cluster: &ValidCluster, world: &ObservedCluster) -> impl Fn(usize) -> usize {
+pub(super) fn needed(cluster: &ValidCluster, world: &ObservedCluster) -> impl Fn(usize) -> usize {
     let levels = levels(cluster, world);
     move |owners| {
         let of = levels.iter().map(|level| copies_among(level, owners));

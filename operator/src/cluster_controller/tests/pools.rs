@@ -217,3 +217,29 @@ async fn no_copy_moves_to_a_node_whose_pod_is_not_ready() {
     lab.settle_in_service().await;
     assert_eq!(lab.members(), nodes_of("fast")[..2]);
 }
+
+#[tokio::test]
+async fn nodes_restart_before_the_third_copy_is_dropped() {
+    for nodes in [3, 2] {
+        let lab = Lab::with_little_data().await;
+        lab.set_image("node:2");
+        lab.edit(|cluster| {
+            cluster.spec.replication_factor = 2;
+            cluster.spec.pools[0].nodes = nodes;
+        });
+        lab.settle_in_service().await;
+        assert!(lab.images().iter().all(|it| it == "node:2"));
+    }
+}
+
+#[tokio::test]
+async fn a_paused_rollout_keeps_no_third_copy() {
+    let lab = Lab::with_little_data().await;
+    lab.set_image("node:2");
+    lab.edit(|cluster| {
+        cluster.spec.replication_factor = 2;
+        cluster.spec.rollout.paused = true;
+    });
+    lab.run().await.unwrap();
+    assert!(lab.ring().unwrap().spec.epoch > 1);
+}
