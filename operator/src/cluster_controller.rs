@@ -6,6 +6,7 @@
 //! carried out, the other parts are carried out nevertheless (see `accept`).
 
 mod accept;
+mod admitted;
 mod ailments;
 mod amend;
 mod apply;
@@ -77,6 +78,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::cluster_controller::accept::accept;
+pub(crate) use crate::cluster_controller::admitted::Admitted;
 use crate::cluster_controller::amend::end_approval;
 use crate::cluster_controller::apply::apply;
 use crate::cluster_controller::auto_grow::grown;

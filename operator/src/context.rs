@@ -11,7 +11,7 @@ use kube::runtime::reflector::ObjectRef;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster_controller::{NodeDefaults, Safe, TokenKeys, Zones};
+use crate::cluster_controller::{Admitted, NodeDefaults, Safe, TokenKeys, Zones};
 use crate::crd::KVCluster;
 use crate::metrics::Metrics;
 use crate::watches::Cache;
@@ -49,6 +49,8 @@ pub(crate) struct Context<N> {
     pub(crate) figures: Figures,
     /// Start of each cluster's last run.
     pub(crate) turns: Turns,
+    /// Objects that admission has changed when they were applied.
+    pub(crate) admitted: Admitted,
     /// Cache of the zones of machines.
     pub(crate) zones: Zones,
     /// Cache of the keys that the tokens of ServiceAccounts are signed by.
@@ -70,6 +72,7 @@ impl<N> Context<N> {
         let cluster = ObjectRef::new(name).within(namespace);
         self.backoff.succeeded(&cluster);
         self.watching.interrupted(&cluster);
+        self.admitted.forget(&cluster);
         self.figures.0.lock().remove(&cluster);
         self.turns.0.lock().remove(&cluster);
     }

@@ -43,6 +43,8 @@ struct State {
     disks_are_fixed: bool,
     /// Most pods that may exist without having ended; `None` for no quota.
     pod_quota: Option<usize>,
+    /// Changes that a webhook makes to each object that is written, by kind.
+    webhooks: BTreeMap<String, fn(&mut Value)>,
     /// Kinds that the operator may not read.
     hidden: BTreeSet<String>,
     /// Documents that are no objects, by their paths.
@@ -153,6 +155,11 @@ impl FakeApi {
     /// Refuses further pods from now on while there are this many that have not ended, as a quota does.
     pub(crate) fn limit_pods(&self, pods: usize) {
         self.0.lock().pod_quota = Some(pods);
+    }
+
+    /// Changes each object of a kind that is written from now on, as a mutating webhook does.
+    pub(crate) fn mutate(&self, plural: &str, change: fn(&mut Value)) {
+        self.0.lock().webhooks.insert(plural.to_owned(), change);
     }
 
     /// Refuses to let objects of a kind be read from now on.
@@ -300,13 +307,21 @@ impl State {
         };
         self.budget = self.budget.map(|budget| budget - 1);
         self.log.push(format!("{method} {}/{}", key.0, key.1));
-        let Some(mut object) = new else {
+        let Some(object) = new else {
             self.objects.remove(&key);
             return (
                 StatusCode::OK,
                 json!({"kind": "Status", "status": "Success"}),
             );
         };
+        self.store(key, object)
+    }
+
+    /// Stores an object that a request has written, as the webhook of its kind leaves it.
+    fn store(&mut self, key: (String, String), mut object: Value) -> Answer {
+        if let Some(change) = self.webhooks.get(&key.0) {
+            change(&mut object);
+        }
         self.stamp(&mut object);
         self.objects.insert(key, object.clone());
         (StatusCode::OK, object)

@@ -15,7 +15,7 @@ use tower::util::MapRequestLayer;
 
 use crate::api_requests::asked;
 use crate::args::RunArgs;
-use crate::cluster_controller::{NodeDefaults, Safe, TokenKeys, Zones};
+use crate::cluster_controller::{Admitted, NodeDefaults, Safe, TokenKeys, Zones};
 use crate::context::{Backoff, Context, Figures, Turns, Watching};
 use crate::keyspace_controller::KeyspaceContext;
 use crate::leader_election::Elector;
@@ -141,6 +141,7 @@ async fn work(
             watching: Watching::default(),
             figures: Figures::default(),
             turns: Turns::default(),
+            admitted: Admitted::default(),
             zones: Zones::default(),
             token_keys: TokenKeys::default(),
             safe: Safe::new(&args.lease_namespace),

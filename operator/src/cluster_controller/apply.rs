@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use crate::cluster_controller::admitted::Admitted;
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
@@ -167,10 +168,7 @@ async fn apply_cluster<N: NodeClient>(
     context: &Context<N>,
 ) -> Vec<WriteError> {
     let cache = &context.cache;
-    let to = Applier {
-        client: &context.client,
-        cluster,
-    };
+    let to = Applier::new(cluster, context);
     let objects = cluster_objects(cluster, evictions);
     let [clients, peers] = &objects.services;
     let account = &objects.service_account;
@@ -201,10 +199,7 @@ async fn apply_node<N: NodeClient>(
         return errors;
     };
     let objects = node_objects(cluster, &source);
-    let to = Applier {
-        client: &context.client,
-        cluster,
-    };
+    let to = Applier::new(cluster, context);
     let cache = &context.cache;
     let node = to.apply(&cache.nodes, &objects.node, &mut errors).await;
     let claim = to.apply_claim(cache, objects.claim, &mut errors).await;
@@ -367,11 +362,21 @@ impl<K> Writable for K where
 
 /// Writes a cluster's objects, but never one that belongs to somebody else.
 pub(super) struct Applier<'a> {
-    pub(super) client: &'a Client,
-    pub(super) cluster: &'a ValidCluster,
+    client: &'a Client,
+    admitted: &'a Admitted,
+    cluster: &'a ValidCluster,
 }
 
-impl Applier<'_> {
+impl<'a> Applier<'a> {
+    /// Returns the writer of this cluster's objects.
+    pub(super) fn new<N>(cluster: &'a ValidCluster, context: &'a Context<N>) -> Self {
+        Self {
+            client: &context.client,
+            admitted: &context.admitted,
+            cluster,
+        }
+    }
+
     fn api<K>(&self) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -467,18 +472,27 @@ impl Applier<'_> {
         Ok(live.map(Arc::new))
     }
 
-    /// Writes an object, unless `live` already has all that `desired` asks for.
+    /// Writes an object, unless `live` already has all that `desired` asks for, or is what admission makes of it.
     async fn write<K: Writable>(
         &self,
         live: Option<Arc<K>>,
         desired: &K,
         errors: &mut Vec<WriteError>,
     ) -> Option<Arc<K>> {
-        if live.as_deref().is_some_and(|live| covers(live, desired)) {
+        let is_admitted = |live: &K| self.admitted.knows(self.cluster, live, desired);
+        if live
+            .as_deref()
+            .is_some_and(|live| covers(live, desired) || is_admitted(live))
+        {
             return live;
         }
         match apply_over(&self.api::<K>(), live.as_deref(), desired).await {
-            Ok(applied) => Some(Arc::new(applied)),
+            Ok(applied) => {
+                if !covers(&applied, desired) {
+                    self.admitted.note(self.cluster, &applied, desired);
+                }
+                Some(Arc::new(applied))
+            }
             Err(error) => {
                 errors.push(WriteError::new(described(desired), &error));
                 live

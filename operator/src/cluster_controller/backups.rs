@@ -22,10 +22,7 @@ pub(super) async fn apply_backups<N>(
     let (seen, mut errors) = (&context.cache.cron_jobs, Vec::new());
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
-        let to = Applier {
-            client: &context.client,
-            cluster,
-        };
+        let to = Applier::new(cluster, context);
         to.apply(seen, &desired, &mut errors).await;
         return errors;
     }

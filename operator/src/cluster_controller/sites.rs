@@ -120,10 +120,7 @@ pub(super) async fn apply_sites<N>(
 ) -> Vec<WriteError> {
     let (cache, mut errors) = (&context.cache, Vec::new());
     if let Some(desired) = sites_service(cluster) {
-        let to = Applier {
-            client: &context.client,
-            cluster,
-        };
+        let to = Applier::new(cluster, context);
         to.apply_service(cache, &desired, &mut errors).await;
         return errors;
     }

@@ -78,6 +78,7 @@ struct Lab {
     disks: Arc<Mutex<BTreeMap<String, FakeNode>>>,
     watching: Watching,
     figures: Figures,
+    admitted: Admitted,
     zones: Zones,
     token_keys: TokenKeys,
 }
@@ -176,6 +177,7 @@ impl Lab {
             watching: self.watching.clone(),
             figures: self.figures.clone(),
             turns: Turns::default(),
+            admitted: self.admitted.clone(),
             zones: self.zones.clone(),
             token_keys: self.token_keys.clone(),
             safe: Safe::new("shop"),

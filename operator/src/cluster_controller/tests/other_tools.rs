@@ -237,3 +237,35 @@ async fn a_pod_that_has_lost_a_label_is_named_with_the_way_back() {
         lab.run_until("Ready").await;
     }
 }
+
+#[tokio::test]
+async fn what_a_webhook_has_changed_is_written_again_only_after_another_change() {
+    let lab = Lab::new(3);
+    lab.api.mutate("cronjobs", |job| {
+        let pod = &mut job["spec"]["jobTemplate"]["spec"]["template"]["spec"];
+        pod["containers"][0]["image"] = json!("mirror/node:1");
+    });
+    lab.api.mutate("poddisruptionbudgets", |budget| {
+        budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+    });
+    let back_up = |to: &str| {
+        let backup = serde_json::from_value(json!({"to": to})).unwrap();
+        lab.edit(|cluster| cluster.spec.backup = backup);
+    };
+    back_up("s3://backups");
+    lab.run_until("Ready").await;
+    lab.run().await.unwrap();
+    lab.api.take_log();
+    lab.run().await.unwrap();
+    assert_eq!(lab.api.take_log(), Vec::<String>::new());
+
+    let job = || lab.api.get("cronjobs", "orders-backup").unwrap();
+    let mut by_hand = job();
+    by_hand["spec"]["suspend"] = json!(true);
+    lab.api.put("cronjobs", by_hand);
+    lab.run().await.unwrap();
+    assert_eq!(job()["spec"]["suspend"], false);
+    back_up("s3://elsewhere");
+    lab.run().await.unwrap();
+    assert!(job().to_string().contains("s3://elsewhere"));
+}
