@@ -6,7 +6,7 @@
 //!
 //! But if it is the turn of a new node to get the revision, and Kubernetes refuses its pod, the rollout stays there. A
 //! member that was restarted would free its share of a quota, and could lose it to the new node. Members also restart
-//! for other reasons, so no new node gets a pod while a member is between two of them.
+//! for other reasons, so no new node gets a pod while a member is between two of them, unless that lasts.
 
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -24,11 +24,18 @@ const TRIED_WITHIN: SignedDuration = SignedDuration::from_secs(120);
 /// may never end.
 const ENDS_WITHIN: SignedDuration = SignedDuration::from_secs(120);
 
+/// Time for which the share of a missing member is kept. New nodes may be meant to take its place, and ask for less.
+const SHARE_KEPT_FOR: SignedDuration = SignedDuration::from_secs(600);
+
 /// Whether a member is about to need its share of a quota again, so that new nodes get no pods now.
 ///
 /// A quota stops counting a pod when it has ended, before the next one can be made. `told` are the errors of the
 /// member's objects in this run.
 pub(super) fn needs_its_share(view: &NodeView, told: &[WriteError], now: Timestamp) -> bool {
+    let is_long_ago = |since: Timestamp| now.duration_since(since) >= SHARE_KEPT_FOR;
+    if view.missing_since().is_some_and(is_long_ago) {
+        return false;
+    }
     let Some(pod) = view.pod.as_deref() else {
         return told.iter().any(|error| {
             matches!(error, WriteError::Refused { object, message }

@@ -251,3 +251,18 @@ async fn a_member_whose_pod_never_ends_keeps_no_new_node_away() {
     let _ = lab.run().await;
     assert!(lab.api.get("pods", NEW).is_some());
 }
+
+#[tokio::test]
+async fn a_member_that_the_quota_keeps_refusing_keeps_no_new_node_away_for_ever() {
+    let lab = Lab::ready(3).await;
+    lab.api.limit_pods(2);
+    lab.api.remove("pods", "orders-default-1");
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 4);
+    // The quota refuses the new pod, too, and that shows whether it was asked for.
+    for (seconds, is_asked_for) in [(0, false), (599, false), (1, true)] {
+        pass(seconds);
+        let _ = lab.run().await;
+        let refused = lab.message("Stalled");
+        assert_eq!(refused.contains(NEW), is_asked_for, "{refused}");
+    }
+}
