@@ -88,6 +88,10 @@ fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
         | ConditionType::DisruptionAllowed
         | ConditionType::Encrypted => None,
         ConditionType::Degraded if !facts.disks.is_empty() => None,
+        ConditionType::Degraded if facts.ready.is_empty() => {
+            let (reason, message) = facts.not_serving();
+            Some(verdict(true, reason, message))
+        }
         ConditionType::Available if facts.ready.is_empty() => {
             Some(verdict(false, Reason::QuorumLost, facts.not_serving().1))
         }

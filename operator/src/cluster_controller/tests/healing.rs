@@ -109,3 +109,17 @@ async fn all_pods_deleted_at_once_come_back_with_their_data() {
     lab.run_until("Ready").await;
     assert_eq!(lab.ring().unwrap().spec, before);
 }
+
+#[tokio::test]
+async fn a_cluster_without_its_kvring_is_degraded_if_no_node_serves() {
+    let lab = Lab::ready(3).await;
+    lab.api.remove("kvrings", "orders");
+    for pod in lab.pods() {
+        lab.api.remove("pods", &pod);
+    }
+    lab.nodes.0.lock().clear();
+    lab.run().await.unwrap();
+    // The alert for an outage needs both.
+    assert_eq!(lab.condition("Available").0, "False");
+    assert_eq!(lab.condition("Degraded").0, "True");
+}
