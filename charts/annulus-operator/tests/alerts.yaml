@@ -248,6 +248,24 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusMovesStuck",alertstate="firing"})'
         eval_time: 60m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusChangeStuck: moves and rollouts take their time, and what is degraded has an alert of its own'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="founding",condition="Reconciling"}', values: '1x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Reconciling"}', values: '1x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="moves",condition="Reconciling"}', values: '1x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="rolls",condition="Reconciling"}', values: '1x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="degraded",condition="Reconciling"}', values: '1x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Reconciling"}', values: '0x200'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="degraded",condition="Degraded"}', values: '1x200'}
+      - {series: 'annulus_node_moves{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0x200'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0x200'}
+      - {series: 'annulus_node_moves{namespace="shop",kvcluster="moves",pod="moves-0"}', values: '3x200'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="rolls",pod="rolls-0"}', values: '0x39 2400x39 4800x120'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusChangeStuck",alertstate="firing"})'
+        eval_time: 100m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}, {labels: '{kvcluster="founding"}', value: 1}]
   - name: 'AnnulusCertificateEnds: tests begin at 0, and 14 days are 1,209,600 s'
     interval: 1m
     input_series:
@@ -334,6 +352,20 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
         eval_time: 780m
         exp_samples: [{labels: '{kvcluster="operator"}', value: 1}, {labels: '{kvcluster="metrics"}', value: 1}]
+  - name: 'AnnulusBackupsSuspended: a pause of hours is none, nor are schedules of others'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Ready"}', values: '1x1500'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Ready"}', values: '1x1500'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="paused",condition="Ready"}', values: '1x1500'}
+      - {series: 'kube_cronjob_spec_suspend{namespace="shop",cronjob="bad-backup"}', values: '1x1500'}
+      - {series: 'kube_cronjob_spec_suspend{namespace="shop",cronjob="well-backup"}', values: '0x1500'}
+      - {series: 'kube_cronjob_spec_suspend{namespace="shop",cronjob="paused-backup"}', values: '0x1000 1x500'}
+      - {series: 'kube_cronjob_spec_suspend{namespace="shop",cronjob="stranger-backup"}', values: '1x1500'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupsSuspended",alertstate="firing"})'
+        eval_time: 1450m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
   - name: 'AnnulusOperatorSilent: there is none'
     interval: 1m
     input_series:

@@ -151,6 +151,18 @@ groups:
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: data that is to move does not'
           description: 'Data is to move, and nothing has for half an hour. `kubectl describe kvc` says what it waits for.'
+      - alert: AnnulusChangeStuck
+        # Moves and missing nodes have alerts of their own. Each node that starts, as in a rollout, begins the hour anew.
+        expr: |
+          max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Reconciling"}) == 1
+            unless max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Degraded"}) == 1
+            unless sum by (namespace, kvcluster) (annulus_node_moves) > 0
+            unless time() - max by (namespace, kvcluster) (process_start_time_seconds{kvcluster!=""}) < 120
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} does not become ready'
+          description: 'The cluster has not become ready for an hour, and neither moves data nor restarts nodes. The condition `Reconciling` in `kubectl describe kvc` says what it waits for.'
       - alert: AnnulusCertificateEnds
         expr: |
           min by (namespace, kvcluster, pod) ({__name__=~"annulus_node_certificate_ends_timestamp_seconds|annulus_node_client_certificate_ends_timestamp_seconds"} > 0) - time() < 14 * 86400
@@ -208,6 +220,17 @@ groups:
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the last backup has failed'
           description: 'A backup was due twelve hours ago, and none has ended well since. The log of its last Job says why.'
+      - alert: AnnulusBackupsSuspended
+        # Needs kube-state-metrics, and looks back ten minutes for the same reason.
+        expr: |
+          max by (namespace, kvcluster) (label_replace(
+            last_over_time(kube_cronjob_spec_suspend{cronjob=~".+-backup"}[10m]), "kvcluster", "$1", "cronjob", "(.+)-backup"
+          )) == 1 and on (namespace, kvcluster) last_over_time(annulus_operator_cluster_condition[10m])
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: backups are suspended'
+          description: 'Scheduled backups have been suspended for a day, so none is made. Remove `backup.suspended` from the KVCluster, or silence this alert if that is meant to last.'
       - alert: AnnulusOperatorSilent
         # Each cluster needs an operator that gets on: there may be several. Without labels, `for` runs on through a crash loop.
         expr: |

@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 30] = [
+static KINDS: [Kind; 32] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -170,6 +170,12 @@ static KINDS: [Kind; 30] = [
         to_do: "`kubectl describe kvc` says what it waits for.",
     },
     Kind {
+        id: "AnnulusChangeStuck",
+        severity: Severity::Warning,
+        means: "The cluster has not become ready for an hour, and neither moves data nor restarts nodes.",
+        to_do: "The condition `Reconciling` in `kubectl describe kvc` says what it waits for.",
+    },
+    Kind {
         id: "AnnulusCertificateEnds",
         severity: Severity::Critical,
         means: "A certificate has ended, or ends within 14 days: whoever renews it has stopped. Or the node refuses the new one.",
@@ -205,6 +211,12 @@ static KINDS: [Kind; 30] = [
         severity: Severity::Warning,
         means: "A backup was due twelve hours ago, and none has ended well since.",
         to_do: "The log of its last Job says why.",
+    },
+    Kind {
+        id: "AnnulusBackupsSuspended",
+        severity: Severity::Warning,
+        means: "Scheduled backups have been suspended for a day, so none is made.",
+        to_do: "Remove `backup.suspended` from the KVCluster, or silence this alert if that is meant to last.",
     },
     Kind {
         id: "AnnulusOperatorSilent",
