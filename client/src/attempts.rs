@@ -73,8 +73,7 @@ impl Attempts {
         let began = clock::now();
         let deadline = began + whole_time.min(LONGEST_TIMEOUT);
         self.budget.lock().pay_in();
-        let (mut at, mut tried, mut attempts) = (0, 1, 0);
-        let mut outcome = Outcome::Rejected;
+        let (mut at, mut attempts) = (0, 0);
         let mut reached = false;
         // Start of the first attempt that may have had an effect.
         let mut doubtful_since = None;
@@ -87,79 +86,54 @@ impl Attempts {
                 Some(since) => operation.clone().again(milliseconds(now - since)),
                 None => operation.clone(),
             };
-            let attempt = self.attempt(address, message, deadline).await;
-            // Whatever keeps this attempt from being made, an earlier one may have had an effect.
-            let so_far = if O::IS_WRITE {
-                outcome
-            } else {
-                Outcome::Rejected
-            };
-            let attempt = attempt.map_err(|error| ClientError {
-                outcome: so_far,
-                ..error
-            });
-            let failed = match attempt? {
-                Ok(answer) => {
+            let failed = match self.attempt(address, message, deadline).await {
+                Ok(Ok(answer)) => {
                     self.avoid_others(&unable, address);
                     return Ok(answer);
                 }
-                Err(failed) => failed,
+                Ok(Err(failed)) => failed,
+                Err(error) => {
+                    // Whatever keeps this attempt from being made, an earlier one may have had an effect.
+                    let outcome = outcome_of::<O>(doubtful_since);
+                    return Err(ClientError { outcome, ..error });
+                }
             };
             unable.extend(failed.failure.is_unable().then_some(address));
             debug!(%address, attempts, error = %failed.error, "attempt failed");
             reached |= failed.failure != Failure::Unreached;
             if failed.error.outcome == Outcome::Unknown {
-                outcome = Outcome::Unknown;
                 doubtful_since.get_or_insert(now);
             }
-            let may_repeat = outcome == Outcome::Rejected || operation.may_repeat();
             let standing = AttemptState {
-                may_repeat,
+                may_repeat: doubtful_since.is_none() || operation.may_repeat(),
                 attempts,
-                untried_nodes: tried < route.len(),
+                untried_nodes: at + 1 < route.len(),
                 remaining: deadline.saturating_duration_since(clock::now()),
             };
-            let verdict = {
-                let mut budget = self.budget.lock();
-                decide(
-                    policy,
-                    failed.failure,
-                    standing,
-                    &mut budget,
-                    clock::random_unit(),
-                )
-            };
-            match verdict {
+            match self.verdict(policy, failed.failure, standing) {
                 Verdict::GiveUp if reached => {
-                    // A failed read has changed nothing, whatever happened to it.
-                    let outcome = if O::IS_WRITE {
-                        outcome
-                    } else {
-                        Outcome::Rejected
-                    };
-                    let message = match failed.failure {
-                        Failure::Silent => silence(address, began.elapsed(), attempts, outcome),
-                        _ => failed.error.message,
-                    };
-                    let error = RequestError {
-                        outcome,
-                        message,
-                        ..failed.error
-                    };
+                    let mut error = failed.error;
+                    error.outcome = outcome_of::<O>(doubtful_since);
+                    if failed.failure == Failure::Silent {
+                        error.message = silence(address, began.elapsed(), attempts, error.outcome);
+                    }
                     return Err(ClientError::answered(error, attempts));
                 }
                 Verdict::GiveUp => {
                     return Err(ClientError::unreached(failed.error.message, attempts));
                 }
                 Verdict::Retry { node, pause } => {
-                    if node == Node::Next {
-                        at += 1;
-                        tried += 1;
-                    }
+                    at += usize::from(node == Node::Next);
                     sleep(pause).await;
                 }
             }
         }
+    }
+
+    /// Decides what follows a failed attempt. A retry is paid from the budget.
+    fn verdict(&self, policy: &RetryPolicy, failure: Failure, standing: AttemptState) -> Verdict {
+        let mut budget = self.budget.lock();
+        decide(policy, failure, standing, &mut budget, clock::random_unit())
     }
 
     /// Avoids nodes that could not do what another one has done. The budget has no retry for each of their requests.
@@ -228,6 +202,14 @@ impl Attempts {
             epoch: epoch_in(response.metadata()),
             answer: response.into_inner(),
         })
+    }
+}
+
+/// Returns the outcome of a request whose attempts have failed. A read has changed nothing, whatever happened to it.
+fn outcome_of<O: Operation>(doubtful_since: Option<Instant>) -> Outcome {
+    match doubtful_since {
+        Some(_) if O::IS_WRITE => Outcome::Unknown,
+        _ => Outcome::Rejected,
     }
 }
 

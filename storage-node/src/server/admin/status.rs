@@ -24,7 +24,7 @@ use annulus_replica::disk_meter::micros;
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{Amount, Replica};
 use annulus_replica::storage::free_space::{DiskSpace, disk_space};
-use annulus_replica::versions::{self, Versions};
+use annulus_replica::versions;
 use annulus_ring::{NodeId, NodeIndex, Placement};
 use annulus_tls::{Certificates, ClientCertificate};
 use serde::Serialize;
@@ -260,13 +260,9 @@ impl StatusSource {
 
     pub(super) async fn gather(&self) -> GetStatusResponse {
         let counted = self.0.replica.count_keys(COUNTED_WITHIN).await;
-        let Sources {
-            node_id,
-            name,
-            replica,
-            ..
-        } = &*self.0;
+        let replica = &self.0.replica;
         let placement = self.0.placement.current();
+        let placement = placement.as_deref();
         let disk = disk_space(&self.0.data_dir).unwrap_or(DiskSpace {
             free_bytes: 0,
             total_bytes: 0,
@@ -274,8 +270,8 @@ impl StatusSource {
         let uptime = self.0.clock.now() - self.0.started;
         let estimates = replica.estimates();
         let sightings = self.0.membership.sightings();
-        let deleted = placement.as_ref();
-        let deleted = deleted.map(|placement| self.deleted(placement, &sightings));
+        let deleted = placement.map(|placement| self.deleted(placement, &sightings));
+        let reaping = write_reaping(&self.0.reaping.report(), deleted.unwrap_or_default());
         let lag = self.0.anti_entropy.lag();
         let slowness = self.0.disks.own();
         let unsound = replica.unsound();
@@ -283,29 +279,20 @@ impl StatusSource {
         let mending: Vec<u32> = mending.map(|vnode| vnode.partition.0.into()).collect();
         let repairs = self.repairs();
         let ClockStanding { ahead_ms, doubt } = self.0.clock.standing();
-        let Versions {
-            program,
-            peer: speaks,
-            placements: reads_placements,
-            ..
-        } = versions::own();
+        let versions = versions::own();
+        let refused = self.certificates().and_then(Certificates::refusal);
+        let shown_refused = self.0.shown.as_ref().and_then(ClientCertificate::refusal);
         GetStatusResponse {
-            node_id: node_id.to_string(),
-            name: name.clone(),
-            cluster_id: placement
-                .as_ref()
-                .map_or_else(String::new, |p| p.cluster_id().to_string()),
+            node_id: self.0.node_id.to_string(),
+            name: self.0.name.clone(),
+            cluster_id: placement.map_or_else(String::new, |it| it.cluster_id().to_string()),
             phase: self.phase().to_wire().into(),
-            epoch: placement
-                .as_ref()
-                .map_or(0, |placement| placement.epoch().0),
+            epoch: placement.map_or(0, |it| it.epoch().0),
             acked_epoch: self.0.placement.acknowledged().0,
-            fingerprint: placement
-                .as_ref()
-                .map_or(0, |placement| placement.fingerprint()),
-            version: program.to_owned(),
-            speaks,
-            reads_placements,
+            fingerprint: placement.map_or(0, Placement::fingerprint),
+            version: versions.program.to_owned(),
+            speaks: versions.peer,
+            reads_placements: versions.placements,
             vnodes: u32::try_from(replica.vnodes().len()).unwrap_or(u32::MAX),
             data_bytes: estimates.bytes,
             disk_free_bytes: disk.free_bytes,
@@ -322,10 +309,7 @@ impl StatusSource {
             repairs_needed: repairs.iter().map(|needed| needed.partitions).sum(),
             repairs,
             local_health: self.0.membership.local_health(),
-            reaping: Some(write_reaping(
-                &self.0.reaping.report(),
-                deleted.unwrap_or_default(),
-            )),
+            reaping: Some(reaping),
             vnodes_unsound: u32::try_from(unsound.len()).unwrap_or(u32::MAX),
             vnodes_mending: u32::try_from(mending.len()).unwrap_or(u32::MAX),
             partitions_mending: mending,
@@ -341,16 +325,8 @@ impl StatusSource {
             clock_problem: doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
             clock_unheard: matches!(doubt, Some(ClockDoubt::Unheard { .. })),
             certificates: self.0.transport.certificates_issue(),
-            certificate_refused: self
-                .certificates()
-                .and_then(Certificates::refusal)
-                .unwrap_or_default(),
-            client_certificate_refused: self
-                .0
-                .shown
-                .as_ref()
-                .and_then(ClientCertificate::refusal)
-                .unwrap_or_default(),
+            certificate_refused: refused.unwrap_or_default(),
+            client_certificate_refused: shown_refused.unwrap_or_default(),
             certificate_expired: self.certificate_expired().unwrap_or_default().to_owned(),
             access: self.0.access.issue(),
             cluster_name: self.0.cluster_name.clone(),
