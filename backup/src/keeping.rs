@@ -247,36 +247,47 @@ mod tests {
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));
     }
 
-    /// A place in which a backup with this object is made just when the objects are listed.
-    #[derive(Debug)]
-    struct Overtaken(Memory, Object);
+    /// A place in memory that takes time, as a bucket does.
+    #[derive(Debug, Default)]
+    struct Distant {
+        memory: Memory,
+        /// Object of a backup that is made just when the objects are listed.
+        overtaking: Option<Object>,
+        /// Number of round trips that were made one after the other for deletes.
+        round_trips: AtomicUsize,
+    }
 
     type Answer<'a, T> = LocalBoxFuture<'a, anyhow::Result<T>>;
 
-    impl Files for Overtaken {
+    impl Files for Distant {
         fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Answer<'a, ()> {
-            self.0.put(name, content)
+            self.memory.put(name, content)
         }
 
         fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Bytes>> {
-            self.0.get(name)
+            self.memory.get(name)
         }
 
         fn files<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<Found>> {
             Box::pin(async move {
-                if folder == OBJECTS {
-                    put_backup(&Store::at(&self.0), "t2", &[&self.1]).await;
+                if let (OBJECTS, Some(object)) = (folder, &self.overtaking) {
+                    put_backup(&Store::at(&self.memory), "t2", &[object]).await;
                 }
-                self.0.files(folder).await
+                self.memory.files(folder).await
             })
         }
 
         fn folders<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<String>> {
-            self.0.folders(folder)
+            self.memory.folders(folder)
         }
 
         fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-            self.0.delete(name)
+            Box::pin(async move {
+                let before = self.round_trips.load(Ordering::Relaxed);
+                tokio::task::yield_now().await;
+                self.round_trips.fetch_max(before + 1, Ordering::Relaxed);
+                self.memory.delete(name).await
+            })
         }
     }
 
@@ -286,56 +297,30 @@ mod tests {
         let reused = put_object(&Store::at(&memory), "reused").await;
         let path = reused.name.path();
         memory.age(2 * SETTLED);
-        let store = Store::new(Arc::new(Overtaken(memory, reused)), Keys::default());
+        let place = Distant {
+            memory,
+            overtaking: Some(reused),
+            ..Distant::default()
+        };
+        let store = Store::new(Arc::new(place), Keys::default());
         put_backup(&store, "t1", &[]).await;
         assert!(removed(&store, 1).await.is_empty());
         assert!(store.get(&path).await.unwrap().is_some());
     }
 
-    /// A place that counts how many round trips to it are made one after the other for deletes.
-    #[derive(Debug)]
-    struct Distant(Memory, AtomicUsize);
-
-    impl Files for Distant {
-        fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Answer<'a, ()> {
-            self.0.put(name, content)
-        }
-
-        fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Bytes>> {
-            self.0.get(name)
-        }
-
-        fn files<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<Found>> {
-            self.0.files(folder)
-        }
-
-        fn folders<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<String>> {
-            self.0.folders(folder)
-        }
-
-        fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-            Box::pin(async move {
-                let before = self.1.load(Ordering::Relaxed);
-                tokio::task::yield_now().await;
-                self.1.fetch_max(before + 1, Ordering::Relaxed);
-                self.0.delete(name).await
-            })
-        }
-    }
-
     #[tokio::test]
     async fn a_sweep_does_not_take_a_round_trip_for_each_object() {
-        let place = Arc::new(Distant(Memory::default(), AtomicUsize::new(0)));
+        let place = Arc::new(Distant::default());
         let store = Store::new(place.clone(), Keys::default());
         for number in 0..200_u8 {
             let path = ObjectName::of(&[number][..]).path();
             store.put(&path, Bytes::new()).await.unwrap();
         }
-        place.0.age(2 * SETTLED);
+        place.memory.age(2 * SETTLED);
         put_backup(&store, "t1", &[]).await;
         assert!(removed(&store, 1).await.is_empty());
         assert!(store.files(OBJECTS).await.unwrap().is_empty());
-        let round_trips = place.1.load(Ordering::Relaxed);
+        let round_trips = place.round_trips.load(Ordering::Relaxed);
         assert!(round_trips <= 50, "{round_trips} for 200 objects");
     }
 

@@ -75,22 +75,11 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Compares the replicas, and repairs the differences.
-    pub async fn run(
-        &self,
-        limit: RoundLimit,
-        confirm_after: Duration,
-        throttle: &impl Throttle,
-    ) -> Result<Outcome, ComparisonError> {
-        let rounds = (limit, confirm_after);
-        self.run_from(0, |_, _| {}, rounds, throttle).await
-    }
-
-    /// Compares like [`Self::run`], from the leaf with the number `first` on.
+    /// Compares the replicas from the leaf with the number `first` on, and repairs the differences.
     ///
     /// After each step, `note` gets the number of the first leaf that no finished round has covered, and what was found
     /// so far.
-    pub async fn run_from(
+    pub async fn run(
         &self,
         first: u32,
         mut note: impl FnMut(u32, Outcome),

@@ -340,7 +340,8 @@ impl AntiEntropy {
         let draw = parts.randomness.fraction();
         let share = SHORTEST_CONFIRM + (1.0 - SHORTEST_CONFIRM) * draw;
         let confirm_after = settings.confirm_after.mul_f64(share);
-        comparison.run(limit, confirm_after, &self.0.pacer).await
+        let rounds = (limit, confirm_after);
+        comparison.run(0, |_, _| {}, rounds, &self.0.pacer).await
     }
 }
 

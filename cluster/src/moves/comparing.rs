@@ -5,7 +5,7 @@ use annulus_ring::{NodeId, Stage};
 
 use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
-use super::findings::{Findings, Reach};
+use super::findings::Findings;
 use super::{Direction, Obstacle};
 use crate::antientropy::exchange::{Outcome, RoundLimit};
 use crate::antientropy::{AntiEntropyMetrics, Comparison, Purpose};
@@ -95,63 +95,50 @@ impl Moves {
         purpose: Purpose,
         wanted: fn(&Outcome) -> bool,
     ) -> Result<(), Obstacle> {
-        let (replica, partition) = (&self.0.parts.replica, job.mv.partition());
+        let Inner { parts, metrics, .. } = &*self.0;
+        let (replica, partition) = (&parts.replica, job.mv.partition());
         let vnode = replica.vnode(partition).map(|copy| copy.vnode_id);
         let reach = self.known(job, |found| found.reaches.get(&node).copied());
         let mut reach = reach.unwrap_or_default();
-        let compared = self.compare_from(job, (node, &mut reach), purpose, wanted);
-        let compared = compared.await;
-        if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
-            self.found(job, |found| {
-                found.reaches.insert(node, reach);
-            });
-        }
-        compared
-    }
-
-    async fn compare_from(
-        &self,
-        job: &Job,
-        (node, reach): (NodeId, &mut Reach),
-        purpose: Purpose,
-        wanted: fn(&Outcome) -> bool,
-    ) -> Result<(), Obstacle> {
-        let Inner { parts, .. } = &*self.0;
         let peers = parts.peers.in_session(job.mv.id);
-        let (direction, metrics) = match purpose {
-            Purpose::Leave => (Direction::Out, AntiEntropyMetrics::default()),
-            Purpose::Join | Purpose::Upkeep => (Direction::In, AntiEntropyMetrics::default()),
+        let direction = match purpose {
+            Purpose::Leave => Direction::Out,
+            Purpose::Join | Purpose::Upkeep => Direction::In,
         };
         let comparison = Comparison {
-            partition: job.mv.partition(),
+            partition,
             peer: node,
             purpose,
             placement: job.placement.clone(),
-            replica: &parts.replica,
+            replica,
             peers: &peers,
             keyspaces: &parts.keyspaces,
             site_notes: &SiteNotes::default(),
             clock: parts.clock.as_ref(),
-            metrics: &metrics,
+            metrics: &AntiEntropyMetrics::default(),
         };
+        let rounds = ROUNDS;
+        let mut compared = Err(Obstacle::StillDiffers { node, rounds });
         for _ in 0..ROUNDS {
             let pace = self.0.pace.towards(direction);
             let rounds = (RoundLimit::default(), self.0.options.confirm_after);
             let first = reach.next_leaf;
             let note = |leaf: u32, found: Outcome| {
                 let progress = reach.advance(leaf, wanted(&found));
-                self.0
-                    .metrics
-                    .comparison_progress
-                    .inc_by(u64::from(progress));
+                metrics.comparison_progress.inc_by(u64::from(progress));
             };
-            let outcome = comparison.run_from(first, note, rounds, &pace).await;
-            let outcome = outcome.map_err(|error| Obstacle::Comparison { node, error })?;
-            if wanted(&outcome) {
-                return Ok(());
-            }
+            compared = match comparison.run(first, note, rounds, &pace).await {
+                Ok(outcome) if wanted(&outcome) => Ok(()),
+                Ok(_) => continue,
+                Err(error) => Err(Obstacle::Comparison { node, error }),
+            };
+            break;
         }
-        let rounds = ROUNDS;
-        Err(Obstacle::StillDiffers { node, rounds })
+        if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
+            self.found(job, |found| {
+                found.reaches.insert(node, reach);
+            });
+        }
+        compared
     }
 }
