@@ -24,13 +24,18 @@ use tonic::{Code, Status};
 use crate::server::request_bytes::{RequestBytes, too_late};
 
 /// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
-const PREFIX_BYTES: usize = 5;
+pub(in crate::server) const PREFIX_BYTES: usize = 5;
 
 /// Largest message that needs no room while it arrives, in bytes: one frame of HTTP/2.
 const NEGLIGIBLE_BYTES: usize = 16 << 10;
 
 /// Size in bytes from which a frame is sent although more messages are ready.
 const FULL_FRAME_BYTES: usize = 32 << 10;
+
+/// Reads from a whole prefix whether its message is compressed, and the message's length.
+pub(in crate::server) fn read_prefix(mut prefix: &[u8]) -> (bool, usize) {
+    (prefix.get_u8() != 0, prefix.get_u32() as usize)
+}
 
 /// Returns the messages in the body of a request. An error is the last item; so is a message above `most_bytes`.
 /// Messages count towards `unfinished` while they arrive.
@@ -65,11 +70,10 @@ impl Reader {
         if !self.has_more().await? {
             return Ok(None);
         }
-        let mut prefix = self.take(PREFIX_BYTES).await?;
-        if prefix.get_u8() != 0 {
+        let (is_compressed, length) = read_prefix(&self.take(PREFIX_BYTES).await?);
+        if is_compressed {
             return Err(Status::internal("a message is marked as compressed"));
         }
-        let length = prefix.get_u32() as usize;
         if length > most {
             let refusal = format!("a message has {length} bytes; at most {most} are allowed");
             return Err(Status::out_of_range(refusal));

@@ -9,7 +9,7 @@
 mod batch;
 mod cluster;
 mod decode;
-mod framing;
+pub(super) mod framing;
 mod health;
 mod key_value;
 mod keyspaces;

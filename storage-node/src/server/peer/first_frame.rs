@@ -8,11 +8,10 @@ use axum::body::Body;
 use axum::extract::Request;
 use futures::StreamExt as _;
 
-/// Largest first message in bytes. A greeting takes a few hundred, and 3,000 of padding.
-const MOST_BYTES: u32 = 4 << 10;
+use crate::server::grpc::framing::{PREFIX_BYTES, read_prefix};
 
-/// Length of gRPC's message prefix: one byte that says whether the message is compressed, four for its length.
-const PREFIX_BYTES: usize = 5;
+/// Largest first message in bytes. A greeting takes a few hundred, and 3,000 of padding.
+const MOST_BYTES: usize = 4 << 10;
 
 /// Wraps a call so that its body fails if the first message is too long.
 pub(super) async fn bounded(call: Request) -> Request {
@@ -29,30 +28,20 @@ pub(super) async fn bounded(call: Request) -> Request {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the first frame has {0} bytes; a greeting has {MOST_BYTES} at most")]
-struct TooLong(u32);
+struct TooLong(usize);
 
 /// The received part of the first message's prefix.
 #[derive(Debug, Default)]
-struct Prefix {
-    bytes: [u8; PREFIX_BYTES],
-    seen: usize,
-}
+struct Prefix(Vec<u8>);
 
 impl Prefix {
     fn check(&mut self, data: &[u8]) -> Result<(), TooLong> {
-        if self.seen == PREFIX_BYTES {
-            return Ok(());
+        let missing = PREFIX_BYTES - self.0.len();
+        self.0.extend(data.iter().take(missing));
+        match (self.0.len() == PREFIX_BYTES).then(|| read_prefix(&self.0)) {
+            Some((_, length)) if length > MOST_BYTES => Err(TooLong(length)),
+            _ => Ok(()),
         }
-        for byte in data.iter().take(PREFIX_BYTES - self.seen) {
-            self.bytes[self.seen] = *byte;
-            self.seen += 1;
-        }
-        let [_, length @ ..] = self.bytes;
-        let length = u32::from_be_bytes(length);
-        if self.seen == PREFIX_BYTES && length > MOST_BYTES {
-            return Err(TooLong(length));
-        }
-        Ok(())
     }
 }
 
