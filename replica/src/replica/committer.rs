@@ -269,37 +269,13 @@ impl Committer {
                 was_read,
                 vnode,
                 reply,
-            } => {
-                let (done, waits) = oneshot::channel();
-                let minted = self.mint((&write, was_read), &vnode, waits, batch);
-                if let Ok(Some(_)) = minted {
-                    let durability = batch.durability(write.address.keyspace());
-                    batch.wait(durability, Waiter::Minted(done));
-                }
-                batch.answer(reply, minted);
-            }
+            } => self.answer_mint((&write, was_read), &vnode, reply, batch),
             Operation::Merge {
                 merge,
                 was_read,
                 vnode,
                 reply,
-            } => match self.merge((&merge, was_read), &vnode, batch) {
-                Ok(None) => {
-                    let _ = reply.send(Ok(None));
-                }
-                Ok(Some(merged)) => {
-                    let waiter = Waiter::Merged {
-                        reply,
-                        merged,
-                        vnode,
-                        epoch: merge.fence,
-                    };
-                    batch.wait(batch.durability(merge.address.keyspace()), waiter);
-                }
-                Err(error) => {
-                    let _ = reply.send(Err(error));
-                }
-            },
+            } => self.answer_merge((&merge, was_read), vnode, reply, batch),
             Operation::Aside { aside, reply } => match self.aside(aside, batch) {
                 Ok(()) => batch.wait(Durability::Sync, Waiter::Aside(reply)),
                 Err(error) => {
@@ -337,6 +313,50 @@ impl Committer {
                 reply,
             } => {
                 let _ = reply.send(self.change(change, incarnation, &vnode));
+            }
+        }
+    }
+
+    /// Applies a client's write. Its caller is answered before the log is written.
+    fn answer_mint(
+        &mut self,
+        (write, was_read): (&Write, bool),
+        vnode: &Arc<Vnode>,
+        reply: oneshot::Sender<Result<Option<Minted>, ReplicaError>>,
+        batch: &mut CommitBatch,
+    ) {
+        let (done, waits) = oneshot::channel();
+        let minted = self.mint((write, was_read), vnode, waits, batch);
+        if let Ok(Some(_)) = minted {
+            let durability = batch.durability(write.address.keyspace());
+            batch.wait(durability, Waiter::Minted(done));
+        }
+        batch.answer(reply, minted);
+    }
+
+    /// Applies a merge. If it succeeds, its caller is answered after the log is written.
+    fn answer_merge(
+        &mut self,
+        (merge, was_read): (&Merge, bool),
+        vnode: Arc<Vnode>,
+        reply: oneshot::Sender<Result<Option<Merged>, ReplicaError>>,
+        batch: &mut CommitBatch,
+    ) {
+        match self.merge((merge, was_read), &vnode, batch) {
+            Ok(None) => {
+                let _ = reply.send(Ok(None));
+            }
+            Ok(Some(merged)) => {
+                let waiter = Waiter::Merged {
+                    reply,
+                    merged,
+                    vnode,
+                    epoch: merge.fence,
+                };
+                batch.wait(batch.durability(merge.address.keyspace()), waiter);
+            }
+            Err(error) => {
+                let _ = reply.send(Err(error));
             }
         }
     }

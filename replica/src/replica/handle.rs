@@ -161,6 +161,27 @@ impl Drop for Shared {
     }
 }
 
+/// Loads the vnodes with what the last run has stored about them.
+fn load_vnodes(engine: &dyn Engine, recovered: recovery::Recovered) -> Result<Vnodes, EngineError> {
+    let database = DatabaseCondition {
+        data_lost: recovered.data_lost,
+        has_leftovers: recovery::had_gaps(engine)?,
+        is_older: false,
+    };
+    let vnodes = Vnodes::load(engine, recovered.clean, database)?;
+    super::stored_memos::load(engine, &vnodes, recovered);
+    // For an empty database this notes that it has trees. Data without trees gets them once the placement is
+    // known.
+    stored_tree::are_kept(engine)?;
+    Ok(vnodes)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
+fn no_thread(error: std::io::Error) -> EngineError {
+    let (operation, detail) = ("start a storage thread", error.to_string());
+    EngineError::Io { operation, detail }
+}
+
 impl Replica {
     /// Starts the replica over an open store. It owns no partitions until [`Replica::own`]. Blocks for a log write.
     pub fn start(
@@ -215,20 +236,7 @@ impl Replica {
             high_water,
             free_space,
         } = store;
-        let thread_failed = |error: std::io::Error| EngineError::Io {
-            operation: "start a storage thread",
-            detail: error.to_string(),
-        };
-        let database = DatabaseCondition {
-            data_lost: recovered.data_lost,
-            has_leftovers: recovery::had_gaps(engine.as_ref())?,
-            is_older: false,
-        };
-        let vnodes = Vnodes::load(engine.as_ref(), recovered.clean, database)?;
-        super::stored_memos::load(engine.as_ref(), &vnodes, recovered);
-        // For an empty database this notes that it has trees. Data without trees gets them once the placement is
-        // known.
-        stored_tree::are_kept(engine.as_ref())?;
+        let vnodes = load_vnodes(engine.as_ref(), recovered)?;
         let caches = Caches::load(engine.as_ref(), recovered.clean)?;
         let free_space = free_space.map(Arc::new);
         let (space, time) = (free_space.clone(), clock.clone());
@@ -244,7 +252,7 @@ impl Replica {
                 .collect(),
             high_water: Mutex::new(high_water.map(Arc::new)),
             free_space,
-            io: workers.io_pool(options.io).map_err(thread_failed)?,
+            io: workers.io_pool(options.io).map_err(no_thread)?,
             listings: Semaphore::new(listing::AT_ONCE),
             workers,
             renaming: Renaming::begin(
@@ -270,11 +278,8 @@ impl Replica {
             log_was_cut: recovered.log_was_cut,
         };
         for number in 0..count {
-            let committer = shared.committer(number, options, clock);
-            shared
-                .workers
-                .run(number, committer)
-                .map_err(thread_failed)?;
+            let committer = shared.committer(number, options);
+            shared.workers.run(number, committer).map_err(no_thread)?;
         }
         tracing::info!(
             generation = recovered.generation,
@@ -534,18 +539,13 @@ impl Replica {
 }
 
 impl Shared {
-    fn committer(
-        &self,
-        number: usize,
-        options: &ReplicaOptions,
-        clock: &Arc<dyn Clock>,
-    ) -> Committer {
+    fn committer(&self, number: usize, options: &ReplicaOptions) -> Committer {
         Committer {
             queue: self.queues[number].clone(),
             engine: self.engine.clone(),
             high_water: self.high_water.lock().clone(),
             free_space: self.free_space.clone(),
-            clock: clock.clone(),
+            clock: self.clock.clone(),
             limit: GroupLimit {
                 operations: options.group_operations,
                 bytes: options.group_bytes,

@@ -13,6 +13,17 @@ use crate::types::{
     Answer, End, Field, Kind, MemberAnswer, Refusal, Scalar, Span, Whole, id_of, member_at,
 };
 
+/// What a pop has found at an end of a list.
+struct Popped {
+    taken: Vec<MemberAnswer>,
+    /// Number of elements that must be read from other owners first.
+    unsure: usize,
+    /// Number of elements that were no longer there.
+    gone: usize,
+    /// Whether the answer has no room for more.
+    fills_answer: bool,
+}
+
 impl Turn<'_> {
     pub(super) fn push(
         &mut self,
@@ -88,21 +99,9 @@ impl Turn<'_> {
         self.popped.clear();
         self.popped_from = step.address.stored_bytes().clone();
         let address = &step.address;
-        let is_list = |found: &Found| found.whole == Some(Whole::Members(Kind::List));
-        let mut found = self.look(address, true);
-        if !is_list(&found) {
-            // Elements that were added while the list was deleted stay, and a set without members is no set any more.
-            found = self.find(address)?;
-        }
-        match &found.whole {
-            Some(Whole::Members(Kind::List)) => {}
-            Some(other) if found.existed => {
-                let why = Refusal::WrongType(other.kind());
-                return Err(self.refused(address, why));
-            }
-            _ if self.is_seen(address) => return Ok(Answer::default()),
-            _ => return Err(Stop::Unsure),
-        }
+        let Some(found) = self.find_list(address)? else {
+            return Ok(Answer::default());
+        };
         let cut = &found.cut.clone().unwrap_or_default();
         let wanted = |most| Unsure::Elements {
             list: address.clone(),
@@ -116,36 +115,16 @@ impl Turn<'_> {
         };
         let place = (address.stored_bytes().clone(), end == End::Right);
         let mut passed = self.passed.get(&place).copied().unwrap_or(0);
-        let (mut taken, mut unsure, mut gone, mut bytes) = (Vec::new(), 0, 0, 0);
-        let fills_answer = |bytes: usize| seen.short_pops && bytes >= Answer::SHORT_POP_BYTES;
-        while taken.len() + unsure < most && !fills_answer(bytes) {
-            let next = self.next_element(address, (end, elements), &mut passed);
-            let Some((element, is_new)) = next else {
-                break;
-            };
-            // This copy may lack the element: a read does not always wait for its repair.
-            if !is_new && !self.is_seen(&element) {
-                unsure += 1;
-                continue;
-            }
-            let now_ms = self.now_ms;
-            let state = self.records.state(&element);
-            let Some(field) = state.and_then(|state| Field::of(state, Sight { cut, now_ms }))
-            else {
-                gone += 1; // an earlier step has taken it, or somebody else meanwhile
-                continue;
-            };
-            self.write_member(&element, Content::Tombstone, cut)?;
-            bytes += field.value.len();
-            taken.push(MemberAnswer {
-                existed: true,
-                done: true,
-                value: Some(field.value),
-            });
-        }
+        let popped = self.take_elements((address, cut), (end, elements), most, &mut passed)?;
+        let Popped {
+            taken,
+            unsure,
+            gone,
+            fills_answer,
+        } = popped;
         let missing = most - taken.len() - unsure;
         let is_full = elements.is_full && !taken.is_empty();
-        let is_enough = missing == 0 || elements.are_all || is_full || fills_answer(bytes);
+        let is_enough = missing == 0 || elements.are_all || is_full || fills_answer;
         let is_taken = |element: &KeyAddress| {
             let touched = self.records.get(element);
             touched.is_some_and(|touched| touched.after.is_some())
@@ -173,6 +152,69 @@ impl Turn<'_> {
             existed,
             value: None,
             members: taken,
+        })
+    }
+
+    /// Returns the list that a key holds; `None` if the key is known to hold nothing.
+    fn find_list(&mut self, address: &KeyAddress) -> Result<Option<Found>, Stop> {
+        let is_list = |found: &Found| found.whole == Some(Whole::Members(Kind::List));
+        let mut found = self.look(address, true);
+        if !is_list(&found) {
+            // Elements that were added while the list was deleted stay, and a set without members is no set any more.
+            found = self.find(address)?;
+        }
+        match &found.whole {
+            Some(Whole::Members(Kind::List)) => Ok(Some(found)),
+            Some(other) if found.existed => {
+                let why = Refusal::WrongType(other.kind());
+                Err(self.refused(address, why))
+            }
+            _ if self.is_seen(address) => Ok(None),
+            _ => Err(Stop::Unsure),
+        }
+    }
+
+    /// Deletes up to `most` elements from an end of a list, after the `passed` ones that earlier steps have looked at.
+    fn take_elements(
+        &mut self,
+        (address, cut): (&KeyAddress, &Cut),
+        (end, elements): (End, &Elements),
+        most: usize,
+        passed: &mut usize,
+    ) -> Result<Popped, Stop> {
+        let (mut taken, mut unsure, mut gone, mut bytes) = (Vec::new(), 0, 0, 0);
+        let short_pops = self.seen.short_pops;
+        let fills_answer = |bytes: usize| short_pops && bytes >= Answer::SHORT_POP_BYTES;
+        while taken.len() + unsure < most && !fills_answer(bytes) {
+            let next = self.next_element(address, (end, elements), passed);
+            let Some((element, is_new)) = next else {
+                break;
+            };
+            // This copy may lack the element: a read does not always wait for its repair.
+            if !is_new && !self.is_seen(&element) {
+                unsure += 1;
+                continue;
+            }
+            let now_ms = self.now_ms;
+            let state = self.records.state(&element);
+            let Some(field) = state.and_then(|state| Field::of(state, Sight { cut, now_ms }))
+            else {
+                gone += 1; // an earlier step has taken it, or somebody else meanwhile
+                continue;
+            };
+            self.write_member(&element, Content::Tombstone, cut)?;
+            bytes += field.value.len();
+            taken.push(MemberAnswer {
+                existed: true,
+                done: true,
+                value: Some(field.value),
+            });
+        }
+        Ok(Popped {
+            taken,
+            unsure,
+            gone,
+            fills_answer: fills_answer(bytes),
         })
     }
 
