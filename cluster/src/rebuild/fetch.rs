@@ -80,28 +80,15 @@ impl CopyFetcher<'_> {
                 return Ok(Fetched::Part("this node's disk has no room for it".into()));
             }
             let after = rebuilding.position(from).unwrap_or_default();
-            let mut answer = match ahead.take() {
+            let answer = match ahead.take() {
                 Some(answer) => answer,
                 None => page_after(after.clone()).await,
             };
-            if matches!(&answer, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unavailable)
-            {
-                match self.detour(job, from, question(after.clone())).await {
-                    Some(Detour::Page(page)) => answer = Ok(page),
-                    Some(Detour::Blocked) => {
-                        self.read_others_again(job, rebuilding, question(after), throttle)
-                            .await?;
-                        let why = format!(
-                            "node {from} has damaged records, and no other owner has given the same ones"
-                        );
-                        return Ok(Fetched::Blocked(why));
-                    }
-                    None => {}
-                }
-            }
-            let page = match answer {
+            let asked = (from, question(after));
+            let page = self.page_of(job, asked, answer, rebuilding, throttle);
+            let page = match page.await? {
                 Ok(page) => page,
-                Err(failure) => return Ok(Fetched::Part(failure.to_string())),
+                Err(end) => return Ok(end),
             };
             // The merge, the rate limit and the next request run concurrently. One after the other, both nodes would be
             // slower than the rate allows.
@@ -134,6 +121,33 @@ impl CopyFetcher<'_> {
             bytes.inc_by(taken.bytes);
         }
         Ok(Fetched::All)
+    }
+
+    /// Returns the page in a node's answer, or else the one that leads around its damage. The inner error ends the copy.
+    async fn page_of(
+        &self,
+        job: &CopyId,
+        (from, question): (NodeId, ScanStates),
+        answer: Result<StatesPage, PeerFailure>,
+        rebuilding: &Rebuilding,
+        throttle: &impl Throttle,
+    ) -> Result<Result<StatesPage, Fetched>, ReplicaError> {
+        if matches!(&answer, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unavailable)
+        {
+            match self.detour(job, from, question.clone()).await {
+                Some(Detour::Page(page)) => return Ok(Ok(page)),
+                Some(Detour::Blocked) => {
+                    self.read_others_again(job, rebuilding, question, throttle)
+                        .await?;
+                    let why = format!(
+                        "node {from} has damaged records, and no other owner has given the same ones"
+                    );
+                    return Ok(Err(Fetched::Blocked(why)));
+                }
+                None => {}
+            }
+        }
+        Ok(answer.map_err(|failure| Fetched::Part(failure.to_string())))
     }
 
     /// Requests only what a node says about its vnode, without states.

@@ -170,71 +170,59 @@ impl Responder {
         (epoch, session): (RingEpoch, &str),
         deadline: Instant,
     ) -> Result<reply::Body, Box<PeerError>> {
+        use request::Body;
         let session = admission::read_session(session)?;
         let (placement, stamp) = self.admit(&body, epoch, session)?;
         let fenced = match &body {
-            request::Body::Write(_) | request::Body::Propose(_) => false,
-            request::Body::Types(asked) => !types::is_update(asked),
+            Body::Write(_) | Body::Propose(_) => false,
+            Body::Types(asked) => !types::is_update(asked),
             _ => true,
         };
         // Large futures are on the heap: otherwise each read would be as large as they are.
         let answer = match body {
-            request::Body::Read(read) => self.read(read, &placement, deadline).await,
-            request::Body::Digest(read) => self.digest(read.key, &placement, deadline).await,
-            request::Body::Digests(read) => {
+            Body::Read(read) => self.read(read, &placement, deadline).await,
+            Body::Digest(read) => self.digest(read.key, &placement, deadline).await,
+            Body::Digests(read) => {
                 Box::pin(self.digests(read, (&placement, epoch), deadline)).await
             }
-            request::Body::Merge(merge) => self.merge(merge, &placement, epoch, deadline).await,
-            request::Body::Write(write) => Box::pin(self.write(write, &placement, deadline)).await,
-            request::Body::HintCredit(asked) => Ok(self.hint_credit(asked)),
-            request::Body::DeliverHints(hints) => {
+            Body::Merge(merge) => self.merge(merge, &placement, epoch, deadline).await,
+            Body::Write(write) => Box::pin(self.write(write, &placement, deadline)).await,
+            Body::HintCredit(asked) => Ok(self.hint_credit(asked)),
+            Body::DeliverHints(hints) => {
                 Box::pin(self.deliver_hints(hints, &placement, deadline)).await
             }
-            request::Body::SloppyRoom(asked) => Ok(self.sloppy_room(asked)),
-            request::Body::KeepSloppy(kept) => {
-                Box::pin(self.keep_sloppy(kept, &placement, deadline)).await
-            }
-            request::Body::ReadTree(read) => Box::pin(self.read_tree(read, deadline)).await,
-            request::Body::ReadLeaves(read) => {
-                Box::pin(self.read_leaves(read, &placement, deadline)).await
-            }
-            request::Body::ScanStates(scan) => {
+            Body::SloppyRoom(asked) => Ok(self.sloppy_room(asked)),
+            Body::KeepSloppy(kept) => Box::pin(self.keep_sloppy(kept, &placement, deadline)).await,
+            Body::ReadTree(read) => Box::pin(self.read_tree(read, deadline)).await,
+            Body::ReadLeaves(read) => Box::pin(self.read_leaves(read, &placement, deadline)).await,
+            Body::ScanStates(scan) => {
                 Box::pin(self.scan_states(scan, (session, &placement), deadline)).await
             }
-            request::Body::ScanHeads(scan) => Box::pin(self.scan_heads(scan, deadline)).await,
-            request::Body::AskDisk(_) => {
-                Ok(reply::Body::Disk(wire::disk_report(self.0.disks.own())))
-            }
-            request::Body::InstallPlacement(install) => {
-                return Box::pin(self.install(install)).await;
-            }
-            request::Body::Gossip(gossip) => return self.gossip(&gossip),
-            request::Body::Reach(reach) => return Box::pin(self.reach(&reach, deadline)).await,
-            request::Body::ShareKeyspaces(shared) => {
-                return Box::pin(self.share_keyspaces(shared)).await;
-            }
-            request::Body::VoteKeyspaces(asked) => {
-                return Box::pin(self.vote_keyspaces(asked)).await;
-            }
-            request::Body::Publish(said) => return self.publish(&said),
-            request::Body::ConfirmTombstones(confirm) => {
+            Body::ScanHeads(scan) => Box::pin(self.scan_heads(scan, deadline)).await,
+            Body::AskDisk(_) => Ok(reply::Body::Disk(wire::disk_report(self.0.disks.own()))),
+            Body::ConfirmTombstones(confirm) => {
                 Box::pin(self.confirm_tombstones(confirm, (&placement, epoch), deadline)).await
             }
-            request::Body::RemoveTombstones(remove) => {
+            Body::RemoveTombstones(remove) => {
                 Box::pin(self.remove_tombstones(remove, (&placement, epoch), deadline)).await
             }
-            request::Body::CountHints(count) => self.count_hints(count),
-            request::Body::ForgetCaches(forget) => Box::pin(self.forget_caches(forget)).await,
-            request::Body::Types(asked) => {
-                Box::pin(self.ask_types(asked, &placement, deadline)).await
-            }
-            request::Body::Prepare(prepare) => {
+            Body::CountHints(count) => self.count_hints(count),
+            Body::ForgetCaches(forget) => Box::pin(self.forget_caches(forget)).await,
+            Body::Types(asked) => Box::pin(self.ask_types(asked, &placement, deadline)).await,
+            Body::Prepare(prepare) => {
                 Box::pin(self.prepare(prepare, (&placement, epoch), deadline)).await
             }
-            request::Body::Accept(accept) => {
+            Body::Accept(accept) => {
                 Box::pin(self.accept(accept, (&placement, epoch), deadline)).await
             }
-            request::Body::Propose(propose) => Box::pin(self.propose(propose, deadline)).await,
+            Body::Propose(propose) => Box::pin(self.propose(propose, deadline)).await,
+            // These need no placement, and `respond` has answered them.
+            Body::InstallPlacement(_)
+            | Body::Gossip(_)
+            | Body::Reach(_)
+            | Body::ShareKeyspaces(_)
+            | Body::VoteKeyspaces(_)
+            | Body::Publish(_) => return Err(unsupported("the request")),
         };
         if fenced && !mistake::is_made(Mistake::FenceOnlyBefore) {
             if matches!(&answer, Err(error) if error.code == ErrorCode::StaleEpoch) {

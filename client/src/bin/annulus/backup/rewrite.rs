@@ -125,35 +125,38 @@ pub(super) async fn run(
         partial: partial.into_inner(),
         damaged,
     };
-    output::print_done(format, &answer, |answer| {
-        let count = |count| text::show_count(count, true);
-        let mut said = vec![format!("{} keys written", count(answer.written))];
-        if answer.cut > 0 {
-            let (cut, target) = (count(answer.cut), &answer.keyspace);
-            said.push(format!(
-                "{cut} of them had several values, of which {target} keeps the last"
-            ));
-        }
-        if answer.same > 0 {
-            said.push(format!("{} are as they were", count(answer.same)));
-        }
-        if answer.kept > 0 {
-            let kept = count(answer.kept);
-            said.push(format!(
-                "{kept} have other values now (--overwrite replaces them)"
-            ));
-        }
-        if answer.partial > 0 {
-            said.push(format!("{} lack some values", count(answer.partial)));
-        }
-        said.join(", ")
-    });
+    output::print_done(format, &answer, describe);
     let exit = report(&answer.damaged, "are damaged and were not restored");
     Ok(if answer.partial > 0 {
         Exit::Failed
     } else {
         exit
     })
+}
+
+/// Returns the sentence that tells people what was written.
+fn describe(answer: &Answer) -> String {
+    let count = |count| text::show_count(count, true);
+    let mut said = vec![format!("{} keys written", count(answer.written))];
+    if answer.cut > 0 {
+        let (cut, target) = (count(answer.cut), &answer.keyspace);
+        said.push(format!(
+            "{cut} of them had several values, of which {target} keeps the last"
+        ));
+    }
+    if answer.same > 0 {
+        said.push(format!("{} are as they were", count(answer.same)));
+    }
+    if answer.kept > 0 {
+        let kept = count(answer.kept);
+        said.push(format!(
+            "{kept} have other values now (--overwrite replaces them)"
+        ));
+    }
+    if answer.partial > 0 {
+        said.push(format!("{} lack some values", count(answer.partial)));
+    }
+    said.join(", ")
 }
 
 /// Returns the backup's keyspace of this name, if its values can be written as new writes.
