@@ -79,25 +79,7 @@ pub(super) async fn open(
         note_lost(&dir, &error.to_string());
     }
     let replica = replica.map_err(data_error)?;
-    let (node_id, storage) = (dir.node_id(), PlacementStorage::DataDir(dir.clone()));
-    let note_damage = |error: &ReplicaError| {
-        let is_damage = matches!(
-            error,
-            ReplicaError::Engine(EngineError::Corruption { .. }) | ReplicaError::Corrupt { .. }
-        );
-        if is_damage && replica.has_lasting_damage() || replica.database_is_damaged() {
-            note_lost(&dir, &error.to_string());
-        }
-    };
-    if replica.log_was_cut() {
-        let doubted = replica.doubt_disk().await;
-        doubted.inspect_err(note_damage).map_err(data_error)?;
-    }
-    let placement = PlacementStore::open(node_id, storage, replica.clone()).await;
-    if let Err(InstallError::Vnodes { error, .. }) = &placement {
-        note_damage(error);
-    }
-    let placement = placement.map_err(data_error)?;
+    let placement = open_placement(&dir, &replica).await?;
     let brought = dir.run_for(&config.cluster_name, placement.epoch());
     let brought = brought.map_err(data_error)?;
     if brought.0 > 0 && placement.epoch() <= brought {
@@ -115,7 +97,7 @@ pub(super) async fn open(
     let hints = loading.await.map_err(data_error)?;
     hints.register_backlog(registry, &placement);
     Ok(Data {
-        node_id,
+        node_id: dir.node_id(),
         access: AccessStore::open(dir.path()),
         dir: Some(dir),
         agreed: (agreed, record),
@@ -125,6 +107,32 @@ pub(super) async fn open(
         hints,
         overload,
     })
+}
+
+/// Loads the placement from disk, and gives the replica its vnodes. Damage that shows is noted for the next start.
+async fn open_placement(
+    dir: &Arc<DataDir>,
+    replica: &Replica,
+) -> Result<PlacementStore, StartError> {
+    let storage = PlacementStorage::DataDir(dir.clone());
+    let note_damage = |error: &ReplicaError| {
+        let is_damage = matches!(
+            error,
+            ReplicaError::Engine(EngineError::Corruption { .. }) | ReplicaError::Corrupt { .. }
+        );
+        if is_damage && replica.has_lasting_damage() || replica.database_is_damaged() {
+            note_lost(dir, &error.to_string());
+        }
+    };
+    if replica.log_was_cut() {
+        let doubted = replica.doubt_disk().await;
+        doubted.inspect_err(note_damage).map_err(data_error)?;
+    }
+    let placement = PlacementStore::open(dir.node_id(), storage, replica.clone()).await;
+    if let Err(InstallError::Vnodes { error, .. }) = &placement {
+        note_damage(error);
+    }
+    placement.map_err(data_error)
 }
 
 /// Opens the database. If it is lost and other owners have its data, replaces it, and counts that.
