@@ -198,33 +198,8 @@ impl Node {
         // Before any other task, which would take an older disk for the latest one.
         let (own, vouches) = begin_to_vouch(&data, &keyspaces, &tasks);
         let clock = clocks.registered(&mut registry);
-        let transport = TonicTransport::start(
-            network,
-            ClusterName::new(&config.cluster_name),
-            data.placement.clone(),
-            clock.clone(),
-            randomness.clone(),
-            tasks.background.clone(),
-            tasks.stop.clone(),
-        );
-        let peers = Peers::new(
-            Arc::new(transport.clone()),
-            data.placement.clone(),
-            clock.clone(),
-        );
-        let parts = NodeParts {
-            placement: data.placement.clone(),
-            keyspaces,
-            replica: data.replica.clone(),
-            peers,
-            membership: MembershipView::default(),
-            hints: data.hints.clone(),
-            site_notes: config.sites.notes(&data.replica),
-            overload: data.overload.clone(),
-            tasks: tasks.clone(),
-            clock,
-            randomness,
-        };
+        let outside = (network, clock, randomness);
+        let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks);
         let (sites, other_sites) = sites.send(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
         let disks = DiskStanding::registered(&mut registry);
@@ -397,6 +372,44 @@ async fn client_certificate(config: &Config) -> Result<Option<ClientCertificate>
     let shown = ClientCertificate::open(&config.client_tls_dir).await;
     let shown = shown.map_err(|error| ConfigError::field("client_tls_dir", error.to_string()))?;
     Ok(Some(shown))
+}
+
+/// Starts the transport to other nodes, and returns it with the parts that all components share.
+fn connect(
+    config: &Config,
+    (network, clock, randomness): (Network, Arc<dyn Clock>, Arc<dyn Randomness>),
+    data: &Data,
+    keyspaces: Arc<Keyspaces>,
+    tasks: &Tasks,
+) -> (NodeParts, TonicTransport) {
+    let transport = TonicTransport::start(
+        network,
+        ClusterName::new(&config.cluster_name),
+        data.placement.clone(),
+        clock.clone(),
+        randomness.clone(),
+        tasks.background.clone(),
+        tasks.stop.clone(),
+    );
+    let peers = Peers::new(
+        Arc::new(transport.clone()),
+        data.placement.clone(),
+        clock.clone(),
+    );
+    let parts = NodeParts {
+        placement: data.placement.clone(),
+        keyspaces,
+        replica: data.replica.clone(),
+        peers,
+        membership: MembershipView::default(),
+        hints: data.hints.clone(),
+        site_notes: config.sites.notes(&data.replica),
+        overload: data.overload.clone(),
+        tasks: tasks.clone(),
+        clock,
+        randomness,
+    };
+    (parts, transport)
 }
 
 /// Creates this node's part in the agreement on the ring's keyspaces.
