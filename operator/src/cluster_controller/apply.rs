@@ -46,7 +46,7 @@ use crate::cluster_controller::restored_pods::is_locked_out;
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::sites::apply_sites;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{DesiredNodeState, KVNode};
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
@@ -102,13 +102,13 @@ pub(crate) async fn apply<N: NodeClient>(
         let to = (cluster, world.issuing.as_ref(), ring);
         let mut told = apply_node(to, name, seat, (view, revision), context).await;
         let other = wanted.get(name).and_then(|id| revisions.get(id));
-        if view.pod.is_none() && told.iter().any(refuses_pod) && other != revision {
+        if view.pod.is_none() && told.iter().any(WriteError::refuses_pod) && other != revision {
             // The pod cannot be made from its old revision any more, so there is nothing to lose by trying the new one
             // at once. If that is refused as well, the node keeps its revision for when the refusals end.
             match check_instead(cluster, (name.as_str(), seat), view, other, context).await {
                 Ok(()) => told = apply_node(to, name, seat, (view, other), context).await,
                 Err(error) => {
-                    told.retain(|it| !refuses_pod(it));
+                    told.retain(|it| !it.refuses_pod());
                     told.push(error);
                 }
             }
@@ -122,10 +122,6 @@ pub(crate) async fn apply<N: NodeClient>(
         .await;
     errors.extend(unused);
     Applied { errors, key_made }
-}
-
-fn refuses_pod(error: &WriteError) -> bool {
-    matches!(error, WriteError::Refused { object, .. } if object.starts_with("Pod "))
 }
 
 /// Returns the revision that the spec asks for, by node.
@@ -554,13 +550,13 @@ where
     if !is_foreign(live, &cluster.name, &cluster.uid) {
         return Ok(());
     }
-    Err(WriteError::Refused {
-        object: described(live),
-        message: format!(
+    Err(WriteError::refused(
+        described(live),
+        format!(
             "it is not this cluster's (no label {CLUSTER_LABEL}: {}) and is left alone",
             cluster.name
         ),
-    })
+    ))
 }
 
 /// Result of an attempt to create an object.
@@ -586,6 +582,6 @@ where
 }
 
 /// Returns kind and name of an object, for messages.
-pub(crate) fn described<K: Resource<DynamicType = ()>>(object: &K) -> String {
-    format!("{} {}", K::kind(&()), object.name_any())
+pub(crate) fn described<K: Resource<DynamicType = ()>>(object: &K) -> ObjectName {
+    ObjectName::new(K::kind(&()), object.name_any())
 }

@@ -23,7 +23,7 @@ use crate::cluster_controller::encryption_progress::{
 use crate::cluster_controller::pod_state::{is_over, waits_for_volumes};
 use crate::cluster_controller::safe::{Kept, Safe};
 use crate::cluster_controller::validate::ValidCluster;
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{ClientEncryption, Encryption, KVCluster, KVNode};
 use crate::names;
@@ -85,10 +85,8 @@ pub(crate) async fn look_up<N>(
     let shown = match shown {
         Ok(shown) => shown,
         Err(error) => {
-            return AuthoritiesView::Failed(WriteError::Refused {
-                object: format!("Secret {}", names::authorities_secret(&uid)),
-                message: error.to_string(),
-            });
+            let secret = ObjectName::new("Secret", names::authorities_secret(&uid));
+            return AuthoritiesView::Failed(WriteError::refused(secret, error.to_string()));
         }
     };
     for (node, view) in nodes.iter_mut().filter(|(_, view)| view.is_certified()) {

@@ -385,7 +385,8 @@ pub(crate) async fn dereference<N: NodeClient>(
 fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>) -> Vec<String> {
     let (cache, mut found) = (&context.cache, Vec::new());
     let uid = cluster.uid().unwrap_or_default();
-    found.extend(ring.filter(|ring| is_left_over(*ring, &uid)).map(described));
+    let old_ring = ring.filter(|ring| is_left_over(*ring, &uid));
+    found.extend(old_ring.map(|ring| described(ring).to_string()));
     found.extend(left_over_in(&cache.nodes, cluster));
     found.extend(left_over_in(&cache.claims, cluster));
     found.extend(left_over_in(&cache.services, cluster));
@@ -397,7 +398,8 @@ fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>
     let nodes = cached(context, &name, &namespace);
     if ring.is_none() && nodes.values().all(|view| view.node.is_none()) {
         let pods = nodes.values().filter_map(|view| view.pod.as_deref());
-        found.extend(pods.filter(|pod| is_still_owned(pod)).map(described));
+        let owned = pods.filter(|pod| is_still_owned(pod));
+        found.extend(owned.map(|pod| described(pod).to_string()));
     }
     // The list gets into the status, which must not change because of another order.
     found.sort_unstable();
@@ -413,7 +415,7 @@ where
     cache
         .state_filter(|object| belongs(object, &name, &namespace) && is_left_over(object, &uid))
         .iter()
-        .map(|object| described(&**object))
+        .map(|object| described(&**object).to_string())
         .collect()
 }
 

@@ -33,7 +33,7 @@ use crate::cluster_controller::rollout_first::after_rollout;
 use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::unheard_owners::held_back;
 use crate::cluster_controller::validate::ValidCluster;
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{Approval, DesiredNodeState, KVCluster, KVNode, KVRing, RetentionPolicy};
 use crate::names::node_addresses;
@@ -259,9 +259,8 @@ fn first_placement<N>(
     let id = id.try_into().expect("split at sixteen bytes");
     let cluster_id = Builder::from_random_bytes(id).into_uuid();
     let seed = u64::from_le_bytes(seed[..8].try_into().expect("eight bytes of sixteen"));
-    found(founders, desired, cluster_id, seed).map_err(|error| WriteError::Refused {
-        object: format!("KVRing {}", cluster.name),
-        message: error.to_string(),
+    found(founders, desired, cluster_id, seed).map_err(|error| {
+        WriteError::refused(ObjectName::new("KVRing", &cluster.name), error.to_string())
     })
 }
 

@@ -374,7 +374,7 @@ fn refused(round: &PassResults) -> Option<(Reason, String)> {
         WriteError::Unknown { .. } => None,
     });
     let (_, mut text) = refused.next()?;
-    let others: Vec<&String> = refused.map(|(object, _)| object).collect();
+    let others: Vec<String> = refused.map(|(object, _)| object.to_string()).collect();
     if !others.is_empty() {
         text = format!("{text}. Refused, too: {}", listed(&others));
     }

@@ -24,13 +24,13 @@ pub(super) fn check_labels(live: &Pod, desired: &Pod) -> Result<(), WriteError> 
     if lost.is_empty() || owner(live) != owner(desired) {
         return Ok(());
     }
-    Err(WriteError::Refused {
-        object: described(live),
-        message: format!(
+    Err(WriteError::refused(
+        described(live),
+        format!(
             "it has lost labels by which it is found, and the operator may not change pods; run \
              `kubectl label pod {} --overwrite {}`",
             live.name_any(),
             lost.join(" ")
         ),
-    })
+    ))
 }

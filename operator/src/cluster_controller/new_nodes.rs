@@ -37,10 +37,7 @@ pub(super) fn needs_its_share(view: &NodeView, told: &[WriteError], now: Timesta
         return false;
     }
     let Some(pod) = view.pod.as_deref() else {
-        return told.iter().any(|error| {
-            matches!(error, WriteError::Refused { object, message }
-                if object.starts_with("Pod ") && message.contains("exceeded quota"))
-        });
+        return told.iter().any(|it| it.refuses_pod() && it.exceeds_quota());
     };
     match &pod.metadata.deletion_timestamp {
         Some(deadline) => now.duration_since(deadline.0).abs() < ENDS_WITHIN,

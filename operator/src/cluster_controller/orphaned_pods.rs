@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::cluster_controller::certify::AuthoritiesView;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::ownership::is_still_owned;
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::crd::KVCluster;
 use crate::names::{CERTIFIED_AS_ANNOTATION, CLUSTER_LABEL};
 
@@ -52,12 +52,12 @@ pub(super) fn orphaned_pod(cluster: &KVCluster, world: &ObservedCluster) -> Opti
         is_older && view.is_certified() && (is_stranger || view.report.is_none())
     };
     let (name, _) = world.nodes.iter().find(|(_, view)| is_orphaned(view))?;
-    Some(WriteError::Refused {
-        object: format!("Pod {name}"),
-        message: format!(
+    Some(WriteError::refused(
+        ObjectName::new("Pod", name),
+        format!(
             "it has the certificate of an earlier KVCluster of this name, and refuses the operator and new pods; run \
              `kubectl delete pod -l {CLUSTER_LABEL}={}`, then restart the applications, whose passwords change",
             cluster.name_any()
         ),
-    })
+    ))
 }

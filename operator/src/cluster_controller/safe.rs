@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use crate::certificates::Authorities;
 use crate::cluster_controller::apply::{described, post_params};
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
 /// Name of the entry in the Secret.
@@ -126,7 +126,8 @@ impl Safe {
     async fn cluster_of(&self, client: &Client, ring: &str) -> Result<Option<String>, WriteError> {
         let name = names::ring_secret(ring);
         let found = self.api(client).get_opt(&name).await;
-        let found = found.map_err(|error| WriteError::new(format!("Secret {name}"), &error))?;
+        let found =
+            found.map_err(|error| WriteError::new(ObjectName::new("Secret", &name), &error))?;
         let entry = found.and_then(|secret| secret.data?.remove(CLUSTER));
         Ok(entry.and_then(|uid| String::from_utf8(uid.0).ok()))
     }
@@ -138,7 +139,8 @@ impl Safe {
         }
         let name = names::authorities_secret(cluster);
         let found = self.api(client).get_opt(&name).await;
-        let found = found.map_err(|error| WriteError::new(format!("Secret {name}"), &error))?;
+        let found =
+            found.map_err(|error| WriteError::new(ObjectName::new("Secret", &name), &error))?;
         found
             .map(|secret| self.remember(cluster, &secret))
             .transpose()
@@ -185,11 +187,11 @@ impl Safe {
         let json = data.map(|data| data.0.as_slice()).unwrap_or_default();
         let authorities = serde_json::from_slice(json);
         let kept = Kept {
-            authorities: authorities.map_err(|error| WriteError::Refused {
-                object: described(secret),
-                message: format!(
+            authorities: authorities.map_err(|error| {
+                let message = format!(
                     "{FILE} in it can't be read ({error}); restore the Secret, or delete it: then all nodes get new certificates"
-                ),
+                );
+                WriteError::refused(described(secret), message)
             })?,
             version: secret.resource_version(),
         };

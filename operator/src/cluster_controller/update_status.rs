@@ -15,7 +15,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::repairs::repairs_needed;
-use crate::cluster_controller::write_error::{WriteError, namespace_ends};
+use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase, int64};
 use crate::names::{self, FIELD_MANAGER};
@@ -117,7 +117,7 @@ async fn publish<N>(cluster: &KVCluster, reason: Reason, message: &str, context:
     let (recorder, about) = (&context.recorder, cluster.object_ref(&()));
     match recorder.publish(&event, &about).await {
         Err(error) if !namespace_ends(&error) => {
-            let error = WriteError::new(event.reason, &error);
+            let error = WriteError::new(ObjectName::new("Event", event.reason), &error);
             tracing::warn!(%error, "cannot publish an event");
         }
         _ => {}

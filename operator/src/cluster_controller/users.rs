@@ -135,13 +135,11 @@ async fn users<N>(
     let first = first_user(cluster);
     let namesake = cache.get(&ObjectRef::from_obj(&first));
     if let Some(other) = namesake.filter(|user| user.spec.cluster != cluster.name) {
-        errors.push(WriteError::Refused {
-            object: described(&first),
-            message: format!(
-                "it is a user of the KVCluster {}, so this cluster has no first user: give that user another name",
-                other.spec.cluster
-            ),
-        });
+        let message = format!(
+            "it is a user of the KVCluster {}, so this cluster has no first user: give that user another name",
+            other.spec.cluster
+        );
+        errors.push(WriteError::refused(described(&first), message));
     } else if !users.iter().any(|user| user.name_any() == first.name_any()) {
         let api: Api<KVUser> = Api::namespaced(context.client.clone(), &cluster.namespace);
         // The new user arrives through the watch, so a later run handles it.
@@ -330,7 +328,7 @@ async fn write_secret<N>(
     let variables = contents
         .into_variables()
         .map_err(|error| WriteError::Unknown {
-            object: described(user),
+            object: described(user).to_string(),
             message: error.to_string(),
         })?;
     let secret = user_secret(cluster, user, variables);

@@ -1,7 +1,29 @@
 //! Errors of writes to the API server, and which of them need a person's attention.
 
+use std::fmt;
+
 use kube::core::Status;
 use thiserror::Error;
+
+/// Kind and name of an object.
+#[derive(Debug)]
+pub(crate) struct ObjectName {
+    kind: String,
+    name: String,
+}
+
+impl ObjectName {
+    pub(crate) fn new(kind: impl Into<String>, name: impl Into<String>) -> Self {
+        let (kind, name) = (kind.into(), name.into());
+        Self { kind, name }
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)
+    }
+}
 
 /// Reason why an object could not be written. After `Refused` nothing has changed. After `Unknown` the write may have
 /// happened, which the next run will see.
@@ -11,9 +33,11 @@ pub(crate) enum WriteError {
     #[error("{object}: {message}")]
     Refused {
         /// Kind and name of the object.
-        object: String,
+        object: ObjectName,
         /// Message of the API server.
         message: String,
+        /// Whether a quota of the namespace has no room for the object.
+        exceeds_quota: bool,
     },
     /// The write failed temporarily, or its result is unknown.
     #[error("{object}: {message}")]
@@ -26,8 +50,8 @@ pub(crate) enum WriteError {
 }
 
 impl WriteError {
-    /// Classifies the error of a write of `object`, which is given by kind and name.
-    pub(crate) fn new(object: String, error: &kube::Error) -> Self {
+    /// Classifies the error of a write of `object`.
+    pub(crate) fn new(object: ObjectName, error: &kube::Error) -> Self {
         match error {
             kube::Error::Api(status)
                 if matches!(status.code, 400 | 403 | 405 | 422) && !namespace_ends(error) =>
@@ -38,39 +62,60 @@ impl WriteError {
                         status.message.trim_end_matches('.'),
                         remedy(&object, status)
                     ),
+                    // The API server tells this in no other way.
+                    exceeds_quota: status.message.contains("exceeded quota"),
                     object,
                 }
             }
             kube::Error::Api(status) => Self::Unknown {
-                object,
+                object: object.to_string(),
                 message: status.message.clone(),
             },
             other => Self::Unknown {
-                object,
+                object: object.to_string(),
                 message: other.to_string(),
             },
         }
     }
+
+    /// Creates the error for an object that the operator itself will not write.
+    pub(crate) fn refused(object: ObjectName, message: String) -> Self {
+        Self::Refused {
+            object,
+            message,
+            exceeds_quota: false,
+        }
+    }
+
+    /// Whether a pod is refused.
+    pub(crate) fn refuses_pod(&self) -> bool {
+        matches!(self, Self::Refused { object, .. } if object.kind == "Pod")
+    }
+
+    /// Whether a quota has no room for the object.
+    pub(crate) fn exceeds_quota(&self) -> bool {
+        matches!(self, Self::Refused { exceeds_quota, .. } if *exceeds_quota)
+    }
 }
 
-/// Returns what a person can do about an object that the API server refuses. The object is given by kind and name.
-fn remedy(object: &str, status: &Status) -> &'static str {
+/// Returns what a person can do about an object that the API server refuses.
+fn remedy(object: &ObjectName, status: &Status) -> &'static str {
     // Admission policies answer 422 as well, but name no field.
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     let is_invalid = status.code == 422 && causes.any(|cause| !cause.field.is_empty());
-    match object.split(' ').next() {
-        Some("PersistentVolumeClaim") => {
+    match object.kind.as_str() {
+        "PersistentVolumeClaim" => {
             "set storage.size back, or let the storage class grow (allowVolumeExpansion); \
              a claim that is Pending has no data and can be deleted"
         }
         _ if !is_invalid => "see the quotas and admission policies of the namespace",
-        Some("Service") => {
+        "Service" => {
             "correct the KVCluster; if that is right, delete the Service, which is made anew with another address"
         }
-        Some("CronJob" | "PodDisruptionBudget") => {
+        "CronJob" | "PodDisruptionBudget" => {
             "correct the KVCluster; if that is right, delete this object, which is made anew"
         }
-        Some("Pod") => "correct the KVCluster",
+        "Pod" => "correct the KVCluster",
         _ => "see where the value of that field comes from",
     }
 }
@@ -104,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_namespace_that_ends_asks_nobody_to_do_something() {
-        let sorted = |cause| WriteError::new("Pod p".into(), &forbidden(cause));
+        let sorted = |cause| WriteError::new(ObjectName::new("Pod", "p"), &forbidden(cause));
         assert!(matches!(
             sorted("NamespaceTerminating"),
             WriteError::Unknown { .. }
@@ -114,19 +159,20 @@ mod tests {
 
     #[test]
     fn an_invalid_field_is_not_blamed_on_quotas() {
-        let told = |object: &str, field: &str| {
+        let told = |kind: &str, field: &str| {
             let status: Status = serde_json::from_value(json!({
                 "status": "Failure", "code": 422, "reason": "Invalid", "message": "no",
                 "details": {"causes": [{"message": "no", "field": field}]}
             }))
             .unwrap();
-            WriteError::new(object.into(), &kube::Error::Api(Box::new(status))).to_string()
+            let error = kube::Error::Api(Box::new(status));
+            WriteError::new(ObjectName::new(kind, "orders"), &error).to_string()
         };
-        let schedule = told("CronJob orders-backup", "spec.schedule");
+        let schedule = told("CronJob", "spec.schedule");
         assert!(schedule.contains("correct the KVCluster"), "{schedule}");
-        let secret = told("Secret cart", "type");
+        let secret = told("Secret", "type");
         assert!(!secret.contains("quotas"), "{secret}");
-        let policy = told("CronJob orders-backup", "");
+        let policy = told("CronJob", "");
         assert!(policy.contains("admission policies"), "{policy}");
     }
 }
