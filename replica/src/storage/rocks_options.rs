@@ -122,6 +122,8 @@ pub struct RocksOptions {
     pub background_jobs: u32,
     /// Size of the log files after which memtables are flushed, in bytes.
     pub log_bytes_max: u64,
+    /// Whether files allocate their space in advance. A store decides that when it opens.
+    pub preallocates: bool,
     /// Thresholds of free space at which the node stops adding data.
     pub free_space: FreeSpaceSteps,
 }
@@ -137,6 +139,7 @@ impl Default for RocksOptions {
             blob_min_bytes: Some(BLOB_MIN_BYTES),
             background_jobs: 2,
             log_bytes_max: 512 * 1024 * 1024,
+            preallocates: true,
             free_space: FreeSpaceSteps::default(),
         }
     }
@@ -156,10 +159,8 @@ impl RocksOptions {
 
     /// Returns the options of the whole database.
     pub(super) fn database(&self) -> Options {
-        // Each log file tells how the one before it ended. The Rust library has no setter for this.
-        self.ignoring_gaps()
-            .get_options_from_string("track_and_verify_wals=true")
-            .expect("the linked RocksDB has this option")
+        // Each log file tells how the one before it ended.
+        with_text(self.ignoring_gaps(), "track_and_verify_wals=true")
     }
 
     /// Returns the options of the whole database, without the check that each log file continues the one before it.
@@ -181,7 +182,7 @@ impl RocksOptions {
         options.set_log_level(LogLevel::Warn);
         options.set_max_log_file_size(TEXT_LOG_BYTES);
         options.set_keep_log_file_num(TEXT_LOGS);
-        options
+        with_text(options, &format!("allow_fallocate={}", self.preallocates))
     }
 
     /// Returns the options for a database whose log is damaged: every readable log record is used, and log files may
@@ -289,6 +290,12 @@ fn block_options(cache: &Cache, space: Space) -> BlockBasedOptions {
     // All files of caches are on level 0, so pinning would keep all their indexes in memory.
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(!is_cache);
     blocks
+}
+
+/// Adds an option for which the Rust library has no setter.
+fn with_text(mut options: Options, option: &str) -> Options {
+    let added = options.get_options_from_string(option);
+    added.expect("the linked RocksDB has this option")
 }
 
 fn clamped(count: u32) -> i32 {

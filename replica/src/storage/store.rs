@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::data_dir::DataDir;
 use super::engine::{Engine, EngineError};
-use super::free_space::FreeSpace;
+use super::free_space::{FreeSpace, disk_space};
 use super::high_water::{HighWater, HighWaterError};
 use super::memory::MemoryEngine;
 use super::recovery::{self, Recovered};
@@ -75,8 +75,12 @@ impl Store {
         if free_space.is_short() {
             release_log_space(&data_dir.database());
         }
+        let options = RocksOptions {
+            preallocates: !free_space.is_short() && fits_first_log(data_dir, options),
+            ..options.clone()
+        };
         let mark = Self::high_water_mark(data_dir);
-        let engine = open_engine(&data_dir.database(), options, HighWater::read(&mark)?)?;
+        let engine = open_engine(&data_dir.database(), &options, HighWater::read(&mark)?)?;
         let had_writes = engine.sequence() > 0;
         let high_water = match HighWater::open(&mark, engine.sequence()) {
             Err(error @ (HighWaterError::DataLost { .. } | HighWaterError::LogDamaged)) => {
@@ -86,15 +90,11 @@ impl Store {
         };
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
-        if had_writes && let Err(error) = engine.leave_first_log() {
-            tracing::warn!(%error, "the first log file of this run stays until the next flush");
-        }
-        // RocksDB allocates more than its largest memtable for the first log file, and frees that only with a flush.
-        // None may ever come if values are refused for lack of just this space.
-        if free_space.is_short()
-            && let Err(error) = engine.flush()
+        // What the first log file has allocated is free afterwards. Values may be refused for lack of just this space.
+        if (had_writes || free_space.is_short())
+            && let Err(error) = engine.leave_first_log()
         {
-            tracing::warn!(%error, "the space that the log has allocated is not free yet");
+            tracing::warn!(%error, "the first log file of this run stays until the next flush");
         }
         Ok(Self {
             engine: Arc::new(engine),
@@ -147,6 +147,14 @@ impl Store {
     pub fn recovered(&self) -> Recovered {
         self.recovered
     }
+}
+
+/// Returns whether the disk has more room than the first log file allocates, which is 2.2 memtables.
+///
+/// On ext4, an allocation that fails keeps all free space, and then the next log file could not even begin.
+fn fits_first_log(data_dir: &DataDir, options: &RocksOptions) -> bool {
+    let needed = 3 * options.memtable_bytes as u64;
+    disk_space(data_dir.path()).is_ok_and(|space| space.free_bytes >= needed)
 }
 
 /// Opens the database, also if its log has a gap that an ordinary crash can leave. `marked`: the high-water mark.

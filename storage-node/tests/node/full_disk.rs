@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use annulus_replica::entropy::SystemRandomness;
 use annulus_replica::storage::free_space::disk_space;
-use annulus_replica::storage::{DataDir, mirrored_file};
+use annulus_replica::storage::{
+    Batch, DataDir, Persistence, RocksOptions, Space, lost_database, mirrored_file,
+};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use crate::cluster::{SOON, until, until_within};
 use crate::mending::{VICTIM, damage_database, set_aside};
@@ -26,11 +29,11 @@ const DISK_BYTES: u64 = 96 << 20;
 const CONFIG: &str = "storage: {memtable_bytes: 1048576, block_cache_bytes: 1048576, \
      free_space: {warn_percent: 60, background_percent: 50, values_percent: 40}}";
 
-/// A separate file system in memory. It is unmounted when this is dropped.
+/// A separate file system. It is unmounted when this is dropped.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// Mounts the disk; `None` if that is not permitted. The thresholds are also tested without a real disk, in
+    /// Mounts a disk in memory; `None` if that is not permitted. The thresholds are also tested without a real disk, in
     /// `storage::free_space`.
     fn mount(bytes: u64) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
@@ -42,6 +45,19 @@ impl SmallDisk {
         mounted
             .is_ok_and(|status| status.success())
             .then_some(Self(directory))
+    }
+
+    /// Mounts a disk with ext4; `None` if that is not possible. There, an allocation that fails keeps what it has found.
+    fn mount_ext4(bytes: u64) -> Option<Self> {
+        let directory = tempfile::tempdir().unwrap();
+        let image = tempfile::NamedTempFile::new().unwrap();
+        image.as_file().set_len(bytes).unwrap();
+        let succeeds = |command: &mut Command| command.status().is_ok_and(|ended| ended.success());
+        let (mut make, mut mount) = (Command::new("mkfs.ext4"), Command::new("mount"));
+        make.args(["-q", "-m", "0", "-b", "4096"]).arg(image.path());
+        mount.args(["-o", "loop"]);
+        mount.args([image.path(), directory.path()]);
+        (succeeds(&mut make) && succeeds(&mut mount)).then_some(Self(directory))
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -163,6 +179,28 @@ async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
     node.found().await;
     let answer = Client::of(&node, &reqwest::Client::new()).put(0).await;
     assert!(matches!(answer, Some((200, _))), "{answer:?}");
+}
+
+#[test]
+fn a_store_opens_with_less_space_than_its_first_log_asks_for() {
+    let Some(disk) = SmallDisk::mount_ext4(DISK_BYTES) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let data_dir = DataDir::open(&disk.file("data"), &SystemRandomness).unwrap();
+    data_dir.join_cluster(Uuid::from_u128(9)).unwrap();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"key"[..], &b"value"[..]);
+    for run in 0..3 {
+        let store = lost_database::open_or_replace(&data_dir, &RocksOptions::default(), 0).unwrap();
+        assert_eq!(store.recovered().log_was_cut, run == 2);
+        store.engine().write(&batch, Persistence::Synced).unwrap();
+        if run == 1 {
+            // The next start takes the log for one that has lost its end.
+            let mark = store.high_water.as_ref().unwrap();
+            mark.reached(store.engine().sequence() + 100);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
