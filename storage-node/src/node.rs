@@ -287,7 +287,8 @@ impl Node {
     /// Stops the node in order. Takes at most `drain_timeout` for client requests, up to 3.5 s for other nodes and the
     /// admin port, and the time of the last write to disk.
     pub async fn drain(self) -> Result<(), UncleanEnd> {
-        self.phase.set(Phase::Draining);
+        let has_served = self.phase.get() == Phase::Serving;
+        self.phase.set(Phase::Draining { has_served });
         let finished = async {
             self.edges.finish_clients().await;
             self.tasks.finish_requests().await;

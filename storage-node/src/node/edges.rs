@@ -408,7 +408,7 @@ impl Follower {
     async fn report(&self, phases: &watch::Receiver<Phase>) {
         let status = match *phases.borrow() {
             Phase::Serving => ServingStatus::Serving,
-            Phase::WaitingForPlacement | Phase::Draining | Phase::OtherRing => {
+            Phase::WaitingForPlacement | Phase::Draining { .. } | Phase::OtherRing => {
                 ServingStatus::NotServing
             }
         };

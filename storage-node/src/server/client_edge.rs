@@ -441,8 +441,10 @@ impl ClientEdge {
     pub(crate) fn ready(&self) -> Result<(), RequestError> {
         match *self.0.phase.borrow() {
             // A draining node still answers requests that arrive over open connections.
-            Phase::Serving | Phase::Draining => Ok(()),
-            Phase::WaitingForPlacement | Phase::OtherRing => Err(RequestError {
+            Phase::Serving | Phase::Draining { has_served: true } => Ok(()),
+            Phase::WaitingForPlacement
+            | Phase::Draining { has_served: false }
+            | Phase::OtherRing => Err(RequestError {
                 retry_after: Some(self.0.limits.overload_retry_after),
                 ..RequestError::rejected(
                     ErrorCode::Unavailable,

@@ -11,7 +11,10 @@ pub(crate) enum Phase {
     /// Serving requests.
     Serving,
     /// Finishing its current requests before it stops.
-    Draining,
+    Draining {
+        /// Whether it served until then. If not, it still refuses requests for keys.
+        has_served: bool,
+    },
     /// Serving no clients until it stops, because the disk holds another ring than the node runs for.
     OtherRing,
 }
@@ -22,7 +25,7 @@ impl Phase {
         match self {
             Self::WaitingForPlacement | Self::OtherRing => NodePhase::WaitingForPlacement,
             Self::Serving => NodePhase::Serving,
-            Self::Draining => NodePhase::Draining,
+            Self::Draining { .. } => NodePhase::Draining,
         }
     }
 
@@ -31,7 +34,7 @@ impl Phase {
         match self {
             Self::WaitingForPlacement => "waiting_for_placement",
             Self::Serving => "serving",
-            Self::Draining => "draining",
+            Self::Draining { .. } => "draining",
             Self::OtherRing => "disk_of_another_ring",
         }
     }
@@ -59,7 +62,8 @@ impl PhaseSetter {
     /// Changes the phase to `next`, unless it is a final one.
     pub(crate) fn set(&self, next: Phase) {
         self.0.send_if_modified(|phase| {
-            let changes = !matches!(*phase, Phase::Draining | Phase::OtherRing) && *phase != next;
+            let changes =
+                !matches!(*phase, Phase::Draining { .. } | Phase::OtherRing) && *phase != next;
             if changes {
                 *phase = next;
             }

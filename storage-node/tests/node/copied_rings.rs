@@ -6,9 +6,11 @@ use annulus_proto::kv::v1::GetRingRequest;
 use annulus_proto::kv::v1::ring_client::RingClient;
 use annulus_ring::Placement;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, SOON, until};
 
 /// Returns the placement of the copy with the current addresses of its nodes.
 async fn relocated(copy: &Cluster) -> Placement {
@@ -54,4 +56,36 @@ async fn a_copy_in_another_cluster_never_reaches_the_original() {
         until(async || original.get(node, "/kv/after?r=all").await.status == 404).await;
         until(async || copy.get(node, "/kv/before?r=all").await.status == 200).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_never_served_takes_no_write_while_it_stops() {
+    let mut original = Cluster::start_with(1, EngineKind::Rocksdb, |config| {
+        config.cluster_name = "shop/orders".to_owned();
+        config.drain_timeout = SOON;
+        config.limits.body_read_timeout = SOON;
+    })
+    .await;
+    original.stop(0).await;
+    let mut copy = original.copied("staging/orders").await;
+    let mut client = TcpStream::connect(copy.addresses(0).http).await.unwrap();
+    let head =
+        "PUT /kv/x HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 16\r\n\r\n";
+    client.write_all(head.as_bytes()).await.unwrap();
+    // The node has asked for the body, so it waits for this request before it stops.
+    let mut go_on = [0; 12];
+    client.read_exact(&mut go_on).await.unwrap();
+    assert_eq!(&go_on, b"HTTP/1.1 100");
+
+    let url = format!("http://{}/readyz", copy.addresses(0).admin);
+    let readiness = async || reqwest::get(&url).await.unwrap().text().await.unwrap();
+    let writing = async move {
+        until(async || readiness().await == "draining\n").await;
+        client.write_all(br#"{"value":"dg=="}"#).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        answer
+    };
+    let ((), answer) = tokio::join!(copy.stop(0), writing);
+    assert!(answer.contains("HTTP/1.1 503 "), "{answer}");
 }

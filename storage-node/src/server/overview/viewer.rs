@@ -48,7 +48,7 @@ impl Viewer {
 
     async fn next(mut self) -> Option<(News, Self)> {
         loop {
-            if *self.phases.borrow_and_update() == Phase::Draining {
+            if matches!(*self.phases.borrow_and_update(), Phase::Draining { .. }) {
                 return None;
             }
             if self.seen > 0 {
