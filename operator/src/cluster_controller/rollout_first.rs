@@ -1,13 +1,15 @@
 //! Keeps copies that are to be dropped until a rollout is over, if requests need every copy afterwards. Pure.
 //!
 //! Nothing is kept while the rollout is paused, once copies are being dropped, or while a lost disk is replaced. Nor
-//! while a node that is to leave is down: the rollout waits until that node has left.
+//! while a node that is to leave does not serve, unless it has just been restarted: the rollout waits until that node
+//! has left.
 
 use annulus_ring::{Node, Placement};
 use annulus_ring_control::{Kind, Plan, Step};
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::evictions::needed;
+use crate::cluster_controller::pod_state::is_late;
 use crate::cluster_controller::validate::ValidCluster;
 
 /// Returns the plan, without its next epoch if nodes are to restart first.
@@ -44,7 +46,12 @@ fn restarts_are_left(ring: &Placement, cluster: &ValidCluster, world: &ObservedC
     let view = |member: &Node| world.nodes.get(&member.name);
     let stays = |member: &Node| cluster.nodes.contains_key(&member.name);
     let restarts = |view: &NodeView| view.outdated || view.is_on_trial();
-    let is_there = |view: &NodeView| view.serves() || view.is_on_trial();
+    let is_overdue = |view: &NodeView| {
+        view.pod
+            .as_deref()
+            .is_some_and(|pod| is_late(pod, world.seen))
+    };
+    let is_there = |view: &NodeView| view.serves() || (view.is_on_trial() && !is_overdue(view));
     let members = || ring.nodes().iter();
     !cluster.rollout.paused
         && members().any(|member| stays(member) && view(member).is_some_and(restarts))

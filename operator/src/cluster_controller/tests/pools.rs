@@ -243,3 +243,30 @@ async fn a_paused_rollout_keeps_no_third_copy() {
     lab.run().await.unwrap();
     assert!(lab.ring().unwrap().spec.epoch > 1);
 }
+
+#[tokio::test]
+async fn a_node_that_leaves_and_is_never_ready_keeps_no_third_copy_for_ever() {
+    const LEAVER: &str = "orders-default-2";
+    let lab = Lab::with_little_data().await;
+    lab.set_image("node:2");
+    lab.edit(|cluster| {
+        cluster.spec.replication_factor = 2;
+        cluster.spec.pools[0].nodes = 2;
+    });
+    let since = CLOCK.get().to_string();
+    // It answers, as with a wrong clock. The rollout restarts it first, and then waits for it.
+    let epoch_after_some_runs = async || {
+        for _ in 0..6 {
+            if let Some(mut pod) = lab.api.get("pods", LEAVER) {
+                pod["status"]["conditions"] =
+                    json!([{"type": "Ready", "status": "False", "lastTransitionTime": since}]);
+                lab.api.put("pods", pod);
+            }
+            lab.run().await.unwrap();
+        }
+        lab.ring().unwrap().spec.epoch
+    };
+    assert_eq!(epoch_after_some_runs().await, 1, "it may be starting");
+    pass(600);
+    assert!(epoch_after_some_runs().await > 1);
+}
