@@ -28,8 +28,8 @@ impl Replica {
     }
 
     /// Deletes a replica that this node no longer holds. On disk when this returns; files that contained nothing else
-    /// are gone. Returns false if there is none, or if it is held again. [`Self::give_space_back`] frees the rest of
-    /// its space.
+    /// go with the next [`Self::trim_log`]. Returns false if there is none, or if it is held again.
+    /// [`Self::give_space_back`] frees the rest of its space.
     pub async fn erase(&self, partition: PartitionId) -> Result<bool, ReplicaError> {
         let Some(tenure) = self.shared.vnodes.ended_tenure(partition) else {
             return Ok(false);

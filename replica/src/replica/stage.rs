@@ -132,8 +132,8 @@ pub(super) fn found(
     engine.write(&batch, Persistence::Synced)
 }
 
-/// Deletes a vnode with all its data. On disk when this returns, and files that contained nothing else are gone. No
-/// write for it may be in progress. After an error the node must stop, as after any failed log write.
+/// Deletes a vnode with all its data. On disk when this returns, and files that contained nothing else are dropped.
+/// No write for it may be in progress. After an error the node must stop, as after any failed log write.
 pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
     let mut batch = emptying(Batch::new(), partition);
     caches::forget(&mut batch, partition);
@@ -282,7 +282,7 @@ fn emptying(mut batch: Batch, partition: PartitionId) -> Batch {
     batch
 }
 
-/// Deletes the files that hold only an emptied partition, and whatever older data comes to light beneath them.
+/// Drops the files that hold only an emptied partition, and deletes whatever older data comes to light beneath them.
 fn drop_files(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
     for (space, range) in ranges_of(partition) {
         if let Err(error) = engine.drop_files(space, &range) {

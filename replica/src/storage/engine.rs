@@ -366,12 +366,16 @@ pub trait Engine: Send + Sync + 'static {
     fn flush(&self) -> Result<(), EngineError>;
 
     /// Lets the log shrink in small steps, and stores the count of deleted bytes; call it about once a second. May block.
+    ///
+    /// It also deletes what [`Self::drop_files`] has left on the disk, which takes longer the more there is.
     fn trim_log(&self) -> Result<(), EngineError> {
         Ok(())
     }
 
-    /// Deletes files that contain only keys of this range, without reading them. The range must have been deleted
+    /// Drops files that contain only keys of this range, without reading them. The range must have been deleted
     /// durably before, and must be deleted again afterwards, because older versions of its keys may reappear.
+    ///
+    /// Requests may wait for the caller, so no file leaves the disk before the next [`Self::trim_log`] or [`Self::compact`].
     fn drop_files(&self, _space: Space, _range: &KeyRange) -> Result<(), EngineError> {
         Ok(())
     }

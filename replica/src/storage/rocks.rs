@@ -55,6 +55,8 @@ pub struct RocksEngine {
     garbage: Garbage,
     /// Held while a compaction runs with options of its own.
     compacting: Mutex<()>,
+    /// Whether dropped files are still on the disk. Meanwhile RocksDB deletes no files.
+    has_dropped: Mutex<bool>,
     /// See [`Engine::lasting_damage`].
     lasting_damage: OnceLock<EngineError>,
 }
@@ -116,6 +118,7 @@ impl RocksEngine {
                 untrimmed_bytes: AtomicUsize::new(0),
                 garbage: Garbage::default(),
                 compacting: Mutex::default(),
+                has_dropped: Mutex::default(),
                 lasting_damage: OnceLock::new(),
             })
             .inspect(Self::load_garbage)
@@ -244,6 +247,29 @@ impl RocksEngine {
             .compact_range_cf_opt(self.family(space), start, end, &options);
     }
 
+    /// Takes the files within a range out of the database, and leaves them to [`Self::delete_dropped`].
+    ///
+    /// RocksDB would delete them on this thread, or on the one that flushes, and writes wait for both.
+    fn take_out_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<(), rocksdb::Error> {
+        let mut has_dropped = self.has_dropped.lock();
+        if !*has_dropped {
+            self.db.disable_file_deletions()?;
+            *has_dropped = true;
+        }
+        self.db
+            .delete_file_in_range_cf(self.family(space), start, end)
+    }
+
+    /// Deletes dropped files from the disk, on this thread.
+    fn delete_dropped(&self) -> Result<(), EngineError> {
+        let has_dropped = std::mem::take(&mut *self.has_dropped.lock());
+        if !has_dropped {
+            return Ok(());
+        }
+        let deleted = self.db.enable_file_deletions();
+        deleted.map_err(|error| failed("delete dropped files", &error))
+    }
+
     fn set_data_options(&self, options: &[(&str, &str)]) -> Result<(), EngineError> {
         let set = self.db.set_options_cf(self.family(Space::Data), options);
         set.map_err(|error| failed("set options for a compaction", &error))
@@ -349,6 +375,7 @@ impl Engine for RocksEngine {
     }
 
     fn trim_log(&self) -> Result<(), EngineError> {
+        self.delete_dropped()?;
         self.store_garbage()?;
         if self.untrimmed_bytes.load(Ordering::Relaxed) < self.memtable_bytes {
             return Ok(());
@@ -363,8 +390,7 @@ impl Engine for RocksEngine {
         };
         // RocksDB would not learn that their values in blob files are garbage, and would keep those for ever.
         if space != Space::Data || self.blob_bytes() == 0 {
-            let (family, start) = (self.family(space), &range.start);
-            let dropped = self.db.delete_file_in_range_cf(family, start, end);
+            let dropped = self.take_out_files(space, &range.start, end);
             dropped.map_err(|error| failed("drop files", &error))?;
         }
         // To skip a deleted range, RocksDB reads the block at its end in each table that is left.
@@ -379,6 +405,7 @@ impl Engine for RocksEngine {
     }
 
     fn compact(&self, space: Space, ranges: &[KeyRange]) -> Result<(), EngineError> {
+        self.delete_dropped()?; // the compaction may need their space
         let _alone = self.compacting.lock();
         // A range with new writes would cause a flush of its own, and all that the new file overlaps would be rewritten.
         let is_in_use = |range: &KeyRange| {

@@ -252,6 +252,28 @@ fn the_space_of_large_values_comes_back() {
     );
 }
 
+/// Writes or a placement wait for whoever drops files, and a large partition has thousands.
+#[test]
+fn whoever_drops_files_does_not_wait_for_their_deletion() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+    let prefix = b"k";
+    let mut batch = Batch::new();
+    batch.put(Space::Data, prefix.to_vec(), &b"value"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    let range = KeyRange::with_prefix(prefix);
+    engine.compact_range(Space::Data, &range); // files on level 0 are never dropped
+    let mut batch = Batch::new();
+    batch.delete_range(Space::Data, prefix.to_vec(), range.end.clone().unwrap());
+    engine.write(&batch, Persistence::Synced).unwrap();
+    let full = used(directory.path());
+    engine.drop_files(Space::Data, &range).unwrap();
+    engine.drop_files(Space::Tree, &range).unwrap();
+    assert_eq!(used(directory.path()), full);
+    engine.trim_log().unwrap();
+    assert_eq!(used(directory.path()), 0);
+}
+
 #[test]
 fn of_caches_what_was_written_first_goes_first_and_stays_away() {
     let directory = tempfile::tempdir().unwrap();

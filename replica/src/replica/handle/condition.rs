@@ -69,7 +69,7 @@ impl Replica {
         self.shared.engine.estimates()
     }
 
-    /// Lets the storage engine delete old parts of its log; call it about once a second.
+    /// Lets the storage engine delete old parts of its log, and dropped files; call it about once a second.
     pub async fn trim_log(&self) -> Result<(), ReplicaError> {
         let engine = self.shared.engine.clone();
         Ok(self.on_disk(move || engine.trim_log()).await??)
