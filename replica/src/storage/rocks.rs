@@ -26,8 +26,8 @@ use super::engine::{
 use super::record_cache::RecordCache;
 use super::rocks_error::{again_if_unreadable, failed};
 use super::rocks_options::{
-    CACHE_FILES, CACHE_MEMTABLE_LEAST, COLLECT_ALL_BLOBS, COLLECT_OLD_BLOBS, LIMIT_CACHE,
-    MEMTABLE_BYTES, RocksOptions,
+    CACHE_FILES, CACHE_MEMTABLE_LEAST, COLLECT_ALL_BLOBS, COLLECT_OLD_BLOBS, Compaction,
+    LIMIT_CACHE, MEMTABLE_BYTES, RocksOptions,
 };
 
 /// Longest wait until the space of deleted large values is freed. The rest is freed by later compactions.
@@ -53,6 +53,7 @@ pub struct RocksEngine {
     /// Bytes written since [`SMALL_SPACES`] were last flushed to trim the log.
     untrimmed_bytes: AtomicUsize,
     garbage: Garbage,
+    compaction: Compaction,
     /// Held while a compaction runs with options of its own.
     compacting: Mutex<()>,
     /// Whether dropped files are still on the disk. Meanwhile RocksDB deletes no files.
@@ -117,6 +118,7 @@ impl RocksEngine {
                 memtable_bytes: options.memtable_bytes,
                 untrimmed_bytes: AtomicUsize::new(0),
                 garbage: Garbage::default(),
+                compaction: options.compaction,
                 compacting: Mutex::default(),
                 has_dropped: Mutex::default(),
                 lasting_damage: OnceLock::new(),
@@ -415,6 +417,9 @@ impl Engine for RocksEngine {
         let compact = || {
             for range in ranges.iter().filter(|range| !is_in_use(range)) {
                 self.compact_range(space, range);
+                if self.compaction == Compaction::Universal {
+                    break; // it ignores the range, and has rewritten the whole space
+                }
             }
         };
         if space != Space::Data || self.blob_bytes() == 0 {

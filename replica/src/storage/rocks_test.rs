@@ -3,7 +3,6 @@
 use annulus_ring::PartitionId;
 
 use super::*;
-use crate::storage::rocks_options::Compaction;
 use crate::storage::{conformance, key_encoding};
 
 fn small() -> RocksOptions {
@@ -272,6 +271,32 @@ fn whoever_drops_files_does_not_wait_for_their_deletion() {
     assert_eq!(used(directory.path()), full);
     engine.trim_log().unwrap();
     assert_eq!(used(directory.path()), 0);
+}
+
+#[test]
+fn universal_compaction_rewrites_the_data_once_for_many_ranges() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = RocksOptions {
+        compaction: Compaction::Universal,
+        ..small()
+    };
+    let engine = RocksEngine::open(directory.path(), &options).unwrap();
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"kept"[..], &b"value"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine.flush().unwrap();
+    // Each new file gets the next number.
+    let number_of_table = || {
+        let name = engine.db.live_files().unwrap().remove(0).name;
+        let digits = name.trim_matches(|it: char| !it.is_ascii_digit());
+        digits.parse::<u64>().unwrap()
+    };
+    let before = number_of_table();
+    let deleted = (0..32).map(|at| key_encoding::partition_range(PartitionId(at)));
+    let deleted: Vec<_> = deleted.collect();
+    engine.compact(Space::Data, &deleted).unwrap();
+    let written = number_of_table() - before;
+    assert!(written < 8, "{written} files were written");
 }
 
 #[test]
