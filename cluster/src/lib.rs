@@ -19,6 +19,7 @@
 //! | [`sites`], [`site_notes`] | replication to clusters in other places; what those still lack |
 //! | [`rebuild`] | refilling replicas that lost their data from the other owners |
 //! | [`antientropy`] | finding and repairing differences between the replicas of a partition |
+//! | `backoff` | pauses that double with each failure |
 //! | [`net`] | network connections, injected so that simulations can replace them |
 //!
 //! Leaves to others: what lies on this node's disk (`annulus-replica`); clients, settings and the order in which a node

@@ -13,7 +13,8 @@
 //! | `network`, `wall_clock`, `node_process` | the targets of faults: links, clocks and processes |
 //! | [`isolation`], `site`, `founding`, `ring`, `reshape` | namespaces, addresses, the ring and its members |
 //! | `workload`, `filling`, `values`, `recording` | clients and their recorded answers |
-//! | `convergence`, `copies`, [`judge`] | the nodes' final copies; the rules |
+//! | `convergence`, `copies`, `count`, [`judge`] | the nodes' final copies; the rules |
+//! | `admin`, `command`, `clock` | calls to the nodes' admin ports; programs of the system; the time |
 //!
 //! Invariants: everything that a run creates is inside its own namespaces. Every fault ends. Everything that depends on
 //! the seed is decided before anything runs; what happens then also depends on the machine, so a seed repeats the plan

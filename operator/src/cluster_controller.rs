@@ -1,9 +1,10 @@
-//! The reconcile loop of a KVCluster, in five steps: dereference, validate, build, apply, update_status. Between the
-//! last two, one round of `annulus_ring_control`'s decisions is carried out.
+//! The reconcile loop of a KVCluster: observes the cluster, writes its objects, changes its ring, and reports.
 //!
-//! The loop is level-triggered: each run starts from what the API and the nodes report, and leaves nothing behind but
-//! objects. If a write fails or is refused, the other objects are written nevertheless. If a part of the spec cannot be
-//! carried out, the other parts are carried out nevertheless (see `accept`).
+//! `run` has the order of the steps. `docs/reading-the-code.md` says what each of them does.
+//!
+//! The loop is level-triggered: each run starts from what the API and the nodes report. What `Context` remembers
+//! between runs may be lost at any time. If a write fails or is refused, the other objects are written nevertheless. If
+//! a part of the spec cannot be carried out, the other parts are carried out nevertheless (see `accept`).
 
 mod accept;
 mod admitted;

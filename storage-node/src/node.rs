@@ -1,10 +1,10 @@
 //! The composition root: builds the node from its parts, and starts and stops them in order.
 //!
-//! Start: data directory → storage → replica → placement → transport → coordinator → ports.
+//! Start: the ports are bound → the data is opened → transport → components and their jobs → the ports are served.
 //! A node without a placement is alive but not ready. So is one whose disk holds another ring than it runs for.
 //!
-//! Stop ([`Node::drain`]): readiness is withdrawn → the clients' ports finish their requests → connections to other
-//! nodes and background work end → storage records a clean end → the admin port closes last.
+//! Stop ([`Node::drain`]): readiness is withdrawn → the clients' ports and the coordinator finish their requests →
+//! connections to other nodes and background work end → storage records a clean end → the admin port closes last.
 //!
 //! Leaves to others: everything that happens while the node runs.
 
@@ -140,8 +140,9 @@ struct Environment {
 pub struct UncleanEnd(String);
 
 impl Node {
-    /// Opens the data and begins to listen. The node serves requests once it knows a placement: the one on its disk, or
-    /// one that it receives through the admin port.
+    /// Opens the data and begins to listen.
+    ///
+    /// The node serves requests once it has a placement of this cluster, vouches for its disk, and knows the keyspaces.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         config.validate()?;
         let context_key = config.read_context_key()?;

@@ -9,6 +9,7 @@
 //! | [`write`](mod@write), [`forwarding`] | writes and deletes; finding an owner that does them |
 //! | [`listing`] | the driver of listings, and its decisions |
 //! | [`update`], [`own_update`], [`update_reads`] | updates of typed values: finding an owner; the update at that owner; what it reads first |
+//! | `unchanged` | gives a write quorum the records that an update relies on and does not change |
 //! | [`ends`] | elements at the ends of lists, which are given to one pop each |
 //! | [`values`], [`members`] | reads of typed values, and of their members page by page |
 //! | [`own_write`], [`replicate`] | a write at the owner that mints its dot; its replication to the other owners |

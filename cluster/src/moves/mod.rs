@@ -12,6 +12,7 @@
 //! | [`driver`] | runs the duties |
 //! | [`ending`] | deletes replicas that this node no longer holds |
 //! | [`filling`], [`comparing`] | the duties of a node that joins, and of one that leaves |
+//! | `metrics` | metrics |
 //!
 //! Invariants:
 //! - every duty is idempotent: it may be done again after a restart, or under a later placement that still asks for it;

@@ -7,6 +7,7 @@
 //! | `rate_limiter` | rate limits, for example in bytes per second (pure) |
 //! | `throttle` | delays background work so that it keeps to its rate |
 //! | `background` | the share of its allowance that each kind of background work may use (pure) |
+//! | `metrics` | metrics |
 //!
 //! Invariants: clients' requests are never held back in favour of background work; background work never stops
 //! entirely; a request is refused before it has had any effect.

@@ -5,6 +5,7 @@
 //! | [`transport`] | the trait that sends one request to one node, and what a failure means |
 //! | [`peers`] | the requests, in the node's own types; what the caller does about differing epochs |
 //! | [`cluster_name`] | tells a copy of a ring from its original |
+//! | `quorum` | the number of owners that a request needs |
 //! | [`quorum_write`] | a write that is forwarded to an owner, which assigns its dot |
 //! | [`intent`], [`ballot_calls`] | requests about keys with consensus; asking owners for their votes |
 //! | [`hint_calls`] | requests and answers about hints |
@@ -19,7 +20,7 @@
 //! Invariants: a failed call tells whether it was never written to the stream or may have arrived; every queue is
 //! bounded.
 //!
-//! Leaves to others: which nodes to ask and how many (`coordinator`), answering them (`server::peer`).
+//! Leaves to others: which nodes to ask and how many (`coordinator`), answering them (`responder`).
 
 pub mod ballot_calls;
 mod cluster_name;

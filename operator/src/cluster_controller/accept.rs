@@ -1,4 +1,4 @@
-//! Second step, around `validate`: decides which spec is carried out. Pure.
+//! Decides which spec is carried out, with the checks of `validate`. Pure.
 //!
 //! If a part of the spec cannot be carried out, its last accepted value stays in force, or its default. All other parts
 //! are carried out as they are now, so that a mistake in one of them never ends healing.

@@ -1,4 +1,4 @@
-//! Fourth step: creates and updates the objects that were built.
+//! Creates and updates the objects of a cluster, and restarts the node whose turn it is in a rollout.
 //!
 //! The operator uses server-side apply with one field manager, and only if the object that the watch has seen differs.
 //! Pods and the context key are created when missing, and never changed. An object of the same name that belongs to

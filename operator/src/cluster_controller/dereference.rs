@@ -1,4 +1,4 @@
-//! First step: reads everything that the other steps need, once.
+//! Observes a cluster at the start of a run: reads its objects, and asks its nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Last step: writes what was found and done into the statuses, if it has changed.
+//! Writes what a run has found and done into the statuses, if it has changed.
 
 use annulus_ring::Placement;
 use futures::{StreamExt, stream};

@@ -1,4 +1,4 @@
-//! Second step: checks the spec, and translates it into the form that the operator works with. Pure.
+//! Checks the spec, and translates it into the form that the operator works with. Pure.
 //!
 //! CEL rules in the CRD have refused most mistakes already. This step repeats the checks that the other steps rely on,
 //! because an older CRD may be installed, and adds those that no rule on a single object can make.

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 /// Phase of a node's life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Listening, but without a placement yet.
+    /// Listening, until it has a placement of this cluster, vouches for its disk, and knows the keyspaces.
     WaitingForPlacement,
     /// Serving requests.
     Serving,

@@ -4,6 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | [`plan`] | parameters of a run, drawn from its seed |
+//! | `run`, `broken` | one run from its plan to its result; a violation of a guarantee |
 //! | [`asking`] | generates clients' requests |
 //! | [`workload`], [`session`] | the clients |
 //! | [`cold_keys`] | a client of keys that are left alone for a while |
@@ -19,6 +20,8 @@
 //! | [`outside`] | environment and real time |
 //! | [`shrink`] | reduces a failure to fewer faults |
 //! | [`scenarios`] | combinations of faults that random seeds may miss |
+//! | `damaged_source`, `replaced`, `two_losses` | tests of a lost copy beside damage, a cut, or a second loss |
+//! | `partial_cut` | tests of two owners that do not reach each other |
 //! | [`gossip`] | gossip alone, for a day or in large rings |
 //! | [`slow_disks`] | tests that nodes find out which disk is slow |
 //! | [`hung_disk`] | tests that a hanging disk delays no other node |

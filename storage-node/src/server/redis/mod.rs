@@ -4,6 +4,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `decode`, `inline`, `reply` | parsing requests, and writing answers (no I/O) |
+//! | `arguments`, `failure` | the words of a command; errors in Redis's form |
 //! | `numbers`, `glob`, `cursor` | numbers, patterns and cursors of scans, in Redis's forms (no I/O) |
 //! | `connection`, `waits`, `turns` | one client: concurrent commands, memory, timeouts |
 //! | `session`, `clients`, `settings`, `info` | the client's settings, and information on the server |
@@ -16,6 +17,7 @@
 //! | `transactions`, `joint` | commands that wait for `EXEC`, and running them as one atomic update |
 //! | `scripts` | the scripts of clients, and the Lua interpreter |
 //! | `commands` | the commands on data |
+//! | `shared_pops` | pops of members that must be read first, for many clients of one key together |
 //! | `store` | reads and writes of the data commands |
 //!
 //! Invariants: answers are sent in the order of their commands; commands that share a key run one after the other; a
