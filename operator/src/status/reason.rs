@@ -77,7 +77,7 @@ impl ConditionType {
             Self::Available => {
                 "Every partition can serve a read and a write at the cluster's default consistency."
             }
-            Self::Progressing => "An operation is changing the cluster, or is to.",
+            Self::Progressing => "An operation is changing the cluster, or is waiting to begin.",
             Self::Degraded => {
                 "A node or a disk is missing, or something is wrong with one. May be true while the cluster is available."
             }
@@ -159,7 +159,7 @@ reasons! {
     NotFounded, Silent, "There is no ring yet.", "Wait until the ring is founded.";
     RingUnknown, Silent, "There was a ring, but the KVRing is missing or cannot be read. Nodes go on with the placement that they hold; how the partitions are is not known.", "See to what Stalled says. A missing KVRing is rebuilt as soon as most nodes answer.";
     RingFounded, Normal, "The first placement was recorded.", "None needed.";
-    RingRebuilt, Warning, "The KVRing was missing or old, and was recorded anew from what the nodes hold.", "None, where the KVCluster was made anew on the disks of a deleted one. Else find out who deleted or restored the KVRing; no data was touched.";
+    RingRebuilt, Warning, "The KVRing was missing or old, and was recorded anew from what the nodes hold.", "None needed if the KVCluster was made anew on the disks of a deleted one. Otherwise find out who deleted or restored the KVRing; no data was touched.";
     RingRelocated, Normal, "The disks were brought from a cluster of another name or in another namespace. The ring's nodes got the names and addresses of this one.", "None needed. If the other cluster still runs, each has its own data from now on.";
     ContextKeyReplaced, Warning, "The Secret with the cluster's context key was missing, and was made anew with another key. Nodes that run go on with the old key.", "Restart all nodes, one at a time: until then, a context that one node gave out may be refused by another. Clients with an older context must read again.";
     QuorumAvailable, Normal, "Every partition can serve its default quorum.", "None needed.";
@@ -167,7 +167,7 @@ reasons! {
     AllCopies, Silent, "Every copy of every partition serves.", "None needed.";
     CopiesMissing, Silent, "Some partitions have fewer serving copies than replicationFactor.", "Bring back the nodes that the message names.";
     NodeReplaced, Warning, "The disk of a node was lost: an empty node runs in its place. The other copies of its data are intact, and are copied to it after spec.replaceAfter.", "Do not delete further claims. If the message says what holds the replacement up, see to that; to have it replaced at once, name its identity in the annotation annulus.dev/destroyed-disks.";
-    ClaimDeleted, Warning, "The claim of a node that runs was deleted. Kubernetes keeps the disk until the pod is deleted, whoever deletes it. The operator restarts no such node, and lets none be evicted. If the pod ends by itself, the operator replaces it while all others are well.", "Delete no pod but as follows, one node at a time, while all others are well. With more nodes than copies, annotate the KVNode with annulus.dev/drain=true: once it is empty it gets another disk, and the annotation can go. Otherwise delete the pod: its copies are made anew after spec.replaceAfter.";
+    ClaimDeleted, Warning, "The claim of a node that runs was deleted. Kubernetes keeps the disk until the pod is deleted, whoever deletes it. The operator restarts no such node, and lets none be evicted. If the pod ends by itself, the operator replaces it while all others are well.", "Take one node at a time, and only while all others are well. Delete no pod in any other way. With more nodes than copies, annotate the KVNode with annulus.dev/drain=true: once it is empty it gets another disk, and the annotation can go. Otherwise delete the pod: its copies are made anew after spec.replaceAfter.";
     DiskFull, Warning, "The disk of a node is full. It refuses values, and takes deletes.", "Let the disk grow (storage.size), or delete data. Nothing has to be restarted.";
     DiskNearlyFull, Warning, "The disk of a node is nearly full. Its copies are not mended any more; soon values are refused.", "Let the disk grow (storage.size), add nodes, or delete data.";
     DiskHangs, Warning, "The disk of a node answers nothing. The node counts as down, and ends after a minute.", "Look at its machine and its volume.";
@@ -182,7 +182,7 @@ reasons! {
     ForeignDisk, Warning, "A node has a disk of another ring, or of another node. It is given no placement, and is stopped if it would serve beside the ring of the cluster. Its disk is kept.", "Decide which data is to stay, and take one of the ways that the message names: see [a wrong disk](running.md#a-wrong-disk).";
     RollingOut, Normal, "A changed spec reaches the nodes: one at a time is made anew.", "Wait, or set the spec back.";
     RolloutFinished, Normal, "All nodes run what the spec asks for.", "None needed.";
-    RolloutHalted, Warning, "A node that was made anew from the changed spec does not run. No other follows; the others go on as they were.", "See why the pod that the message names does not run. Set the spec back, or right: the node follows by itself. If it refuses the data of a newer program, see [the way back](running.md#upgrades-and-the-way-back).";
+    RolloutHalted, Warning, "A node that was made anew from the changed spec does not run. No other follows; the others go on as they were.", "See why the pod that the message names does not run. Correct the spec, or set it back: the node follows by itself. If it refuses the data of a newer program, see [the way back](running.md#upgrades-and-the-way-back).";
     GrowingDisks, Normal, "Disks grow to what storage.size asks for.", "Wait, or set the size back. If it lasts, the message quotes the storage driver, if it says why.";
     DiskCannotGrow, Warning, "The storage driver has given up to grow a disk.", "See to what the message says. Or set storage.size back to what the disks have (status.pools), and take storage.autoGrow away.";
     DisksFillUp, Normal, "The fullest disk of a pool is as full as storage.autoGrow.at says: the disks of the pool grow by a step.", "None needed, below storage.autoGrow.max.";
@@ -196,7 +196,7 @@ reasons! {
     ComparisonsOverdue, Warning, "Nodes have not compared some partitions with their other owners within the bound.", "Are those owners away? Otherwise see background_share and the comparisons' metrics of the nodes that the message names.";
     OneNodeMayGo, Silent, "Without any one node, every partition has as many copies left as requests need.", "None needed.";
     NoCopyToSpare, Silent, "Without one more node, some partitions would have fewer copies than requests need. Evictions are refused, and drains wait.", "Wait until the nodes that the message names are whole. Where requests always need every copy (replicationFactor 1, consistency all), delete the pod by hand.";
-    ConnectionsPlain, Silent, "Connections between nodes are not encrypted, and whoever reaches their ports 9602 and 9603 is believed.", "Set spec.tls.nodes to Required, or let NetworkPolicies keep everybody but the nodes and the operator from these ports.";
+    ConnectionsPlain, Silent, "Connections between nodes are not encrypted, and nodes trust whoever reaches their ports 9602 and 9603.", "Set spec.tls.nodes to Required, or let NetworkPolicies keep everybody but the nodes and the operator from these ports.";
     EncryptionChanging, Normal, "Nodes go from plain to encrypted connections, or back, one stage after the other. Requests go on.", "Wait: a stage takes up to two minutes, after all pods were made anew. If it lasts, see to the nodes that the message names: do they answer, and does their image know of certificates?";
     PlainStillTaken, Normal, "Nodes speak TLS, and take plain connections as well.", "Set spec.tls.nodes to Required.";
     ConnectionsEncrypted, Normal, "Connections between nodes, and from the operator to them, are encrypted; others are refused.", "None needed.";
@@ -234,7 +234,7 @@ pub(crate) fn conditions_page() -> String {
     let mut page = String::from(
         "# Conditions and events of a KVCluster\n\n\
          <!-- Generated from operator/src/status/reason.rs by `cargo xtask generate`. -->\n\n\
-         Every condition is always there. One is `Unknown` while nobody answers who could tell. `Ready`, `Reconciling` and `Stalled` are as kstatus \
+         Every condition is always there. It is `Unknown` while the nodes that could tell do not answer. `Ready`, `Reconciling` and `Stalled` are as kstatus \
          reads them, so `kubectl wait`, Helm and GitOps tools understand them.\n\n\
          ## Conditions\n\n| type | true means |\n|---|---|\n",
     );
