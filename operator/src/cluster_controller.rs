@@ -58,6 +58,7 @@ mod scale;
 mod silence;
 mod sites;
 mod spelling;
+mod stuck_jobs;
 mod token_keys;
 mod unheard_owners;
 mod units;

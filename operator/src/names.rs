@@ -34,8 +34,8 @@ pub const POOL_LABEL: &str = "annulus.dev/pool";
 pub const NODE_LABEL: &str = "annulus.dev/node";
 /// Label by which the operator finds its own objects. All its watches are limited to it.
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
-/// Annotation of a pod and label of a ConfigMap: the revision that the pod is made from. Annotation of a CronJob: a
-/// checksum of what the operator asks of it.
+/// Annotation of a pod and label of a ConfigMap: the revision that the pod is made from. Annotation of a CronJob
+/// or a Job: a checksum of what the operator asks of it.
 pub const REVISION: &str = "annulus.dev/revision";
 
 /// Annotation of a claim: the size and the storage class that the operator asked for, before admission changed them.

@@ -8,6 +8,7 @@ use crate::cluster_controller::apply::{Applier, delete, refuse_foreign};
 use crate::cluster_controller::build::backups;
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::revisions::usual_image;
+use crate::cluster_controller::stuck_jobs::delete_stuck_jobs;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
@@ -23,7 +24,9 @@ pub(super) async fn apply_backups<N>(
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
         let to = Applier::new(cluster, context);
-        to.apply(seen, &desired, &mut errors).await;
+        if let Some(live) = to.apply(seen, &desired, &mut errors).await {
+            delete_stuck_jobs(&live, &context.client, world.seen).await;
+        }
         return errors;
     }
     let name = names::backups(&cluster.name);

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     PodTemplateSpec, SecretEnvSource, Volume, VolumeMount,
 };
 use kube::api::ObjectMeta;
+use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster_controller::build::pod::{container_security, pod_security, requirements};
@@ -29,6 +30,7 @@ pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> C
         },
         ..JobSpec::default()
     };
+    let revision = [(names::REVISION.to_owned(), checksum(&job))];
     let spec = CronJobSpec {
         schedule: asked.schedule.clone(),
         time_zone: Some("Etc/UTC".to_owned()),
@@ -36,7 +38,10 @@ pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> C
         // Two backups at a time would read the same data twice, and keep each other from removing unused files.
         concurrency_policy: Some("Forbid".to_owned()),
         job_template: JobTemplateSpec {
-            metadata: None,
+            metadata: Some(ObjectMeta {
+                annotations: Some(revision.into()),
+                ..ObjectMeta::default()
+            }),
             spec: Some(job),
         },
         ..CronJobSpec::default()
@@ -53,7 +58,7 @@ pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> C
 
 /// Returns a checksum of the spec. Without it, a setting that is no longer asked for would stay, because it looks like
 /// one that Kubernetes has added.
-fn checksum(spec: &CronJobSpec) -> String {
+fn checksum(spec: &impl Serialize) -> String {
     let spec = serde_json::to_vec(spec).expect("a spec is plain data");
     format!("{:016x}", xxh3_64(&spec))
 }

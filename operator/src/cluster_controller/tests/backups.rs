@@ -145,3 +145,82 @@ async fn backups_keep_to_the_machines_that_an_affinity_allows() {
     let (_, pod) = runs(&lab);
     assert_eq!(pod["spec"]["affinity"], json!({"nodeAffinity": machines}));
 }
+
+/// Returns a cluster whose schedule has just made the Job `night`, with one pod in each of these phases.
+async fn with_job(phases: &[&str], status: &Value) -> Lab {
+    let lab = Lab::ready(3).await;
+    ask(&lab, &json!({"to": "claim://mistyped"}));
+    lab.run().await.unwrap();
+    let mut schedule = lab.api.get("cronjobs", "orders-backup").unwrap();
+    let now = CLOCK.get().to_string();
+    let annotations = &schedule["spec"]["jobTemplate"]["metadata"]["annotations"];
+    let metadata = json!({
+        "name": "night", "uid": "of-night", "creationTimestamp": now, "annotations": annotations
+    });
+    let job =
+        json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "status": status});
+    lab.api.put("jobs", job);
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "night", "uid": "of-night"});
+    for phase in phases {
+        let name = format!("night-{phase}");
+        let metadata = json!({"name": name, "creationTimestamp": now, "ownerReferences": [job]});
+        let status = json!({"phase": phase});
+        let pod =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status});
+        lab.api.put("pods", pod);
+    }
+    schedule["status"] = json!({"active": [job]});
+    lab.api.put("cronjobs", schedule);
+    lab
+}
+
+/// Runs the operator after this many seconds. Returns whether the Job is still there.
+async fn job_stays(lab: &Lab, seconds: i64) -> bool {
+    pass(seconds);
+    lab.run().await.unwrap();
+    lab.api.get("jobs", "night").is_some()
+}
+
+#[tokio::test]
+async fn a_job_that_can_not_start_goes_once_the_spec_is_corrected() {
+    for phases in [&["Pending"][..], &["Failed", "Pending"], &[]] {
+        let lab = with_job(phases, &json!({})).await;
+        assert!(job_stays(&lab, 3600).await, "the next would be the same");
+        ask(&lab, &json!({"to": "claim://archive"}));
+        assert!(!job_stays(&lab, 0).await, "{phases:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_starts_runs_or_tries_again_outlasts_a_change_of_the_spec() {
+    for (phases, failed, seconds) in [
+        (&["Pending"][..], 0, 60),
+        (&[], 0, 60),
+        (&["Running"], 0, 100_000),
+        (&["Failed"], 1, 100_000),
+        (&[], 1, 100_000),
+    ] {
+        let lab = with_job(phases, &json!({"failed": failed})).await;
+        ask(&lab, &json!({"to": "claim://archive"}));
+        assert!(job_stays(&lab, seconds).await, "{phases:?}, {failed}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_only_waits_for_its_pod_on_a_lost_machine_goes() {
+    for kind in ["SuccessCriteriaMet", "FailureTarget"] {
+        let now = CLOCK.get().to_string();
+        let decided = json!({"type": kind, "status": "True", "lastTransitionTime": now});
+        let lab = with_job(&[], &json!({"failed": 1, "conditions": [decided]})).await;
+        assert!(job_stays(&lab, 60).await, "{kind}");
+        assert!(!job_stays(&lab, 3600).await, "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_is_well_although_the_operator_may_not_read_jobs() {
+    let lab = with_job(&["Running"], &json!({})).await;
+    lab.api.hide("jobs");
+    assert!(job_stays(&lab, 0).await);
+    assert_eq!(lab.condition("Stalled").0, "False");
+}
