@@ -4,16 +4,22 @@ use std::fs::{self, DirEntry};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
 use annulus_backup::{BACKUPS, Files, Found, UNFINISHED};
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use rand::RngCore as _;
+use tokio::time::timeout;
 
 use crate::clock;
 use crate::dev::replace_by;
+
+/// Time without an answer after which a disk is given up. A shared one whose server is gone would never fail.
+const LONGEST_SILENCE: Duration = Duration::from_secs(15 * 60);
 
 /// A place for backups in a folder.
 #[derive(Debug, Clone)]
@@ -86,9 +92,16 @@ impl Folder {
         found: impl Fn(&DirEntry) -> io::Result<Option<T>> + Send + 'static,
     ) -> anyhow::Result<Vec<T>> {
         let path = self.0.join(folder);
+        // A folder with millions of files may take long, so each of them counts as an answer.
+        let has_answered = Arc::new(AtomicBool::new(false));
+        let answers = has_answered.clone();
+        let found = move |entry: &DirEntry| {
+            answers.store(true, Ordering::Relaxed);
+            found(entry)
+        };
         let look =
             move || entries(&path, found).with_context(|| format!("look into {}", path.display()));
-        off_runtime(look).await
+        while_answering(look, || has_answered.swap(false, Ordering::Relaxed)).await
     }
 }
 
@@ -141,12 +154,33 @@ fn name_of_folder(entry: &DirEntry) -> io::Result<Option<String>> {
 async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    while_answering(work, || false).await
+}
+
+/// Runs work on a thread, and fails if the disk is silent for too long. `has_answered`: since it was last called.
+async fn while_answering<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+    has_answered: impl Fn() -> bool,
+) -> anyhow::Result<T> {
+    let mut working = tokio::task::spawn_blocking(work);
+    loop {
+        if let Ok(done) = timeout(LONGEST_SILENCE, &mut working).await {
+            return done?;
+        }
+        ensure!(
+            has_answered(),
+            "the disk with the backups has not answered for {} minutes: check it, and run the command again",
+            LONGEST_SILENCE.as_secs() / 60
+        );
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::chown;
+    use std::process::Command;
+
+    use futures::FutureExt as _;
 
     use super::*;
 
@@ -163,5 +197,27 @@ mod tests {
         folder.put("restores/t1-1", Bytes::new()).await.unwrap();
         let made = fs::metadata(place.path().join("restores")).unwrap();
         assert_eq!(made.uid(), MAKER);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_that_never_answers_is_given_up() {
+        let place = tempfile::tempdir().unwrap();
+        let pipe = place.path().join("silent");
+        assert!(
+            Command::new("mkfifo")
+                .arg(&pipe)
+                .status()
+                .unwrap()
+                .success()
+        );
+        let folder = Folder(place.path().to_owned());
+        let mut read = folder.get("silent");
+        assert!((&mut read).now_or_never().is_none());
+        tokio::time::advance(std::time::Duration::from_secs(3600)).await;
+        tokio::task::yield_now().await;
+        let ended = read.now_or_never();
+        fs::write(&pipe, "").unwrap(); // ends the thread that reads
+        let said = format!("{:#}", ended.expect("it still waits").unwrap_err());
+        assert!(said.contains("has not answered"), "{said}");
     }
 }
