@@ -59,6 +59,8 @@ pub(super) struct Comparer {
     site: Arc<SiteLacks>,
     way: Way,
     due: Due,
+    /// When it was last checked whether an owner is lost.
+    looked: Instant,
     /// Where shared keys were written since they were compared.
     changed: Arc<ChangedLeaves>,
     sweep: Sweep,
@@ -91,6 +93,7 @@ impl Comparer {
             site,
             way,
             due: Due::default(),
+            looked: now,
             sweep: Sweep::default(),
             asked: None,
             taken: BTreeMap::new(),
@@ -114,25 +117,46 @@ impl Comparer {
                 continue;
             }
             self.way.succeeded();
-            for partition in next {
-                match self.look_at(partition).await {
-                    Ok(()) => self.way.succeeded(),
-                    // The node is finding out whether its disk is the latest, which takes moments.
-                    Err(WayError::Own(ReplicaError::Unrecognised { .. })) => break,
-                    Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
-                        tracing::debug!(%partition, %error, "a copy is compared with another site later");
-                        self.due.postpone(partition, self.parts.node.clock.now());
-                    }
-                    Err(error) => {
-                        sleep(self.way.pause(&error)).await;
-                        continue;
-                    }
-                }
-                self.look_at_changes().await;
-            }
+            self.compare_round(next).await;
             self.look_at_changes().await;
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Compares partitions as a whole, until one without a mark gives way. The rest stays due for the next round.
+    async fn compare_round(&mut self, partitions: Vec<PartitionId>) {
+        for partition in partitions {
+            let is_marked = self.site.mark_of(partition).is_some();
+            match self.look_at(partition).await {
+                Ok(()) => {
+                    self.way.succeeded();
+                    self.look_at_changes().await;
+                }
+                // The node is finding out whether its disk is the latest, which takes moments.
+                Err(WayError::Own(ReplicaError::Unrecognised { .. })) => break,
+                Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
+                    tracing::debug!(%partition, %error, "a copy is compared with another site later");
+                    self.due.postpone(partition, self.parts.node.clock.now());
+                    self.look_at_changes().await;
+                }
+                Err(error) => sleep(self.way.pause(&error)).await,
+            }
+            if self.gives_way(is_marked) {
+                break;
+            }
+        }
+    }
+
+    /// Marks what was lost meanwhile, and returns whether a comparison has to give way to marked partitions.
+    ///
+    /// A round may take hours, and people rely on the lag. One that began with a mark (`is_marked`) never gives way.
+    fn gives_way(&mut self, is_marked: bool) -> bool {
+        let now = self.parts.node.clock.now();
+        if now >= self.looked + LOOK_EVERY && self.parts.node.replica.vouches() {
+            self.mark_lost();
+        }
+        let waits = |it: PartitionId| self.site.mark_of(it).is_some() && !self.due.rests(it, now);
+        !is_marked && self.due.held().any(waits)
     }
 
     async fn look_at_changes(&mut self) {
@@ -141,8 +165,8 @@ impl Comparer {
         }
     }
 
-    /// Returns the partitions to compare as a whole, marked ones first.
-    fn look_around(&mut self) -> Vec<PartitionId> {
+    /// Marks the partitions for which nobody knows any more what the site lacks.
+    fn mark_lost(&mut self) {
         let copies = self.copies();
         let membership = &self.parts.node.membership;
         let lost = self.due.newly_due(&copies, |owner| {
@@ -162,8 +186,15 @@ impl Comparer {
         }
         self.mark_incomplete(&copies, now);
         self.changed.retain(|held| copies.contains_key(&held));
+        self.looked = now;
+    }
+
+    /// Returns the partitions to compare as a whole, marked ones first.
+    fn look_around(&mut self) -> Vec<PartitionId> {
+        self.mark_lost();
+        let (own, now) = (self.parts.node.placement.node(), self.looked);
         let is_marked = |partition: &PartitionId| self.site.mark_of(*partition).is_some();
-        let (mut next, rest): (Vec<_>, Vec<_>) = copies.into_keys().partition(is_marked);
+        let (mut next, rest): (Vec<_>, Vec<_>) = self.due.held().partition(is_marked);
         if let Some(placement) = self.parts.node.placement.current() {
             next.sort_by_cached_key(|partition| turn(&placement, own, *partition));
         }
@@ -318,7 +349,7 @@ impl Comparer {
             None => self.begin(partition).await?,
         };
         let compared = self.compare(partition, &mut begun).await;
-        if compared.is_err() {
+        if compared.is_err() || begun.after.is_some() {
             self.due.interrupt(partition, begun);
         } else if !begun.has_refusals {
             self.due.compared(partition, self.parts.node.clock.now());
@@ -340,8 +371,11 @@ impl Comparer {
         })
     }
 
-    /// Compares the pages that are left. Records that the site refuses hold up no others, and are reported at the end.
+    /// Compares the pages that are left, or gives way after one of them.
+    ///
+    /// Records that the site refuses hold up no others, and are reported at the end.
     async fn compare(&mut self, partition: PartitionId, begun: &mut Begun) -> Result<(), WayError> {
+        let is_marked = self.site.mark_of(partition).is_some();
         let mut refusals = Vec::new();
         loop {
             let after = begun.after.clone();
@@ -351,7 +385,8 @@ impl Comparer {
             refusals.append(&mut self.level(&shared, Check::Thorough).await?);
             begun.after = page.next;
             begun.has_refusals |= !refusals.is_empty();
-            if begun.after.is_none() || refusals.len() >= MOST_REFUSALS {
+            if begun.after.is_none() || refusals.len() >= MOST_REFUSALS || self.gives_way(is_marked)
+            {
                 break;
             }
         }

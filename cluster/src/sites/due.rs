@@ -109,6 +109,11 @@ impl Due {
         marked
     }
 
+    /// Returns the partitions that this node held at the last update.
+    pub(super) fn held(&self) -> impl Iterator<Item = PartitionId> {
+        self.held.keys().copied()
+    }
+
     /// Notes that the site refused something of a partition, and lengthens its pause. Then all of it is due.
     pub(super) fn postpone(&mut self, partition: PartitionId, now: Instant) {
         self.compared.remove(&partition);

@@ -15,6 +15,7 @@ use annulus_proto::site::v1::{
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
@@ -46,6 +47,8 @@ struct Played {
     merges_as: String,
     /// The sites that it names.
     sites: Vec<String>,
+    /// What each comparison waits for before it is answered; `None`: nothing.
+    gate: Option<Arc<Notify>>,
     connections: Vec<SocketAddr>,
     held: BTreeSet<Vec<u8>>,
     refused: BTreeSet<Vec<u8>>,
@@ -150,6 +153,10 @@ impl Sites for PlayedSite {
         &self,
         request: Request<CompareRequest>,
     ) -> Result<Response<CompareResponse>, Status> {
+        let gate = self.0.lock().gate.clone();
+        if let Some(gate) = gate {
+            gate.notified().await;
+        }
         let played = self.0.lock();
         let records = (0_u32..).zip(request.into_inner().records);
         let lacking = records.filter(|(_, sent)| {
@@ -182,6 +189,14 @@ async fn start_beside(site: &PlayedSite) -> Cluster {
 }
 
 async fn start_beside_with(site: &PlayedSite, change: impl Fn(&mut Config)) -> Cluster {
+    start_nodes_beside(1, site, change).await
+}
+
+async fn start_nodes_beside(
+    nodes: usize,
+    site: &PlayedSite,
+    change: impl Fn(&mut Config),
+) -> Cluster {
     let addresses = vec![site.start().await.to_string()];
     let configure = |config: &mut Config| {
         "fra".clone_into(&mut config.sites.name);
@@ -192,7 +207,7 @@ async fn start_beside_with(site: &PlayedSite, change: impl Fn(&mut Config)) -> C
         config.sites.compare_bytes_per_second = 1 << 30;
         change(config);
     };
-    Cluster::start_with(1, EngineKind::Memory, configure).await
+    Cluster::start_with(nodes, EngineKind::Memory, configure).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,4 +341,50 @@ async fn a_cache_counts_as_not_shared_although_the_site_would_take_it() {
     );
     until(async || cluster.send(0, "PUT", path, rules).await.status < 300).await;
     until(async || figure(&cluster, 0, "refused_keyspaces").await > 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_owner_counts_in_the_lag_before_a_long_round_of_comparisons_ends() {
+    const PARTITIONS: f64 = 16.0;
+    let site = PlayedSite::default();
+    site.0.lock().takes_keyspaces = true;
+    let mut cluster = start_nodes_beside(3, &site, |_| ()).await;
+    // So many that each partition has some, and takes a call.
+    for key in 0..200 {
+        let path = format!("/v1/data/k-{key}?w=all");
+        until(async || {
+            cluster
+                .send(0, "PUT", &path, r#"{"value": 1}"#)
+                .await
+                .status
+                == 200
+        })
+        .await;
+    }
+    until(async || figure(&cluster, 0, "lag_seconds").await == 0.0).await;
+    let gate = Arc::new(Notify::new());
+    {
+        let mut played = site.0.lock();
+        played.gate = Some(gate.clone());
+        played.cluster += 1; // all is compared with a new one
+    }
+    until(async || {
+        let marked = figure(&cluster, 0, "marked_partitions").await;
+        let is_amid_round = (1.0..PARTITIONS).contains(&marked);
+        if !is_amid_round {
+            gate.notify_waiters();
+        }
+        is_amid_round
+    })
+    .await;
+    cluster.stop(2).await;
+    let metrics = format!("http://{}/metrics", cluster.addresses(0).admin);
+    until(async || {
+        let text = reqwest::get(&metrics).await.unwrap().text().await.unwrap();
+        text.contains("annulus_node_gossip_peers{state=\"down\"} 1")
+    })
+    .await;
+    tokio::time::sleep(Duration::from_secs(1)).await; // paced: a node looks for lost owners once a second at most
+    gate.notify_waiters();
+    until(async || figure(&cluster, 0, "marked_partitions").await >= PARTITIONS).await;
 }
