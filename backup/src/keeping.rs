@@ -167,6 +167,8 @@ mod tests {
     use crate::encryption::Keys;
     use crate::format::{FORMAT, Object, Page};
     use crate::memory::Memory;
+    use crate::rate::Rate;
+    use crate::reading::Reading;
     use crate::store::Files;
 
     const CLUSTER: u128 = 1;
@@ -367,5 +369,27 @@ mod tests {
         let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
         assert!(removed.problem.is_some());
         assert!(store.get(&used.name.path()).await.unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_is_removed_while_it_is_read_does_not_count_as_damaged() {
+        let store = Store::at(&Memory::default());
+        let object = put_object(&store, "no keys").await;
+        put_backup(&store, "t1", &[&object]).await;
+        let catalogue = Catalogue::read(&store).await.unwrap();
+        let reading = Reading {
+            store: &store,
+            manifest: &catalogue.backups[0],
+            keyspace: None,
+            rate: &Rate::new(None),
+            watcher: &(),
+        };
+        let damaged = reading.each("verified", async |_| Ok(())).await;
+        assert_eq!(damaged.unwrap().len(), 1, "damage in a backup that is kept");
+        put_backup(&store, "t2", &[]).await;
+        assert_eq!(removed(&store, 1).await, ["t1"]);
+        let said = reading.each("verified", async |_| Ok(())).await;
+        let said = said.unwrap_err().to_string();
+        assert!(said.contains("t1 was removed while it was read"), "{said}");
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use annulus_proto::admin::v1::KeyRecord;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use futures::stream::{self, StreamExt as _};
 use serde::Serialize;
 
@@ -57,8 +57,26 @@ impl Reading<'_> {
         self.each_partition(done, read).await
     }
 
-    /// Calls `read` for all partitions, some at a time. Returns all damage that it has found.
+    /// Calls `read` for all partitions of a complete backup. Returns all damage that it has found.
+    ///
+    /// Fails if files are missing because the backup was removed meanwhile. Its manifest goes first then.
     pub(crate) async fn each_partition(
+        &self,
+        done: &'static str,
+        read: impl AsyncFn(usize) -> anyhow::Result<Vec<Damage>>,
+    ) -> anyhow::Result<Vec<Damage>> {
+        let damaged = self.find_damage(done, read).await?;
+        let id = &self.manifest.id;
+        ensure!(
+            damaged.is_empty() || self.store.get(&Manifest::path(id)).await?.is_some(),
+            "the backup {id} was removed while it was read, maybe by a backup with --keep: `annulus backup list` shows \
+             those that are left"
+        );
+        Ok(damaged)
+    }
+
+    /// Calls `read` for all partitions, some at a time. Returns all damage that it has found.
+    async fn find_damage(
         &self,
         done: &'static str,
         read: impl AsyncFn(usize) -> anyhow::Result<Vec<Damage>>,
@@ -80,13 +98,12 @@ impl Reading<'_> {
     /// Files that are damaged at a second reading, too, are removed then. Otherwise each later backup would take them
     /// over, and fail like this one.
     pub(crate) async fn before_sealing(&self) -> anyhow::Result<()> {
-        let read_back = || self.each("verified", async |_| Ok(()));
-        let first = read_back().await?;
+        let first = self.read_back().await?;
         if first.is_empty() {
             return Ok(());
         }
         // A file may also have been spoilt on its way here. Older backups need it then.
-        let mut damaged = read_back().await?;
+        let mut damaged = self.read_back().await?;
         damaged.retain(|again| first.iter().any(|damage| damage.path == again.path));
         if damaged.is_empty() {
             return Ok(());
@@ -100,6 +117,13 @@ impl Reading<'_> {
              Older backups may lack these keys: check them with `annulus backup verify --backup ID`",
             damaged.len()
         )
+    }
+
+    /// Reads all files of a backup that has no manifest yet. Returns all damage.
+    async fn read_back(&self) -> anyhow::Result<Vec<Damage>> {
+        let ignore = async |_: Vec<KeyRecord>| anyhow::Ok(());
+        let read = async |partition| self.partition(partition, &ignore).await;
+        self.find_damage("verified", read).await
     }
 
     /// Passes the keys of one partition's objects to `work`. Returns its damage.
