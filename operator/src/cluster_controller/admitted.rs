@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::cluster_controller::apply::{Writable, described};
 use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::write_error::ObjectName;
 use crate::crd::KVCluster;
 
 /// What was applied, and the resourceVersion that came of it.
@@ -22,7 +23,7 @@ type Write = (Value, String);
 #[derive(Clone, Default)]
 pub(crate) struct Admitted(Arc<Mutex<HashMap<ObjectRef<KVCluster>, Writes>>>);
 
-type Writes = HashMap<String, Write>;
+type Writes = HashMap<ObjectName, Write>;
 
 impl Admitted {
     /// Notes that `live` came of applying `desired`.

@@ -6,7 +6,7 @@ use kube::core::Status;
 use thiserror::Error;
 
 /// Kind and name of an object.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ObjectName {
     kind: String,
     name: String,
