@@ -201,7 +201,7 @@ impl Node {
         let clock = clocks.registered(&mut registry);
         let outside = (network, clock, randomness);
         let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks);
-        let (sites, other_sites) = sites.send(config, &parts, &mut registry);
+        let (sites, other_sites) = sites.connect(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
         let disks = DiskStanding::registered(&mut registry);
         let inputs = Inputs {
@@ -219,11 +219,11 @@ impl Node {
             directory::look_after(dir, config, &parts);
         }
         let metrics = Metrics::complete(registry, &config.data_dir);
-        if let Some(sites) = sites {
+        let phase = Arc::new(first_phase(config, &data));
+        if let Some(sites) = sites.filter(|_| phase.get() != Phase::OtherRing) {
             sites.serve(config, components.coordinator.clone(), &metrics);
         }
 
-        let phase = Arc::new(first_phase(config, &data));
         let (membership, others) = (components.membership.clone(), OtherCopies(parts.clone()));
         let core = Core {
             data,

@@ -52,10 +52,10 @@ impl SitesPort {
         })))
     }
 
-    /// Starts the tasks that send to other sites.
+    /// Prepares the connections to other sites.
     ///
-    /// Returns what is needed to serve their requests (`None` if there are no other sites), and the reaper's connections.
-    pub(super) fn send(
+    /// Returns what is needed to exchange data with them (`None` if there are no other sites), and the reaper's connections.
+    pub(super) fn connect(
         self,
         config: &Config,
         node: &NodeParts,
@@ -73,9 +73,6 @@ impl SitesPort {
             certificates: open.certificates.clone(),
             metrics,
         };
-        for work in sites::work(&parts) {
-            node.tasks.until_stopped(work);
-        }
         if let Some(certificates) = open.certificates {
             let following = certificates.follow(CERTIFICATES_READ_EVERY);
             node.tasks.until_stopped(following);
@@ -93,8 +90,12 @@ pub(super) struct SitesServing {
 }
 
 impl SitesServing {
+    /// Starts the tasks that send to other sites, and answers their requests.
     pub(super) fn serve(self, config: &Config, coordinator: Coordinator, metrics: &Metrics) {
         let node = self.parts.node.clone();
+        for work in sites::work(&self.parts) {
+            node.tasks.until_stopped(work);
+        }
         let pace = config.reaping.pace(&config.limits);
         let door = SitesDoor {
             coordinator,

@@ -388,3 +388,24 @@ async fn a_lost_owner_counts_in_the_lag_before_a_long_round_of_comparisons_ends(
     gate.notify_waiters();
     until(async || figure(&cluster, 0, "marked_partitions").await >= PARTITIONS).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_of_another_ring_gives_its_keys_to_no_site() {
+    let site = PlayedSite::default();
+    let on_disk = |config: &mut Config| config.storage.engine = EngineKind::Rocksdb;
+    let mut cluster = start_nodes_beside(1, &site, on_disk).await;
+    let body = r#"{"value": 1}"#;
+    assert_eq!(cluster.send(0, "PUT", "/v1/data/k", body).await.status, 200);
+    cluster.stop(0).await;
+    site.0.lock().takes_keyspaces = true;
+
+    cluster.reconfigure(0, |config| config.cluster_id = Some(uuid::Uuid::max()));
+    cluster.start_again(0).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    cluster.stop(0).await;
+    assert!(site.0.lock().held.is_empty());
+
+    cluster.reconfigure(0, |config| config.cluster_id = None);
+    cluster.restart(0).await;
+    until(async || !site.0.lock().held.is_empty()).await;
+}
