@@ -448,7 +448,7 @@ impl ClientEdge {
                 retry_after: Some(self.0.limits.overload_retry_after),
                 ..RequestError::rejected(
                     ErrorCode::Unavailable,
-                    "this node was not told its placement yet; try again later or another node",
+                    "this node does not serve yet: it waits for its placement or for other nodes; try again later or another node",
                 )
             }),
         }

@@ -59,7 +59,7 @@ fn contested(seed: u64, faults: &[Fault]) -> Plan {
 
 /// These mistakes take many seeds, which `docs/simulation.md` lists.
 #[test]
-#[ignore = "takes long: cargo test -p annulus-node --test simulation -- --ignored ballots"]
+#[ignore = "takes long: cargo test --workspace --test simulation -- --ignored ballots"]
 fn mistakes_with_ballots_are_found() {
     const WAYS: [Fault; 4] = [
         Fault::OneWay,
