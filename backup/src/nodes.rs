@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
 
 use crate::clock;
@@ -361,6 +361,12 @@ impl Held {
     ) -> Result<T, NodeFailed> {
         let error = match timeout(ANSWER_TIMEOUT, call).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            // A node's own errors have details. This one is from a connection that the node has given up, as after a
+            // cut in the network.
+            Ok(Err(status)) if status.code() == Code::Internal && status.details().is_empty() => {
+                let why = format!("the connection broke: {}", status.message());
+                RequestError::unknown(ErrorCode::Unavailable, why)
+            }
             Ok(Err(status)) => read_status(&status),
             Err(_) => RequestError::unknown(ErrorCode::Timeout, "no answer"),
         };
@@ -370,5 +376,75 @@ impl Held {
     fn failed(&self, node: NodeIndex, error: RequestError) -> NodeFailed {
         let node = self.placement.node(node).name.clone();
         NodeFailed { node, error }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_proto::write_status;
+    use annulus_ring::{
+        Capacity, HashSeed, NodeAddresses, NodeId, NodeState, PartitionCount, ReplicationFactor,
+        Zone, found,
+    };
+
+    use super::*;
+
+    /// A cluster of three nodes that nobody reaches.
+    struct Away;
+
+    impl Cluster for Away {
+        fn placement(&self) -> LocalBoxFuture<'_, anyhow::Result<Arc<Placement>>> {
+            let nodes = [1_u128, 2, 3].map(|number| Node {
+                id: NodeId(Uuid::from_u128(number)),
+                name: format!("node-{number}"),
+                addresses: NodeAddresses {
+                    grpc: format!("node-{number}:9600"),
+                    http: format!("node-{number}:9601"),
+                    peer: format!("node-{number}:9602"),
+                    admin: format!("node-{number}:9603"),
+                },
+                zone: Zone::from("z1"),
+                capacity: Capacity::ONE,
+                state: NodeState::Active,
+            });
+            let partitions = PartitionCount::new(64).unwrap();
+            let copies = ReplicationFactor::new(3).unwrap();
+            let placement = found(Uuid::from_u128(9), HashSeed(7), partitions, copies, &nodes);
+            let placement = Arc::new(placement.unwrap());
+            Box::pin(async move { Ok(placement) })
+        }
+
+        fn keyspaces(&self) -> LocalBoxFuture<'_, anyhow::Result<Vec<Kept>>> {
+            Box::pin(async { Ok(Vec::new()) })
+        }
+
+        fn status<'a>(
+            &'a self,
+            _: &'a Node,
+        ) -> LocalBoxFuture<'a, Result<GetStatusResponse, String>> {
+            Box::pin(async { Err("no answer".to_owned()) })
+        }
+
+        fn connect(&self, _: &Node) -> anyhow::Result<Channel> {
+            Ok(Channel::from_static("http://127.0.0.1:1").connect_lazy())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_a_node_gives_up_is_no_final_error() {
+        let held = Held::ask(Arc::new(Away)).await.unwrap();
+        let mut before_the_answer = Status::internal("h2 protocol error: http2 error");
+        before_the_answer.set_source(Arc::new(std::io::Error::other("GOAWAY")));
+        let within_the_answer = Status::internal("Unexpected EOF decoding stream.");
+        let defect = write_status(&RequestError::unknown(ErrorCode::Internal, "a defect"));
+        for (status, passes) in [
+            (before_the_answer, true),
+            (within_the_answer, true),
+            (defect, false),
+        ] {
+            let answer = held.answer::<()>(NodeIndex(0), std::future::ready(Err(status)));
+            let error = anyhow::Error::from(answer.await.unwrap_err());
+            assert_eq!(may_pass(&error), passes, "{error}");
+        }
     }
 }

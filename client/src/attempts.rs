@@ -9,7 +9,7 @@ use annulus_proto::read_status;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{ConnectError, Request, Status};
+use tonic::{Code, ConnectError, Request, Status};
 use tracing::debug;
 
 use crate::batch::{Ticket, Unanswered};
@@ -269,10 +269,15 @@ fn silence(address: &Address, time: Duration, attempts: u32, outcome: Outcome) -
     }
 }
 
-/// Tells an error that the node answered from a connection that failed or broke: only the latter has a source, the
-/// transport's error.
+/// Tells an error that the node answered from a connection that failed or broke.
+///
+/// Only the latter has a source, the transport's error. But if a node gives a connection up in the midst of an answer,
+/// the answer just ends. That makes an internal error without the details that a node's own errors have.
 fn failed(address: &Address, status: &Status) -> Failed {
     let Some(source) = status.source() else {
+        if status.code() == Code::Internal && status.details().is_empty() {
+            return broken(address, status.message());
+        }
         let mut error = read_status(status);
         if error.message.is_empty() {
             error.message = format!("{address} refused the request: {}", status.code());
@@ -330,4 +335,20 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
         .last()
         .map(ToString::to_string)
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_proto::write_status;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_that_breaks_off_is_no_defect_of_the_node() {
+        let address = Address::from("host:1");
+        let cut = Status::internal("Unexpected EOF decoding stream.");
+        assert_eq!(failed(&address, &cut).failure, Failure::Broken);
+        let defect = write_status(&RequestError::unknown(ErrorCode::Internal, "a defect"));
+        assert_eq!(failed(&address, &defect).error.code, ErrorCode::Internal);
+    }
 }
