@@ -1,13 +1,18 @@
 //! Backups and restores while the cluster changes, or lacks nodes.
 
+use std::io::{BufRead as _, BufReader, Lines};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::{Child, ChildStderr, Command, Stdio};
 use std::thread::{JoinHandle, spawn};
 
 use annulus_client::{KeyspaceName, PutOptions};
 use nix::sys::signal::{Signal, kill};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
 
-use crate::dev_process::{Answer, DevRing, annulus, eventually};
+use crate::dev_process::{Answer, DevRing, annulus, eventually, program};
 use crate::{connect, flip_a_bit, key};
 
 const SHAPE: [&str; 2] = ["--partitions", "16"];
@@ -295,4 +300,75 @@ fn a_file_that_cannot_be_read_is_not_called_damaged_and_the_way_past_it_is_told(
     std::fs::remove_dir(&object).unwrap();
     let passed = ring.annulus(1, &["backup", "verify", place]);
     assert!(passed.stderr.contains("is gone"), "{passed:?}");
+}
+
+/// A command that runs, and what it says.
+struct Running(Child, Lines<BufReader<ChildStderr>>);
+
+impl Running {
+    fn start(endpoint: &str, args: &[&str]) -> Self {
+        let mut command = Command::new(program());
+        command.args(["--endpoint", endpoint]).args(args);
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        let said = BufReader::new(child.stderr.take().unwrap()).lines();
+        Self(child, said)
+    }
+
+    /// Returns once the command says that it waits, with these words. Fails if it ends before.
+    fn waits_for(&mut self, words: &str) {
+        let mut said = Vec::new();
+        for line in self.1.by_ref().map(Result::unwrap) {
+            if line.starts_with("waiting") && line.contains(words) {
+                return;
+            }
+            said.push(line);
+        }
+        panic!("it has not waited: {said:?}");
+    }
+
+    fn succeeds(mut self) {
+        let said: Vec<_> = self.1.map(Result::unwrap).collect();
+        assert!(self.0.wait().unwrap().success(), "{said:?}");
+    }
+}
+
+/// Returns an address that leads to this one while its switch is on, and otherwise ends all connections.
+async fn gate(to: String, is_open: bool) -> (String, watch::Sender<bool>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (switch, open) = watch::channel(is_open);
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = listener.accept().await {
+            let (to, mut open) = (to.clone(), open.clone());
+            let closed = async move { open.wait_for(|open| !*open).await.is_ok() };
+            let relay = async move {
+                let mut node = tokio::net::TcpStream::connect(to).await?;
+                copy_bidirectional(&mut from, &mut node).await
+            };
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = closed => {}
+                    _ = relay => {}
+                }
+            });
+        }
+    });
+    (address, switch)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_an_endpoint_that_is_away_at_its_end() {
+    let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let ring = DevRing::start(dir.path(), 1, &SHAPE);
+    fill(&ring, "kv").await;
+    let (endpoint, switch) = gate(ring.endpoint(1), true).await;
+    let place = backups.path().to_str().unwrap();
+    let mut backup = Running::start(&endpoint, &["backup", "create", place, "--rate=20KiB"]);
+    let begun = || std::fs::read_dir(backups.path().join("backups")).map_or(0, Iterator::count);
+    eventually("a partition is copied", || begun() > 0);
+    switch.send_replace(false);
+    backup.waits_for(&endpoint);
+    switch.send_replace(true);
+    backup.succeeds();
 }

@@ -10,6 +10,7 @@
 //! | [`marks`] | which cluster a whole backup may be restored into |
 //! | [`rewrite`] | restoring one keyspace into a running cluster |
 //! | [`progress`] | progress reports |
+//! | [`waiting`] | waiting for a cluster that does not answer |
 //!
 //! Leaves to others: how backups are made and read, and their format (`annulus-backup`).
 
@@ -27,6 +28,7 @@ mod progress;
 mod restore;
 mod rewrite;
 mod verify;
+mod waiting;
 
 use annulus_backup::Damage;
 use clap::Subcommand;

@@ -7,9 +7,11 @@ use annulus_client::Client;
 use annulus_proto::admin::v1::GetStatusResponse;
 use annulus_ring::{Node, Placement};
 use futures::future::LocalBoxFuture;
+use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
+use super::waiting::insist;
 use super::{keyspaces, marks};
 use crate::admin::{self, Caller};
 use crate::args::Connection;
@@ -18,18 +20,34 @@ use crate::args::Connection;
 pub(super) struct Reached {
     client: Client,
     caller: Caller,
+    /// The placement that a node has told last.
+    known: Mutex<Arc<Placement>>,
 }
 
 impl Reached {
-    pub(super) fn by(client: Client, connection: &Connection) -> anyhow::Result<Arc<Self>> {
+    pub(super) async fn by(client: Client, connection: &Connection) -> anyhow::Result<Arc<Self>> {
         let caller = connection.caller()?;
-        Ok(Arc::new(Self { client, caller }))
+        let placement = insist(|| client.ring()).await?;
+        let known = Mutex::new(placement);
+        Ok(Arc::new(Self {
+            client,
+            caller,
+            known,
+        }))
     }
 }
 
 impl Cluster for Reached {
     fn placement(&self) -> LocalBoxFuture<'_, anyhow::Result<Arc<Placement>>> {
-        Box::pin(async { Ok(self.client.ring().await?) })
+        Box::pin(async {
+            match self.client.ring().await {
+                Ok(placement) => *self.known.lock() = placement,
+                // The node that was asked is away. The others refuse the last placement if it is too old.
+                Err(error) if error.retryable => {}
+                Err(error) => return Err(error.into()),
+            }
+            Ok(self.known.lock().clone())
+        })
     }
 
     fn keyspaces(&self) -> LocalBoxFuture<'_, anyhow::Result<Vec<Kept>>> {

@@ -4,18 +4,19 @@ use annulus_backup::Kept;
 use annulus_client::{Client, KeyspaceName};
 use anyhow::Context as _;
 
+use super::waiting::insist;
 use crate::exit::UsageError;
 use crate::output::say;
 
 /// Returns the keyspaces of a cluster, by name.
 pub(super) async fn all(client: &Client) -> anyhow::Result<Vec<Kept>> {
-    let all = client.keyspaces().await?.into_iter();
+    let all = insist(|| client.keyspaces()).await?.into_iter();
     all.map(Kept::of).collect()
 }
 
 /// Returns the keyspaces as the best informed node knows them.
 pub(super) async fn newest(client: &Client) -> anyhow::Result<Vec<Kept>> {
-    let all = client.newest_keyspaces().await?.into_iter();
+    let all = insist(|| client.newest_keyspaces()).await?.into_iter();
     all.map(Kept::of).collect()
 }
 
@@ -68,7 +69,7 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
     }
     for wanted in missing {
         let name = KeyspaceName::new(&wanted.name)?;
-        let created = client.create_keyspace(&name, wanted.rules.clone()).await;
+        let created = insist(|| client.create_keyspace(&name, wanted.rules.clone())).await;
         created.with_context(|| format!("create keyspace {name} with the rules that it had; if they don't fit this cluster, create it with others first"))?;
     }
     Ok(())

@@ -8,11 +8,12 @@
 //! up.
 
 use annulus_backup::{Kept, PATIENCE, PAUSE};
-use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules, Outcome};
+use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
 use anyhow::{Context as _, bail};
 use tokio::time::sleep;
 
 use super::keyspaces;
+use super::waiting::insist;
 use crate::clock;
 use crate::exit::UsageError;
 
@@ -39,8 +40,7 @@ pub(super) async fn set(
     if is_set(own, &keyspaces::all(client).await?, has_keys, goes_on)? {
         return Ok(());
     }
-    let rules = KeyspaceRules::default();
-    client.create_keyspace(own, rules).await?;
+    insist(|| client.create_keyspace(own, KeyspaceRules::default())).await?;
     let since = clock::now();
     // The node that lists the keyspaces may hear of this one a moment later than the node that created it.
     while since.elapsed() < PATIENCE {
@@ -61,17 +61,8 @@ pub(super) async fn set(
 
 /// Removes the mark, because the restore is complete, or has not brought any keys.
 pub(super) async fn remove(client: &Client, own: &KeyspaceName) -> anyhow::Result<()> {
-    let since = clock::now();
-    let deleted = loop {
-        match client.delete_keyspace(own).await {
-            // A mark holds no data, so it may be deleted twice.
-            Err(error) if error.outcome == Outcome::Unknown && since.elapsed() < PATIENCE => {
-                sleep(PAUSE).await;
-            }
-            deleted => break deleted,
-        }
-    };
-    match deleted {
+    // A mark holds no data, so it may be deleted twice.
+    match insist(|| client.delete_keyspace(own)).await {
         Err(error) if error.code != ErrorCode::NotFound => Err(error).with_context(|| {
             format!("`annulus keyspace delete {own}` is still to be done: the keyspace only marks a restore")
         }),

@@ -17,6 +17,7 @@ use super::cluster::Reached;
 use super::marks::{self, INSTEAD};
 use super::progress::Progress;
 use super::rewrite::{self, Rewrite};
+use super::waiting::insist;
 use super::{keyspaces, report};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
@@ -103,10 +104,10 @@ async fn bring_back(
         return rewrite::run(&client, format, reading, (keyspace, &command.rewrite)).await;
     }
     let manifest = reading.manifest;
-    let cluster = Reached::by(client.clone(), connection)?;
+    let cluster = Reached::by(client.clone(), connection).await?;
     let nodes = Nodes::of(cluster, reading.watcher).await?;
     nodes.check_willing().await?;
-    let vnodes = vnodes_of(client.ring().await?.as_ref(), manifest).await?;
+    let vnodes = vnodes_of(insist(|| client.ring()).await?.as_ref(), manifest).await?;
     let has_keys = checkpoints::has_keys(&vnodes);
     let mark = marks::mark_of(&manifest.id)?;
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
@@ -167,7 +168,7 @@ async fn fill(
     let damaged = restore(reading, nodes, &there, &checkpoints).await?;
     keyspaces::check_still_there(client, &there).await?;
     if damaged.is_empty() {
-        check_readable(client.ring().await?.as_ref(), vnodes).await?;
+        check_readable(insist(|| client.ring()).await?.as_ref(), vnodes).await?;
     }
     Ok(damaged)
 }
