@@ -372,3 +372,40 @@ async fn a_backup_waits_for_an_endpoint_that_is_away_at_its_end() {
     switch.send_replace(true);
     backup.succeeds();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_wait_for_an_endpoint_that_does_not_admit_them_yet() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let dirs @ [.., place] = dirs.each_ref().map(tempfile::TempDir::path);
+    let (ring, place) = (backed_up(dirs, 1).await, place.to_str().unwrap());
+    for args in [
+        &["backup", "restore", place, "--continue"][..],
+        &["backup", "restore", place, "--keyspace=orders"],
+        &["backup", "create", place],
+    ] {
+        let (endpoint, switch) = gate(ring.endpoint(1), false).await;
+        let mut command = Running::start(&endpoint, args);
+        command.waits_for("up to 10 s");
+        switch.send_replace(true);
+        command.succeeds();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_wait_for_a_node_that_does_not_answer_yet() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let dirs @ [.., place] = dirs.each_ref().map(tempfile::TempDir::path);
+    let (ring, place) = (backed_up(dirs, 3).await, place.to_str().unwrap());
+    let late = ring.pid(3).unwrap();
+    for (action, words) in [
+        ("restore", "all nodes have to"),
+        ("create", "node-3 does not answer"),
+    ] {
+        kill(late, Signal::SIGSTOP).unwrap();
+        let mut command = Running::start(&ring.endpoint(1), &["backup", action, place]);
+        command.waits_for(words);
+        kill(late, Signal::SIGCONT).unwrap();
+        command.succeeds();
+    }
+    assert_eq!(orders_in(&ring), 200);
+}

@@ -1,20 +1,71 @@
 //! The way of a backup to a real cluster.
+//!
+//! The first contact may fail although the cluster is well: network policies admit a new pod only a moment after it has
+//! started, and each machine at its own time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use annulus_backup::{Cluster, Kept};
+use annulus_backup::{Cluster, Kept, PATIENCE};
 use annulus_client::Client;
 use annulus_proto::admin::v1::GetStatusResponse;
 use annulus_ring::{Node, Placement};
+use anyhow::ensure;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
-use super::waiting::insist;
+use super::waiting::{Wait, insist};
 use super::{keyspaces, marks};
 use crate::admin::{self, Caller};
 use crate::args::Connection;
+
+/// Time in which the endpoint has to answer for the first time. It is short, because the address may be mistyped.
+const ENDPOINT_WITHIN: Duration = Duration::from_secs(10);
+
+/// Time for which the command waits for the other nodes once one has answered. Then they count as down.
+const OTHERS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Returns a client whose endpoint has answered.
+pub(super) async fn connect(connection: &Connection) -> anyhow::Result<Client> {
+    let mut wait = Wait::up_to(ENDPOINT_WITHIN);
+    loop {
+        // Failed attempts use up a client's retries, which the work needs.
+        let client = connection.client().await?;
+        let Err(error) = client.keyspaces().await else {
+            return Ok(client);
+        };
+        if !error.retryable || !wait.goes_on(&error).await {
+            return Err(error.into());
+        }
+    }
+}
+
+/// Waits until a node answers at its admin port, and a little for all others. Fails if none does.
+///
+/// Only nodes that answer at the beginning tell of writes that they keep for others, which a backup has to wait for.
+async fn wait_for_nodes(placement: &Placement) -> anyhow::Result<()> {
+    let (mut for_any, mut for_all) = (Wait::up_to(PATIENCE), Wait::up_to(OTHERS_WITHIN));
+    loop {
+        let statuses = admin::statuses(placement).await;
+        let silent = statuses.iter().find_map(|(node, status)| {
+            let (name, address, why) = (&node.name, &node.addresses.admin, status.as_ref().err()?);
+            Some(format!("{name} does not answer at {address} ({why})"))
+        });
+        let Some(silent) = silent else {
+            return Ok(());
+        };
+        if statuses.iter().all(|(_, status)| status.is_err()) {
+            let why = format!(
+                "{silent}, nor does any other node: the command must reach their admin ports"
+            );
+            ensure!(for_any.goes_on(&why).await, "{why}");
+        } else if !for_all.goes_on(&silent).await {
+            return Ok(());
+        }
+    }
+}
 
 /// The cluster that the command line names.
 pub(super) struct Reached {
@@ -28,6 +79,7 @@ impl Reached {
     pub(super) async fn by(client: Client, connection: &Connection) -> anyhow::Result<Arc<Self>> {
         let caller = connection.caller()?;
         let placement = insist(|| client.ring()).await?;
+        wait_for_nodes(&placement).await?;
         let known = Mutex::new(placement);
         Ok(Arc::new(Self {
             client,

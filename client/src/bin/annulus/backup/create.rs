@@ -8,7 +8,7 @@ use annulus_backup::{
 use anyhow::bail;
 use serde::Serialize;
 
-use super::cluster::Reached;
+use super::cluster::{Reached, connect};
 use super::parse_rate;
 use super::place::Place;
 use super::progress::Progress;
@@ -116,7 +116,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<Exit> {
     let began_ms = clock::wall_ms();
     let (store, catalogue) = command.open().await?;
-    let reached = Reached::by(connection.client().await?, connection).await?;
+    let reached = Reached::by(connect(connection).await?, connection).await?;
     let progress = Progress::default();
     let nodes = Nodes::of(reached, &progress).await?;
     let (cluster, key) = (nodes.cluster_id().await, store.keys().fingerprint());

@@ -3,26 +3,25 @@
 
 use std::collections::{HashMap, HashSet};
 
-use annulus_backup::{Damage, Manifest, Nodes, PATIENCE, PAUSE, Reading, restore, text_of_ms};
+use annulus_backup::{Damage, Manifest, Nodes, PATIENCE, Reading, restore, text_of_ms};
 use annulus_client::{Client, KeyspaceName};
 use annulus_proto::admin::v1::Vnode;
 use annulus_ring::{NodeIndex, Placement};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use tokio::time::sleep;
 
 use super::checkpoints::{self, InCluster};
 use super::chosen::Chosen;
-use super::cluster::Reached;
+use super::cluster::{Reached, connect};
 use super::marks::{self, INSTEAD};
 use super::progress::Progress;
 use super::rewrite::{self, Rewrite};
-use super::waiting::insist;
+use super::waiting::{Wait, insist};
 use super::{keyspaces, report};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
-use crate::{admin, clock, text};
+use crate::{admin, text};
 
 /// Brings a backup back: into a new cluster, or one keyspace into a running one.
 ///
@@ -69,7 +68,7 @@ pub(super) async fn run(
     command: Restore,
 ) -> anyhow::Result<Exit> {
     let there = if command.goes_on {
-        keyspaces::all(&connection.client().await?).await?
+        keyspaces::all(&connect(connection).await?).await?
     } else {
         Vec::new()
     };
@@ -77,7 +76,7 @@ pub(super) async fn run(
         marks::mark_of(id).is_ok_and(|mark| there.iter().any(|it| it.name == mark.as_str()))
     };
     let (store, manifest) = command.chosen.open(is_begun).await?;
-    let client = connection.client().await?;
+    let client = connect(connection).await?;
     say(format_args!(
         "restoring {}, a backup of the cluster {}",
         manifest.id, manifest.cluster
@@ -105,9 +104,12 @@ async fn bring_back(
     }
     let manifest = reading.manifest;
     let cluster = Reached::by(client.clone(), connection).await?;
-    let nodes = Nodes::of(cluster, reading.watcher).await?;
+    let nodes = Nodes::of(cluster.clone(), reading.watcher).await?;
     nodes.check_willing().await?;
     let vnodes = vnodes_of(insist(|| client.ring()).await?.as_ref(), manifest).await?;
+    // Nodes that were waited for have not been asked yet.
+    let nodes = Nodes::of(cluster, reading.watcher).await?;
+    nodes.check_willing().await?;
     let has_keys = checkpoints::has_keys(&vnodes);
     let mark = marks::mark_of(&manifest.id)?;
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
@@ -178,10 +180,12 @@ async fn fill(
 /// A copy accepts keys while it waits to be rebuilt, and may lose them later. So accepted keys prove no readable ring.
 async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Result<()> {
     let before: HashSet<u64> = before.iter().map(|vnode| vnode.vnode_id).collect();
-    let mut sound = HashMap::new();
+    let (mut sound, mut wait) = (HashMap::new(), Wait::up_to(PATIENCE));
     for node in placement.node_indexes() {
-        // A node that is away has no copy that can be read.
-        let vnodes = vnodes_at(placement, node).await.unwrap_or_default();
+        // A node that stays away has no copy that can be read.
+        let vnodes = vnodes_at(placement, node, &mut wait)
+            .await
+            .unwrap_or_default();
         let vnodes = vnodes
             .into_iter()
             .filter(|vnode| vnode.serving && !vnode.damaged);
@@ -215,34 +219,42 @@ async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result
     }
     let mut vnodes = Vec::new();
     for node in placement.node_indexes() {
-        vnodes.extend(vnodes_at(placement, node).await?);
+        vnodes.extend(vnodes_at(placement, node, &mut Wait::up_to(PATIENCE)).await?);
     }
     Ok(vnodes)
 }
 
-/// Returns all vnodes of a node. If it has just started, this waits until others have vouched for its disk: before that,
-/// its vnodes don't serve and may get new ids, and earlier programs don't list them.
-async fn vnodes_at(placement: &Placement, index: NodeIndex) -> anyhow::Result<Vec<Vnode>> {
+/// Returns all vnodes of a node, once it answers.
+///
+/// If it has just started, this waits until others have vouched for its disk: before that, its vnodes don't serve and
+/// may get new ids, and earlier programs don't list them.
+async fn vnodes_at(
+    placement: &Placement,
+    index: NodeIndex,
+    wait: &mut Wait,
+) -> anyhow::Result<Vec<Vnode>> {
     let (node, owned) = (
         placement.node(index),
         placement.partitions_of(index).count(),
     );
-    let (name, address, since) = (&node.name, &node.addresses.admin, clock::now());
+    let (name, address) = (&node.name, &node.addresses.admin);
     let is_judged = |vnode: &&Vnode| vnode.serving || vnode.damaged || vnode.rebuilding.is_some();
     loop {
-        let vnodes = admin::vnodes(address).await.map_err(|why| {
-            anyhow!(
+        let why = match admin::vnodes(address).await {
+            Ok(vnodes) => {
+                let judged = vnodes.iter().filter(is_judged).count();
+                if judged >= owned {
+                    return Ok(vnodes);
+                }
+                format!("{name} shows only {judged} of its {owned} copies")
+            }
+            Err(why) => format!(
                 "{name} does not answer at {address} ({why}): all nodes have to, to be restored to"
-            )
-        })?;
-        let judged = vnodes.iter().filter(is_judged).count();
-        if judged >= owned {
-            return Ok(vnodes);
-        }
+            ),
+        };
         ensure!(
-            since.elapsed() < PATIENCE,
-            "{name} shows only {judged} of its {owned} copies: see with `annulus status` why, and run this again"
+            wait.goes_on(&why).await,
+            "{why}; see with `annulus status` why, and run this again"
         );
-        sleep(PAUSE).await;
     }
 }
