@@ -21,7 +21,9 @@ use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
-use crate::cluster_controller::pod_state::{is_late, is_over, is_refused, not_started, problem};
+use crate::cluster_controller::pod_state::{
+    OUT_OF_MEMORY, is_late, is_over, is_refused, not_started, problem, ran_out_of_memory,
+};
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::silent;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
@@ -204,7 +206,7 @@ fn is_member(ring: Option<&Placement>, name: &str, view: &NodeView) -> bool {
 }
 
 /// Returns the problem of each node that has one: whose disk it has, why Kubernetes does not run its pod, what the node
-/// reports, or why it does not answer.
+/// reports, or why it does not answer. A recent kill for memory is added to any of these.
 fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, String> {
     let nodes = world.nodes.iter();
     let hidden = "; the operator may not see whether its disk went with a machine";
@@ -220,7 +222,13 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         let foreign = view.foreign.map(|it| it.in_words(world));
         let stuck = || not_started(view.pod.as_deref()?, world.seen);
         let known = foreign.or(of_pod).or_else(own);
-        known.or_else(silence).or_else(stuck)
+        let found = known.or_else(silence).or_else(stuck);
+        let pod = view.pod.as_deref();
+        if !pod.is_some_and(|pod| ran_out_of_memory(pod, world.seen)) {
+            return found;
+        }
+        let before = found.map(|found| found + "; ").unwrap_or_default();
+        Some(before + OUT_OF_MEMORY)
     };
     nodes
         .filter_map(|(name, view)| Some((name.clone(), problem(name, view)?)))

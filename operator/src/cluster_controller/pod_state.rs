@@ -20,6 +20,12 @@ const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(90);
 /// Most characters that are quoted from a message of Kubernetes or of a node. A node's errors end with what to do, so
 /// they must fit.
 const LONGEST_QUOTE: usize = 600;
+/// Time for which a kill for memory is told. A node is usually back before anybody looks.
+const KILL_TOLD_FOR: SignedDuration = SignedDuration::from_secs(600);
+
+/// What people are told of a node that was killed for memory.
+pub(crate) const OUT_OF_MEMORY: &str = "it was killed for lack of memory (OOMKilled) in the last ten minutes: raise \
+    the request and the limit for memory in pools[].resources, both to the same value of at least 2Gi";
 
 /// Returns the revision that the pod was made from.
 pub(crate) fn revision(pod: &Pod) -> Option<&str> {
@@ -100,6 +106,18 @@ pub(crate) fn misses_context_key(pod: &Pod) -> bool {
 pub(crate) fn crashes(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(containers);
     containers.any(|it| crashed_again(it).is_some() || waits_for(it) == Some("CrashLoopBackOff"))
+}
+
+/// Whether the node's process was killed for memory a short while ago. It may run again by now.
+pub(crate) fn ran_out_of_memory(pod: &Pod, now: Timestamp) -> bool {
+    let containers = pod.status.iter().flat_map(containers);
+    let node = containers.filter(|it| it.name == names::CONTAINER);
+    let states = node.flat_map(|it| [it.state.as_ref(), it.last_state.as_ref()]);
+    states
+        .filter_map(end_in)
+        .filter(|end| end.reason.as_deref() == Some("OOMKilled"))
+        .filter_map(|end| end.finished_at.as_ref())
+        .any(|ended| now.duration_since(ended.0).abs() < KILL_TOLD_FOR)
 }
 
 /// Returns the time when a process that runs or has just ended was started in the pod, or else when the pod was made.

@@ -14,6 +14,7 @@ use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
+use crate::cluster_controller::pod_state::OUT_OF_MEMORY;
 use crate::cluster_controller::repairs::repairs_needed;
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
@@ -50,6 +51,7 @@ pub(crate) async fn update_status<N: NodeClient>(
     let is_untold = |text: &&String| !before.iter().any(|it| it.message.contains(*text));
     let unknown_disks = facts.unknown_disks.as_ref().filter(is_untold);
     let is_news = unknown_disks.is_some() || is_news(old, &new, figures_are_due, &now);
+    publish_kills(cluster, (world, facts), context).await;
     // A refused write of a node's status must not prevent that of the cluster.
     let nodes = update_nodes(cluster, (world, facts), figures_are_due, context).await;
     if old != Some(&new) && is_news {
@@ -95,6 +97,27 @@ pub(crate) async fn update_status<N: NodeClient>(
         publish(cluster, change.reason, &change.message, context).await;
     }
     nodes
+}
+
+/// Publishes an event for each node that was killed for memory, unless its status says so already.
+async fn publish_kills<N>(
+    cluster: &KVCluster,
+    (world, facts): (&ObservedCluster, &Facts),
+    context: &Context<N>,
+) {
+    for (name, view) in &world.nodes {
+        let status = view.node.as_deref().and_then(|node| node.status.as_ref());
+        let before = status.and_then(|status| status.problem.as_ref());
+        if tells_kill(facts.problems.get(name)) && !tells_kill(before) {
+            let text = format!("{name}: {OUT_OF_MEMORY}");
+            publish(cluster, Reason::OutOfMemory, &text, context).await;
+        }
+    }
+}
+
+/// Whether a node's problem says that it was killed for memory.
+fn tells_kill(problem: Option<&String>) -> bool {
+    problem.is_some_and(|problem| problem.contains(OUT_OF_MEMORY))
 }
 
 /// Publishes an event. Failures are ignored, because repeating the whole run would not be worth it.
@@ -172,8 +195,11 @@ async fn update_nodes<N>(
         let needs_repairs =
             new.repairs_needed > 0 || (old.repairs_since.is_some() && is_any_unheard);
         new.repairs_since = lasts(needs_repairs, old.repairs_since.as_ref());
-        let can_wait =
-            !figures_are_due && without_figures(&new, world) == without_figures(&old, world);
+        // The status remembers that a kill has had its event.
+        let is_kill_noted = tells_kill(new.problem.as_ref()) == tells_kill(old.problem.as_ref());
+        let can_wait = !figures_are_due
+            && is_kill_noted
+            && without_figures(&new, world) == without_figures(&old, world);
         if node.status.as_ref() != Some(&new) && !can_wait {
             news.push((name.clone(), new));
         }

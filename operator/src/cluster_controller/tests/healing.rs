@@ -123,3 +123,28 @@ async fn a_cluster_without_its_kvring_is_degraded_if_no_node_serves() {
     assert_eq!(lab.condition("Available").0, "False");
     assert_eq!(lab.condition("Degraded").0, "True");
 }
+
+#[tokio::test]
+async fn a_node_that_was_killed_for_memory_is_told_once_even_if_it_serves_again() {
+    let lab = Lab::ready(3).await;
+    let killed =
+        json!({"exitCode": 137, "reason": "OOMKilled", "finishedAt": CLOCK.get().to_string()});
+    for (seconds, events, is_shown) in [(1, 1, true), (1, 0, true), (600, 0, false)] {
+        pass(seconds);
+        let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
+        pod["status"]["containerStatuses"] = json!([{
+            "name": "node", "image": "node:2", "imageID": "", "ready": true, "restartCount": 1,
+            "state": {"running": {}}, "lastState": {"terminated": killed},
+        }]);
+        lab.api.put("pods", pod);
+        lab.run().await.unwrap();
+        let mut told = lab.api.take_events();
+        told.retain(|it| it.starts_with("OutOfMemory: orders-default-0"));
+        assert_eq!(told.len(), events, "{told:?}");
+        let node = lab.api.get("kvnodes", "orders-default-0").unwrap();
+        let problem = node["status"]["problem"].as_str().unwrap_or_default();
+        let advises = problem.contains("OOMKilled") && problem.contains("resources");
+        assert_eq!(advises, is_shown, "{problem}");
+        assert_eq!(lab.condition("Ready").0, "True");
+    }
+}
