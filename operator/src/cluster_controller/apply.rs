@@ -36,6 +36,7 @@ use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::foreign_disks::ring_for_pods;
 use crate::cluster_controller::given_up::gives_up;
+use crate::cluster_controller::growth::with_ways_back;
 use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::lost_labels::check_labels;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
@@ -415,11 +416,11 @@ impl<'a> Applier<'a> {
                 let mut refused = Vec::new();
                 let written = self.write(live.clone(), &desired, &mut refused).await;
                 let is_refused = |error: &WriteError| matches!(error, WriteError::Refused { .. });
-                let old = live.filter(|_| refused.iter().any(is_refused));
-                errors.append(&mut refused);
-                let Some(old) = old else {
+                let Some(old) = live.filter(|_| refused.iter().any(is_refused)) else {
+                    errors.append(&mut refused);
                     return written;
                 };
+                errors.extend(refused.pop().map(|it| with_ways_back(it, &old, &desired)));
                 let desired = without_growth(desired, &old);
                 // If this fails too, the first error is enough to tell people, and the next run tries again.
                 self.write(Some(old), &desired, &mut Vec::new()).await

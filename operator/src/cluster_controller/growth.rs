@@ -6,11 +6,12 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 
-use crate::cluster_controller::build::{asked_size, disk_size};
+use crate::cluster_controller::build::{asked_size, disk_size, is_pending};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::pod_state::quoted;
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::write_error::WriteError;
 
 /// Time after which a file system that has not grown while in use needs a restart of the pod. File systems that can
 /// grow in use need a minute or two.
@@ -27,6 +28,26 @@ pub(crate) struct Growth {
     pub(crate) under_way: Vec<String>,
     /// Disks that can't grow, because the storage driver has given up.
     pub(crate) refused: Vec<String>,
+}
+
+/// Adds to the refusal of a change of a claim the ways out that only an existing claim has.
+pub(super) fn with_ways_back(
+    mut error: WriteError,
+    live: &PersistentVolumeClaim,
+    desired: &PersistentVolumeClaim,
+) -> WriteError {
+    let size = |claim: &PersistentVolumeClaim| asked_size(claim).and_then(|size| bytes(&size.0));
+    if let WriteError::Refused { message, .. } = &mut error {
+        if size(desired) > size(live) {
+            message.push_str(
+                ", let the storage class grow (allowVolumeExpansion), or set storage.size back",
+            );
+        }
+        if is_pending(live) {
+            message.push_str("; a claim that is Pending has no data and can be deleted");
+        }
+    }
+    error
 }
 
 /// Looks for disks that are too small. A claim that asks for no more than it has was refused by the API server, which

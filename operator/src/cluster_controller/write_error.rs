@@ -104,18 +104,14 @@ fn remedy(object: &ObjectName, status: &Status) -> &'static str {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     let is_invalid = status.code == 422 && causes.any(|cause| !cause.field.is_empty());
     match object.kind.as_str() {
-        "PersistentVolumeClaim" => {
-            "set storage.size back, or let the storage class grow (allowVolumeExpansion); \
-             a claim that is Pending has no data and can be deleted"
-        }
-        _ if !is_invalid => "see the quotas and admission policies of the namespace",
+        _ if !is_invalid => "see the quotas, LimitRanges and admission policies of the namespace",
         "Service" => {
             "correct the KVCluster; if that is right, delete the Service, which is made anew with another address"
         }
         "CronJob" | "PodDisruptionBudget" => {
             "correct the KVCluster; if that is right, delete this object, which is made anew"
         }
-        "Pod" => "correct the KVCluster",
+        "Pod" | "PersistentVolumeClaim" => "correct the KVCluster",
         _ => "see where the value of that field comes from",
     }
 }

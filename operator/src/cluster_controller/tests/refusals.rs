@@ -452,3 +452,22 @@ async fn a_cluster_whose_kvring_is_unreadable_or_missing_is_not_said_to_be_unfou
         lab.run_until("Ready").await;
     }
 }
+
+#[tokio::test]
+async fn only_a_claim_that_was_to_grow_is_told_to_be_set_back() {
+    let lab = Lab::ready(3).await;
+    lab.api.refuse("persistentvolumeclaims", 403);
+    lab.edit(|cluster| cluster.spec.nodes = Some(4));
+    lab.run().await.unwrap();
+    let new = lab.message("Stalled");
+    assert!(new.contains("LimitRanges"), "{new}");
+    assert!(
+        !new.contains("storage.size") && !new.contains("Pending"),
+        "{new}"
+    );
+    lab.size("20Gi");
+    pass(60);
+    lab.run().await.unwrap();
+    let grown = lab.message("Stalled");
+    assert!(grown.contains("set storage.size back"), "{grown}");
+}
