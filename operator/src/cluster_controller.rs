@@ -39,6 +39,7 @@ mod lost_machines;
 mod make_room;
 mod missing_pools;
 mod new_nodes;
+mod node_record;
 mod orphaned_pods;
 mod ownership;
 mod pod_state;

@@ -24,8 +24,8 @@ use crate::cluster_controller::admitted::Admitted;
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
-    NodeRecord, NodeSource, Revision, authority_map, cluster_objects, fitted, for_ring,
-    node_objects, pod, revision_id, with_families, without_growth,
+    NodeSource, Revision, authority_map, cluster_objects, fitted, for_ring, node_objects, pod,
+    revision_id, with_families, without_growth,
 };
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::clashes::apply_over;
@@ -39,8 +39,9 @@ use crate::cluster_controller::given_up::gives_up;
 use crate::cluster_controller::growth::with_ways_back;
 use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::lost_labels::check_labels;
-use crate::cluster_controller::make_room::{Planned, check_instead, make_room};
+use crate::cluster_controller::make_room::{Planned, check_instead, make_room, would_be_taken};
 use crate::cluster_controller::new_nodes::needs_its_share;
+use crate::cluster_controller::node_record::record;
 use crate::cluster_controller::ownership::is_foreign;
 use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room};
 use crate::cluster_controller::restored_pods::is_locked_out;
@@ -203,13 +204,23 @@ async fn apply_node<N: NodeClient>(
     let Some(node) = node else {
         return errors;
     };
+    // Without a claim or a revision the pod could not be written either; the error is reported already.
+    let revision = revision.filter(|_| claim.is_some());
+    let mut desired = revision.map(|it| for_ring(pod(cluster, &source, &node, it), ring));
     if let Some(issuing) = issuing {
-        let given = issuing.give(cluster, (&source, &node), view, context);
+        // Each new pod gets a new certificate first. One that is refused would get one at every run.
+        let is_new = view.pod.is_none() && can_run(&node, view);
+        let refusal = match desired.as_ref().filter(|_| is_new) {
+            Some(next) => would_be_taken(&to.api(), None, next).await.err(),
+            None => None,
+        };
+        desired = desired.filter(|_| refusal.is_none());
+        errors.extend(refusal);
+        let starts = is_new && desired.is_some();
+        let given = issuing.give(cluster, (&source, &node), (&mut *view, starts), context);
         errors.extend(given.await.err());
     }
-    // Without a revision the pod could not be written either; the error is reported already.
-    if let (Some(_), Some(revision)) = (&claim, revision) {
-        let desired = for_ring(pod(cluster, &source, &node, revision), ring);
+    if let Some(desired) = desired {
         let now = (context.now)();
         errors.extend(to.apply_pod(&desired, &node, view, now).await.err());
     }
@@ -244,42 +255,12 @@ pub(super) fn next_pod(
     Some(pod(cluster, &source, view.node.as_deref()?, revision))
 }
 
-fn record(
-    cluster: &ValidCluster,
-    name: &str,
-    view: &NodeView,
-    revision: Option<&Revision>,
-) -> NodeRecord {
-    let is_wanted = cluster.nodes.contains_key(name);
-    let recorded = view.node.as_deref().map(|node| &node.spec);
-    let reported = view.report.as_ref().map(|report| report.id.to_string());
-    let claim = match &reported {
-        Some(_) => view.claim.as_deref().and_then(ResourceExt::uid),
-        None => recorded.and_then(|spec| spec.claim.clone()),
-    };
-    NodeRecord {
-        revision: revision.map(|it| it.id.clone()).unwrap_or_default(),
-        image: revision
-            .map(|it| it.image.clone())
-            .or_else(|| recorded.map(|spec| spec.image.clone()))
-            .unwrap_or_else(|| cluster.default_image.clone()),
-        machine: view.machine().map(str::to_owned),
-        zone: view.zone.clone(),
-        node_id: reported.or_else(|| recorded.and_then(|spec| spec.node_id.clone())),
-        claim,
-        desired_state: if is_wanted && !view.drains() {
-            DesiredNodeState::Active
-        } else {
-            DesiredNodeState::Draining
-        },
-    }
-}
-
-/// Whether a pod may be made for the node. A node that is being deleted gets none, because garbage collection would
-/// delete it again.
+/// Whether a pod may be made for the node now. A node that is being deleted gets none, because garbage collection
+/// would delete it again.
 fn can_run(node: &KVNode, view: &NodeView) -> bool {
     let is_wanted = node.spec.desired_state != DesiredNodeState::Gone && !view.is_stopped();
-    is_wanted && node.metadata.deletion_timestamp.is_none() && !view.claim_ends()
+    let ends = node.metadata.deletion_timestamp.is_some() || view.claim_ends();
+    is_wanted && !ends && !view.gives_way
 }
 
 /// Deletes exactly this object, not another one of the same name. An object that is already gone counts as success.
@@ -506,7 +487,7 @@ impl<'a> Applier<'a> {
         now: Timestamp,
     ) -> Result<(), WriteError> {
         let Some(live) = view.pod.as_deref() else {
-            return if can_run(node, view) && !view.gives_way {
+            return if can_run(node, view) {
                 self.create_pod(desired).await
             } else {
                 Ok(())

@@ -400,11 +400,14 @@ pub(crate) struct Issuing {
 
 impl Issuing {
     /// Writes a node's certificate and terms, unless it has them already. Its pod needs them to start.
+    ///
+    /// `starts`: its pod is about to be made. They are then written in any case, because the Secret may have been
+    /// changed, or lack the authority of a site.
     pub(super) async fn give<N>(
         &self,
         cluster: &ValidCluster,
         (source, node): (&NodeSource<'_>, &KVNode),
-        view: &mut NodeView,
+        (view, starts): (&mut NodeView, bool),
         context: &Context<N>,
     ) -> Result<(), WriteError> {
         let is_refused = view
@@ -417,7 +420,7 @@ impl Issuing {
             RENEWED_AFTER
         };
         let is_like = |issue: Option<Issue>| issue.is_some_and(|it| self.is_like(&it, lasts));
-        let is_due = view.pod.is_none() || !(is_like(view.issue()) && is_like(last_issue(view)));
+        let is_due = starts || !(is_like(view.issue()) && is_like(last_issue(view)));
         if !is_due && !view.pod.as_deref().is_some_and(waits_for_volumes) {
             return Ok(());
         }

@@ -222,7 +222,11 @@ pub(super) async fn check_instead<N>(
 }
 
 /// Asks Kubernetes whether it would accept `next` if `pod`, which has the same name, did not exist.
-async fn would_be_taken(pods: &Api<Pod>, pod: Option<&Pod>, next: &Pod) -> Result<(), WriteError> {
+pub(super) async fn would_be_taken(
+    pods: &Api<Pod>,
+    pod: Option<&Pod>,
+    next: &Pod,
+) -> Result<(), WriteError> {
     let params = PostParams {
         dry_run: true,
         field_manager: Some(FIELD_MANAGER.to_owned()),

@@ -136,3 +136,31 @@ async fn a_quota_that_refuses_a_context_key_stalls_only_if_the_key_is_missing() 
     assert!(message.contains("Secret orders-context-key"), "{message}");
     assert_eq!(key(), None);
 }
+
+#[tokio::test]
+async fn a_node_that_gets_no_pod_gets_no_new_certificates_until_it_does() {
+    for refused in ["persistentvolumeclaims", "pods"] {
+        let lab = Lab::new(3);
+        lab.encrypt(crate::crd::Encryption::Required, None);
+        lab.run_until("Ready").await;
+        lab.api.refuse(refused, 403);
+        lab.edit(|cluster| cluster.spec.nodes = Some(4));
+        let writes_of = async |runs: usize| {
+            for _ in 0..runs {
+                pass(5);
+                let _ = lab.run().await;
+            }
+            let mut writes = lab.api.take_log();
+            writes.retain(|it| it.contains("/orders-default-3"));
+            writes
+        };
+        writes_of(4).await;
+        assert_eq!(lab.condition("Stalled").1, "ObjectRefused");
+        assert_eq!(writes_of(4).await, Vec::<String>::new(), "{refused}");
+        lab.api.refuse_nothing();
+        let writes = writes_of(1).await;
+        let at = |write: &str| writes.iter().position(|it| it.starts_with(write));
+        let both = at("PUT secrets/").zip(at("POST pods/"));
+        assert!(both.is_some_and(|(secret, pod)| secret < pod), "{writes:?}");
+    }
+}

@@ -1,0 +1,40 @@
+//! Decides what a node's KVNode records. Pure.
+
+use kube::ResourceExt;
+
+use crate::cluster_controller::build::{NodeRecord, Revision};
+use crate::cluster_controller::dereference::NodeView;
+use crate::cluster_controller::validate::ValidCluster;
+use crate::crd::DesiredNodeState;
+
+/// Returns what the node's KVNode is to record: what is known now, and otherwise what it has recorded before.
+pub(super) fn record(
+    cluster: &ValidCluster,
+    name: &str,
+    view: &NodeView,
+    revision: Option<&Revision>,
+) -> NodeRecord {
+    let is_wanted = cluster.nodes.contains_key(name);
+    let recorded = view.node.as_deref().map(|node| &node.spec);
+    let reported = view.report.as_ref().map(|report| report.id.to_string());
+    let claim = match &reported {
+        Some(_) => view.claim.as_deref().and_then(ResourceExt::uid),
+        None => recorded.and_then(|spec| spec.claim.clone()),
+    };
+    NodeRecord {
+        revision: revision.map(|it| it.id.clone()).unwrap_or_default(),
+        image: revision
+            .map(|it| it.image.clone())
+            .or_else(|| recorded.map(|spec| spec.image.clone()))
+            .unwrap_or_else(|| cluster.default_image.clone()),
+        machine: view.machine().map(str::to_owned),
+        zone: view.zone.clone(),
+        node_id: reported.or_else(|| recorded.and_then(|spec| spec.node_id.clone())),
+        claim,
+        desired_state: if is_wanted && !view.drains() {
+            DesiredNodeState::Active
+        } else {
+            DesiredNodeState::Draining
+        },
+    }
+}
