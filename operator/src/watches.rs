@@ -43,6 +43,8 @@ use crate::watches::own_statuses::SeenNodes;
 const CONCURRENT_CLUSTERS: u16 = 16;
 /// Longest time that a run waits for the caches to be filled.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time after which a cache that was not filled is looked at again.
+const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Error if the caches are not filled in time, because the API server is slow, or does not let the operator watch.
 #[derive(Debug, Error)]
@@ -125,17 +127,31 @@ impl Cache {
     /// missing.
     pub(crate) async fn wait_until_synced(&self) -> Result<(), NotSynced> {
         let all = try_join_all([
-            self.nodes.wait_until_ready().boxed(),
-            self.pods.wait_until_ready().boxed(),
-            self.claims.wait_until_ready().boxed(),
-            self.services.wait_until_ready().boxed(),
-            self.config_maps.wait_until_ready().boxed(),
-            self.budgets.wait_until_ready().boxed(),
-            self.service_accounts.wait_until_ready().boxed(),
+            filled(&self.nodes).boxed(),
+            filled(&self.pods).boxed(),
+            filled(&self.claims).boxed(),
+            filled(&self.services).boxed(),
+            filled(&self.config_maps).boxed(),
+            filled(&self.budgets).boxed(),
+            filled(&self.service_accounts).boxed(),
         ]);
         match timeout(SYNC_TIMEOUT, all).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(NotSynced),
+        }
+    }
+}
+
+/// Waits until a kind has been listed once. Fails if its watch has ended before.
+///
+/// Of all tasks that wait for a store, kube wakes only the one that asked last. So each has to ask again by itself.
+async fn filled<K>(store: &Store<K>) -> Result<(), NotSynced>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+{
+    loop {
+        if let Ok(ready) = timeout(SYNC_INTERVAL, store.wait_until_ready()).await {
+            return ready.map_err(|_| NotSynced);
         }
     }
 }
@@ -284,8 +300,8 @@ async fn note<N>(result: RunResult, context: &Context<N>) {
 /// Tells users that their cluster, given by name and namespace, does not exist.
 async fn tell_users<N>((name, namespace): (&str, Option<&str>), context: &Context<N>) {
     // The event of a user may arrive before the cache has the user.
-    let filled = timeout(SYNC_TIMEOUT, context.cache.users.wait_until_ready()).await;
-    if !matches!(filled, Ok(Ok(()))) {
+    let users = timeout(SYNC_TIMEOUT, filled(&context.cache.users)).await;
+    if !matches!(users, Ok(Ok(()))) {
         return; // without their CRD there are no users
     }
     let cluster = (name, namespace.unwrap_or_default());
@@ -412,6 +428,33 @@ mod tests {
         writer.apply_watcher_event(&watcher::Event::InitApply(cluster.clone()));
         writer.apply_watcher_event(&watcher::Event::InitDone);
         (cluster, clusters)
+    }
+
+    fn list_nothing<K: Resource<DynamicType = ()> + Clone + 'static>(writer: &mut Writer<K>) {
+        writer.apply_watcher_event(&watcher::Event::Init);
+        writer.apply_watcher_event(&watcher::Event::InitDone);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_runs_that_wait_for_the_caches_go_on_once_they_are_filled() {
+        let (cache, mut writers) = Cache::new();
+        let cache = Arc::new(cache);
+        let runs = [cache.clone(), cache]
+            .map(|cache| tokio::spawn(async move { cache.wait_until_synced().await }));
+        sleep(Duration::from_secs(1)).await;
+        list_nothing(&mut writers.nodes);
+        list_nothing(&mut writers.pods);
+        list_nothing(&mut writers.claims);
+        list_nothing(&mut writers.services);
+        list_nothing(&mut writers.config_maps);
+        list_nothing(&mut writers.budgets);
+        list_nothing(&mut writers.service_accounts);
+        let filled = Instant::now();
+        for run in runs {
+            run.await.unwrap().unwrap();
+        }
+        let waited = filled.elapsed();
+        assert!(waited < Duration::from_secs(1), "{waited:?}");
     }
 
     #[tokio::test(start_paused = true)]
