@@ -57,6 +57,7 @@ mod rules;
 mod safe;
 mod scale;
 mod silence;
+mod site_joining;
 mod sites;
 mod spelling;
 mod stuck_jobs;

@@ -2,9 +2,15 @@
 rule_files: [../files/monitoring/alerts.yaml]
 evaluation_interval: 1m
 tests:
-  - name: 'AnnulusUnavailable: one that is being founded is none'
+  - name: 'AnnulusUnavailable: one that is being founded, or joins other sites, is none'
     interval: 1m
     input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="joins",condition="Available"}', values: '0x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="joins",condition="Degraded"}', values: '1x800'}
+      - {series: 'annulus_node_site_joining{namespace="shop",kvcluster="joins",pod="joins-0"}', values: '1x800'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="joins",pod="joins-0"}', values: '1x800'}
+      - {series: 'annulus_node_site_joining{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '1x800'}
+      - {series: 'annulus_node_ring_epoch{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Available"}', values: '0x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Degraded"}', values: '1x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="founding",condition="Available"}', values: '0x800'}

@@ -21,7 +21,7 @@ const ELSEWHERE = /annulus_operator_|kube_/;
 /** This ring is not encrypted, asks nobody who they are, and has no other site. */
 const ON_OTHER_RINGS = [
   'annulus_node_certificate_ends_timestamp_seconds', 'annulus_node_client_certificate_ends_timestamp_seconds', 'annulus_node_requests_denied_total',
-  'annulus_node_site_lag_seconds', 'annulus_node_site_refused_keyspaces', 'annulus_node_site_unreached_seconds',
+  'annulus_node_site_joining', 'annulus_node_site_lag_seconds', 'annulus_node_site_refused_keyspaces', 'annulus_node_site_unreached_seconds',
 ];
 
 const WITHIN = { timeout: 120_000 };

@@ -33,6 +33,9 @@ const CATCHING_UP: Duration = Duration::from_secs(60);
 /// Time in which a new site gets all keys. A comparison that meets a restarting node rests for a minute.
 const JOINING: Duration = Duration::from_secs(150);
 
+/// Time in which the operator looks at a cluster at rest again.
+const LOOKS_AGAIN: Duration = Duration::from_secs(20);
+
 const ROLLING: Duration = Duration::from_secs(300);
 
 /// Number of writes whose time is measured, at a site and at a cluster that is alone.
@@ -121,13 +124,11 @@ async fn found_and_join(namespace: &TestNamespace) -> Result<[Site; 2]> {
     let knows = json!({"spec": {"sites": sites("fra", &described(&ams).await?)}});
     fra.cluster.patch(knows).await?;
     tokio::try_join!(lead_to(&mut fra), lead_to(&mut ams))?;
+    fra.cluster.await_ready(ROLLING).await?;
+    ams.cluster.await_ready(JOINING + LOOKS_AGAIN).await?;
     for node in ams.cluster.all_endpoints(3).await? {
-        let has_joined = || async {
-            let metrics = node.admin_page("/metrics").await?;
-            ensure!(metrics.contains("annulus_node_site_joining 0"));
-            Ok(())
-        };
-        eventually("the new site has joined", JOINING, has_joined).await?;
+        let metrics = node.admin_page("/metrics").await?;
+        ensure!(metrics.contains("annulus_node_site_joining 0"));
     }
     ensure!(get(&ams.cluster, "earlier").await?.len() == 1);
     Ok([fra, ams])
@@ -140,8 +141,24 @@ async fn cluster(namespace: &TestNamespace, name: &str, sites: &Value) -> Result
         manifest = format!("{manifest}  sites: {sites}\n");
     }
     let cluster = KvCluster::create(namespace, &manifest).await?;
-    cluster.await_ready(FOUNDING).await?;
+    if sites["join"] == true {
+        eventually("the site waits to join", FOUNDING, || {
+            waits_to_join(&cluster)
+        })
+        .await?;
+    } else {
+        cluster.await_ready(FOUNDING).await?;
+    }
     Ok(cluster)
+}
+
+/// Checks that only the data of another site keeps the cluster from being ready and available.
+async fn waits_to_join(cluster: &KvCluster) -> Result<()> {
+    for type_ in ["Ready", "Available"] {
+        let found = cluster.condition(type_).await?.context("no status yet")?;
+        ensure!(found.reason == "SiteJoining", "{type_}: {}", found.reason);
+    }
+    Ok(())
 }
 
 async fn site(namespace: &TestNamespace, name: &str, sites: &Value) -> Result<Site> {
@@ -181,7 +198,7 @@ async fn lead_to(site: &mut Site) -> Result<()> {
     let door = eventually("the Service has a port", FOUNDING, || node_port(cluster)).await?;
     site.way.lead_to(door, ONE_WAY);
     eventually("all nodes know the other site", ROLLING, || lag(cluster)).await?;
-    cluster.await_ready(ROLLING).await
+    Ok(())
 }
 
 async fn node_port(cluster: &KvCluster) -> Result<SocketAddr> {

@@ -26,6 +26,7 @@ use crate::cluster_controller::pod_state::{
 };
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::silent;
+use crate::cluster_controller::site_joining::site_joining;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
@@ -124,6 +125,7 @@ pub(crate) fn gather_facts(
         encryption: round.certified.progress.clone(),
         events: round.events(),
         accepted: round.accepted.clone(),
+        site_joining: valid.and_then(|valid| site_joining(cluster, valid, world)),
         disk_sizes: disk_sizes(world),
         joining: joining(ring, &nodes),
         moving: explained_moving(cluster, round, &problems),

@@ -50,6 +50,7 @@ mod requests;
 mod rollout;
 mod scale;
 mod service;
+mod sites;
 mod users;
 
 use fake_nodes::{FakeNode, FakeNodes};

@@ -23,6 +23,8 @@ pub(crate) struct Health {
     pub(crate) hears_too_few: bool,
     /// Whether a certificate that it presents has expired.
     pub(crate) certificate_expired: bool,
+    /// Whether it refuses requests in shared keyspaces, because its site is new and waits for their data.
+    pub(crate) site_joining: bool,
     /// Number of its copies that lack some keys, because they are being repaired or filled by a move.
     pub(crate) unsound: u32,
     /// Whether it has run for long enough to have found the other nodes.
@@ -67,6 +69,7 @@ impl Health {
             clock_wrong: doubts_clock && !hears_too_few,
             hears_too_few,
             certificate_expired: !answer.certificate_expired.is_empty(),
+            site_joining: answer.site_joining,
             unsound: answer.vnodes_unsound,
             has_settled,
             disconnected: peers(|peer| !peer.connected),

@@ -158,10 +158,11 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     if !ring.reach.missing.is_empty() {
         return Some((Reason::Connecting, listed(&ring.reach.missing)));
     }
-    facts
-        .retrying
-        .clone()
-        .map(|message| (Reason::Retrying, message))
+    if let Some(message) = &facts.retrying {
+        return Some((Reason::Retrying, message.clone()));
+    }
+    let site = facts.site_joining.as_ref()?;
+    Some((Reason::SiteJoining, site.in_words()))
 }
 
 /// Describes how far a change of the pods is, and what it waits for.
@@ -208,6 +209,17 @@ fn stalled(facts: &Facts) -> Verdict {
 }
 
 fn available(facts: &Facts) -> Verdict {
+    let quorums = quorums(facts);
+    match &facts.site_joining {
+        Some(site) if !site.has_open_node && quorums.status != "False" => {
+            verdict(false, Reason::SiteJoining, site.in_words())
+        }
+        _ => quorums,
+    }
+}
+
+/// Tells whether every partition has its quorum.
+fn quorums(facts: &Facts) -> Verdict {
     match &facts.ring {
         None => verdict(false, Reason::NotFounded, "there is no ring yet"),
         Some(ring) if ring.availability.below_quorum > 0 => verdict(

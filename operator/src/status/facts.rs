@@ -25,6 +25,8 @@ pub(crate) struct Facts {
     pub(crate) ready: Vec<String>,
     /// Names of those nodes that are not in the ring yet.
     pub(crate) joining: Vec<String>,
+    /// What the cluster waits for as a new site; `None` if it is none, or has joined.
+    pub(crate) site_joining: Option<SiteJoining>,
     /// Change of the ring that is under way, if any.
     pub(crate) moving: Option<Moving>,
     /// Reason why the founding of the ring waits, as text.
@@ -108,6 +110,26 @@ impl Reach {
     /// Describes the missing connections that no start explains; `None` if there are none.
     pub(crate) fn fault(&self) -> Option<(Reason, String)> {
         (!self.lasting.is_empty()).then(|| (Reason::NodesDisconnected, listed(&self.lasting)))
+    }
+}
+
+/// A new site of which nodes refuse requests in shared keyspaces, because they wait for the data of another site.
+#[derive(Clone, Debug)]
+pub(crate) struct SiteJoining {
+    /// Names of the other sites.
+    pub(crate) others: Vec<String>,
+    /// Whether some node has joined. The other nodes follow it within seconds.
+    pub(crate) has_open_node: bool,
+}
+
+impl SiteJoining {
+    /// Describes what the site waits for.
+    pub(crate) fn in_words(&self) -> String {
+        format!(
+            "requests in shared keyspaces are refused until another site ({}) has sent all data. Add this site to \
+             sites.others there; `annulus status` says how far it is",
+            listed(&self.others)
+        )
     }
 }
 

@@ -15,7 +15,7 @@ mod report;
 
 pub(crate) use ailment::{Ailment, Ailments, in_words};
 pub(crate) use events::changes_to_tell;
-pub(crate) use facts::{Facts, Reach, RingFacts, explained, listed};
+pub(crate) use facts::{Facts, Reach, RingFacts, SiteJoining, explained, listed};
 pub(crate) use operation::{lasting_kind, milestones};
 pub(crate) use pace::is_news;
 pub(crate) use reason::{ConditionType, EventLevel, Reason, conditions_page};

@@ -162,6 +162,7 @@ reasons! {
     RingRebuilt, Warning, "The KVRing was missing or old, and was recorded anew from what the nodes hold.", "None needed if the KVCluster was made anew on the disks of a deleted one. Otherwise find out who deleted or restored the KVRing; no data was touched.";
     RingRelocated, Normal, "The disks were brought from a cluster of another name or in another namespace. The ring's nodes got the names and addresses of this one.", "None needed. If the other cluster still runs, each has its own data from now on.";
     ContextKeyReplaced, Warning, "The Secret with the cluster's context key was missing, and was made anew with another key. Nodes that run go on with the old key.", "Restart all nodes, one at a time: until then, a context that one node gave out may be refused by another. Clients with an older context must read again.";
+    SiteJoining, Normal, "The cluster is a new site (spec.sites.join), and refuses requests in shared keyspaces until another site has sent it all data. Rollouts, moves and keyspaces go on.", "[Add it at the other sites](sites.md#adding-a-new-site), create the shared keyspaces in it, and wait. `annulus status` says how far it is, or what it waits for.";
     QuorumAvailable, Normal, "Every partition can serve its default quorum.", "None needed.";
     QuorumLost, Warning, "Some partitions have too few serving copies for the default quorum.", "Bring back the nodes that the message names. Requests with a lower consistency may still succeed.";
     AllCopies, Silent, "Every copy of every partition serves.", "None needed.";

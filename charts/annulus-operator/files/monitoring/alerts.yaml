@@ -6,7 +6,10 @@ groups:
     rules:
       - alert: AnnulusUnavailable
         # While a cluster is being founded it is not available either, but not degraded.
-        expr: annulus_operator_cluster_condition{condition="Available"} == 0 and on (namespace, kvcluster) annulus_operator_cluster_condition{condition="Degraded"} == 1
+        # Nor is a site that joins, and it has no clients yet. A node without a placement does not know whether its site has joined.
+        expr: |
+          annulus_operator_cluster_condition{condition="Available"} == 0 and on (namespace, kvcluster) annulus_operator_cluster_condition{condition="Degraded"} == 1
+            unless on (namespace, kvcluster) min by (namespace, kvcluster) (annulus_node_site_joining and annulus_node_ring_epoch > 0) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -316,6 +316,7 @@ impl StatusSource {
             default_read: self.0.consistency.read.to_string(),
             default_write: self.0.consistency.write.to_string(),
             keyspace_levels: levels(&self.0.keyspaces),
+            site_joining: self.joining().is_some(),
             copies_aside: u32::try_from(replica.released().len()).unwrap_or(u32::MAX),
             disk_room: replica.room().as_str().to_owned(),
             disk_slow: slowness.is_slow,
