@@ -401,7 +401,7 @@ async fn a_disk_of_another_ring_gives_its_keys_to_no_site() {
 
     cluster.reconfigure(0, |config| config.cluster_id = Some(uuid::Uuid::max()));
     cluster.start_again(0).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    tokio::time::sleep(Duration::from_secs(4)).await; // paced: several comparisons, which must send nothing
     cluster.stop(0).await;
     assert!(site.0.lock().held.is_empty());
 
