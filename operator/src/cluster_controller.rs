@@ -212,7 +212,7 @@ async fn run<N: NodeClient>(
         let founded = world.ring.placement().is_some();
         let evictions = evictions(valid, &world);
         let grown = grown(valid, &world);
-        let applied = apply(&grown.cluster, &mut world, &evictions, context).await;
+        let applied = Box::pin(apply(&grown.cluster, &mut world, &evictions, context)).await;
         round.grown = grown.events(&world);
         round.evictions = Some(evictions);
         round.errors.extend(applied.errors);
