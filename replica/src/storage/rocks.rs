@@ -416,10 +416,12 @@ impl Engine for RocksEngine {
         };
         let compact = || {
             for range in ranges.iter().filter(|range| !is_in_use(range)) {
-                self.compact_range(space, range);
                 if self.compaction == Compaction::Universal {
-                    break; // it ignores the range, and has rewritten the whole space
+                    // It rewrites the whole space anyway, but flushes only for deletions in the range that it is given.
+                    self.compact_range(space, &KeyRange::default());
+                    break;
                 }
+                self.compact_range(space, range);
             }
         };
         if space != Space::Data || self.blob_bytes() == 0 {

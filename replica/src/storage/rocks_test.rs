@@ -300,6 +300,24 @@ fn universal_compaction_rewrites_the_data_once_for_many_ranges() {
 }
 
 #[test]
+fn universal_compaction_frees_a_range_that_was_deleted_after_the_last_flush() {
+    let (directory, mut options) = (tempfile::tempdir().unwrap(), small());
+    options.compaction = Compaction::Universal;
+    let engine = RocksEngine::open(directory.path(), &options).unwrap();
+    let deleted = [KeyRange::with_prefix(b"a"), KeyRange::with_prefix(b"k")];
+    let mut batch = Batch::new();
+    batch.put(Space::Data, &b"key"[..], &b"value"[..]);
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine.flush().unwrap();
+    let mut batch = Batch::new();
+    batch.delete_range(Space::Data, b"k".to_vec(), deleted[1].end.clone().unwrap());
+    engine.write(&batch, Persistence::Synced).unwrap();
+    engine.compact(Space::Data, &deleted).unwrap();
+    let left = engine.figure(Space::Data, properties::LIVE_SST_FILES_SIZE);
+    assert_eq!(left, 0);
+}
+
+#[test]
 fn of_caches_what_was_written_first_goes_first_and_stays_away() {
     let directory = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(directory.path(), &small()).unwrap();
