@@ -144,7 +144,7 @@ impl Cache {
 
 /// Waits until a kind has been listed once. Fails if its watch has ended before.
 ///
-/// Of all tasks that wait for a store, kube wakes only the one that asked last. So each has to ask again by itself.
+/// A store of kube wakes only the task that has asked last. So each waiting task has to ask again by itself.
 async fn filled<K>(store: &Store<K>) -> Result<(), NotSynced>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,

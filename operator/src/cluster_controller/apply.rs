@@ -280,11 +280,7 @@ pub(crate) async fn delete_unchanged<K>(api: &Api<K>, object: &K) -> Result<bool
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
 {
-    let mut params = exactly(object);
-    if let Some(conditions) = &mut params.preconditions {
-        conditions.resource_version = object.resource_version();
-    }
-    match api.delete(&object.name_any(), &params).await {
+    match api.delete(&object.name_any(), &if_unchanged(object)).await {
         Ok(_) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
@@ -317,6 +313,15 @@ fn exactly<K: Resource<DynamicType = ()>>(object: &K) -> DeleteParams {
         }),
         ..DeleteParams::default()
     }
+}
+
+/// Returns parameters that delete exactly this object, unless it has changed since it was read.
+pub(super) fn if_unchanged<K: Resource<DynamicType = ()>>(object: &K) -> DeleteParams {
+    let mut params = exactly(object);
+    if let Some(conditions) = &mut params.preconditions {
+        conditions.resource_version = object.resource_version();
+    }
+    params
 }
 
 /// Kinds of objects that an [`Applier`] can write.

@@ -122,12 +122,16 @@ impl Safe {
         Ok(())
     }
 
+    /// Returns the Secret with this name; `None` if there is none.
+    async fn secret(&self, client: &Client, name: &str) -> Result<Option<Secret>, WriteError> {
+        let found = self.api(client).get_opt(name).await;
+        found.map_err(|error| WriteError::new(ObjectName::new("Secret", name), &error))
+    }
+
     /// Returns the uid of the cluster that had the KVRing with this uid last; `None` if none is noted.
     async fn cluster_of(&self, client: &Client, ring: &str) -> Result<Option<String>, WriteError> {
         let name = names::ring_secret(ring);
-        let found = self.api(client).get_opt(&name).await;
-        let found =
-            found.map_err(|error| WriteError::new(ObjectName::new("Secret", &name), &error))?;
+        let found = self.secret(client, &name).await?;
         let entry = found.and_then(|secret| secret.data?.remove(CLUSTER));
         Ok(entry.and_then(|uid| String::from_utf8(uid.0).ok()))
     }
@@ -138,9 +142,7 @@ impl Safe {
             return Ok(known);
         }
         let name = names::authorities_secret(cluster);
-        let found = self.api(client).get_opt(&name).await;
-        let found =
-            found.map_err(|error| WriteError::new(ObjectName::new("Secret", &name), &error))?;
+        let found = self.secret(client, &name).await?;
         found
             .map(|secret| self.remember(cluster, &secret))
             .transpose()

@@ -9,9 +9,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, DeleteParams, ListParams, Preconditions};
+use kube::api::{Api, DeleteParams, ListParams};
 use kube::{Client, ResourceExt as _};
 
+use crate::cluster_controller::apply::if_unchanged;
 use crate::names;
 
 /// Time that a Job gets to start a pod, and to end once its result is known.
@@ -58,10 +59,7 @@ async fn delete_if_stuck(
         return Ok(());
     };
     let unchanged = DeleteParams {
-        preconditions: Some(Preconditions {
-            uid: job.uid(),
-            resource_version: job.resource_version(),
-        }),
+        preconditions: if_unchanged(&job).preconditions,
         // By default, the pods of a Job would stay.
         ..DeleteParams::background()
     };
