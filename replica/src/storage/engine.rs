@@ -367,7 +367,7 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Lets the log shrink in small steps, and stores the count of deleted bytes; call it about once a second. May block.
     ///
-    /// It also deletes what [`Self::drop_files`] has left on the disk, which takes longer the more there is.
+    /// The call also deletes what [`Self::drop_files`] has left on the disk, which takes longer the more there is.
     fn trim_log(&self) -> Result<(), EngineError> {
         Ok(())
     }

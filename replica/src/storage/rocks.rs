@@ -83,7 +83,7 @@ impl RocksEngine {
 
     /// Replaces the first log file of this run, which must have only records of [`Space::Meta`].
     ///
-    /// That file does not name the one before it. With it, a manifest could lose the last run's writes unnoticed.
+    /// A run's first log file names no predecessor. While it stays, a manifest could lose the last run's writes unnoticed.
     pub(super) fn leave_first_log(&self) -> Result<(), EngineError> {
         self.flush_spaces(&[Space::Meta], true)
     }

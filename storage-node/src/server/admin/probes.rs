@@ -46,8 +46,8 @@ async fn scrape(State(probed): State<Probed>) -> Response {
 
 /// Answers `/readyz`: a node is ready while it serves.
 ///
-/// It is not while it drains, its clock is wrong, its disk hangs, or it is cut off from nodes that serve. `/livez` needs
-/// no check: a node whose storage failed has ended.
+/// A node is not ready while it drains, its clock is wrong, its disk hangs, or it is cut off from nodes that serve.
+/// `/livez` needs no check: a node whose storage failed has ended.
 async fn ready(State(probed): State<Probed>) -> Response {
     let not_ready = |why: String| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
     if probed.status.replica().disk_hangs() {
