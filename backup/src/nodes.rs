@@ -14,7 +14,7 @@ use annulus_proto::admin::v1::{
     ReadSumsRequest, SliceSum,
 };
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
-use annulus_proto::read_status;
+use annulus_proto::{broke_off, read_status};
 use annulus_ring::{Node, NodeIndex, PartitionId, Placement};
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt as _};
@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use crate::clock;
@@ -361,9 +361,7 @@ impl Held {
     ) -> Result<T, NodeFailed> {
         let error = match timeout(ANSWER_TIMEOUT, call).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            // A node's own errors have details. This one is from a connection that the node has given up, as after a
-            // cut in the network.
-            Ok(Err(status)) if status.code() == Code::Internal && status.details().is_empty() => {
+            Ok(Err(status)) if broke_off(&status) => {
                 let why = format!("the connection broke: {}", status.message());
                 RequestError::unknown(ErrorCode::Unavailable, why)
             }

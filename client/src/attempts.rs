@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use annulus_proto::kv::v1::batch_response::Response as Answer;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
-use annulus_proto::read_status;
+use annulus_proto::{broke_off, read_status};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Code, ConnectError, Request, Status};
+use tonic::{ConnectError, Request, Status};
 use tracing::debug;
 
 use crate::batch::{Ticket, Unanswered};
@@ -271,11 +271,10 @@ fn silence(address: &Address, time: Duration, attempts: u32, outcome: Outcome) -
 
 /// Tells an error that the node answered from a connection that failed or broke.
 ///
-/// Only the latter has a source, the transport's error. But if a node gives a connection up in the midst of an answer,
-/// the answer just ends. That makes an internal error without the details that a node's own errors have.
+/// Only the latter has a source, the transport's error, unless the answer [`broke_off`].
 fn failed(address: &Address, status: &Status) -> Failed {
     let Some(source) = status.source() else {
-        if status.code() == Code::Internal && status.details().is_empty() {
+        if broke_off(status) {
             return broken(address, status.message());
         }
         let mut error = read_status(status);

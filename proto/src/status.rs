@@ -75,6 +75,14 @@ pub fn read_status(status: &Status) -> RequestError {
     }
 }
 
+/// Returns whether the status stands for an answer that broke off, and not for an error of the node.
+///
+/// If a node gives a connection up, as after a cut in the network, the answer just ends. That makes an internal error
+/// without the details that a node's own errors have.
+pub fn broke_off(status: &Status) -> bool {
+    status.code() == Code::Internal && status.details().is_empty()
+}
+
 impl From<RequestError> for BatchError {
     fn from(error: RequestError) -> Self {
         let retry_after = error.retry_after.unwrap_or_default().as_millis();
