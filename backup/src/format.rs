@@ -5,7 +5,7 @@
 //! backups/<id>/partitions/<number>.json    which objects hold the partition's keys: a `PartitionList`
 //! backups/<id>/manifest.json               a `Manifest`, written last: without it there is no backup
 //! deletes/objects-<random>                 a notice: objects that are being deleted
-//! restores/<id>-<random>                   a notice: the backup is being restored
+//! restores/<id>-<random>                   a notice: the backup is being restored or verified
 //! ```
 //! All backups in a place share their objects. Files written by a newer program are refused, never treated as damaged.
 //!

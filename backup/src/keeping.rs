@@ -32,7 +32,7 @@ pub struct Removed {
     pub problem: Option<anyhow::Error>,
 }
 
-/// Removes a cluster's backups except for the newest `keep` and those being restored, and the objects that no backup uses.
+/// Removes a cluster's backups except for the newest `keep` and those being read, and the objects that no backup uses.
 ///
 /// A problem is no failure of the new backup. If the command failed, it would be run again, and each further backup
 /// would push out an older one.

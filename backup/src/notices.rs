@@ -5,7 +5,7 @@
 //! | one side | the other side |
 //! |---|---|
 //! | a sweep posts the objects that it will delete, and looks for new backups | a backup writes its lists, and looks for such notices |
-//! | a restore posts its backup, and looks for the manifest | `--keep` deletes the manifest, and looks for such notices before it deletes the rest |
+//! | a restore or `verify` posts its backup, and looks for the manifest | `--keep` deletes the manifest, and looks for such notices before it deletes the rest |
 //!
 //! Invariants: a notice is never changed, and counts only until it is [`SETTLED`]. So a command that is killed needs
 //! nobody to clean up, and clocks may differ by hours. Waits are measured by the clock of the one who waits.
@@ -32,7 +32,7 @@ const DELETES: &str = "deletes";
 /// Time after which a sweep gives up the deletes of a notice. Backups wait twice as long, for requests on their way.
 const LONGEST_DELETES: Duration = Duration::from_secs(5 * 60);
 
-/// Name of the folder with the notices of restores. They are empty, and named after their backup.
+/// Name of the folder with the notices of restores and of `verify`. They are empty, and named after their backup.
 const RESTORES: &str = "restores";
 
 /// Time after which a restore posts its next notice.
@@ -47,22 +47,38 @@ impl Reading<'_> {
         &self,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
+        self.announced(work, &mut Vec::new()).await
+    }
+
+    /// Runs `work` like [`Self::keeping`], but keeps the backup only until the work has ended.
+    ///
+    /// Otherwise somebody who verifies each backup would keep all those of a day.
+    pub async fn keeping_meanwhile<T>(
+        &self,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let mut posted = Vec::new();
+        let done = self.announced(work, &mut posted).await;
+        for path in posted {
+            let _ = self.store.delete(&path).await; // one that stays counts only for a day
+        }
+        done
+    }
+
+    /// Runs `work` under notices that name the backup. Adds their paths to `posted`.
+    async fn announced<T>(
+        &self,
+        work: impl Future<Output = anyhow::Result<T>>,
+        posted: &mut Vec<String>,
+    ) -> anyhow::Result<T> {
         let id = &self.manifest.id;
-        let announce = async || {
-            if let Err(error) = post(self.store, RESTORES, id, Bytes::new()).await {
-                self.watcher.say(&format!(
-                    "warning: a backup with --keep may remove {id} while it is restored, for that can't be noted in \
-                     the place: {error:#}"
-                ));
-            }
-        };
-        announce().await;
+        posted.extend(self.announce().await);
         let is_there = self.store.get(&Manifest::path(id)).await?.is_some();
         ensure!(is_there, "the backup {id} has just been removed");
         let renew = async {
             loop {
                 sleep(RENEWAL).await;
-                announce().await;
+                posted.extend(self.announce().await);
             }
         };
         tokio::select! {
@@ -71,9 +87,22 @@ impl Reading<'_> {
             never = renew => never,
         }
     }
+
+    /// Posts a notice that names the backup, and returns its path. Warns if the place takes none.
+    async fn announce(&self) -> Option<String> {
+        let id = &self.manifest.id;
+        let posted = post(self.store, RESTORES, id, Bytes::new()).await;
+        if let Err(error) = &posted {
+            self.watcher.say(&format!(
+                "warning: a backup with --keep may remove {id} while it is read, for that can't be noted in the \
+                 place: {error:#}"
+            ));
+        }
+        posted.ok()
+    }
 }
 
-/// Returns whether a restore needs a backup.
+/// Returns whether a restore or `verify` needs a backup.
 pub(crate) async fn is_restored(store: &Store, id: &str) -> anyhow::Result<bool> {
     let notices = current(store, RESTORES).await?;
     Ok(notices.iter().any(|name| name.starts_with(id)))

@@ -1,13 +1,18 @@
 //! Backups and restores while the cluster changes, or lacks nodes.
 
-use std::io::{BufRead as _, BufReader, Lines};
+use std::fs::OpenOptions;
+use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 use std::thread::{JoinHandle, spawn};
 
 use annulus_client::{KeyspaceName, PutOptions};
+use nix::fcntl::OFlag;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -330,6 +335,40 @@ impl Running {
         let said: Vec<_> = self.1.map(Result::unwrap).collect();
         assert!(self.0.wait().unwrap().success(), "{said:?}");
     }
+}
+
+#[test]
+fn a_backup_is_kept_while_it_is_verified_and_no_longer() {
+    let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &SHAPE);
+    ring.annulus(1, &["put", "k", "v"]).ok();
+    let create = ["backup", "create", place, "--keep", "1", "-o", "json"];
+    let first = ring.annulus(1, &create).ok().json();
+
+    // A pipe in the place of an object holds the reader up.
+    let mut objects = std::fs::read_dir(backups.path().join("objects")).unwrap();
+    let object = objects.next().unwrap().unwrap().path();
+    let content = std::fs::read(&object).unwrap();
+    std::fs::remove_file(&object).unwrap();
+    mkfifo(&object, Mode::S_IRWXU).unwrap();
+    let verify = Running::start(&ring.endpoint(1), &["backup", "verify", place]);
+    let (mut if_read, mut pipe) = (OpenOptions::new(), None);
+    if_read.write(true).custom_flags(OFlag::O_NONBLOCK.bits());
+    eventually("the object is being read", || {
+        pipe = if_read.open(&object).ok();
+        pipe.is_some()
+    });
+    std::fs::remove_file(&object).unwrap();
+    std::fs::write(&object, &content).unwrap();
+
+    let second = ring.annulus(1, &create).ok().json();
+    pipe.unwrap().write_all(&content).unwrap();
+    verify.succeeds();
+    assert_eq!(second["removed"], serde_json::json!([]));
+    let third = ring.annulus(1, &create).ok().json();
+    let both = serde_json::json!([second["id"], first["id"]]);
+    assert_eq!(third["removed"], both);
 }
 
 /// Returns an address that leads to this one while its switch is on, and otherwise ends all connections.

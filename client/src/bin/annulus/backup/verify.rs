@@ -46,7 +46,7 @@ pub(super) async fn run(format: Format, command: Verify) -> anyhow::Result<Exit>
         anyhow::Ok(())
     });
     let answer = Answer {
-        damaged: damaged.await?,
+        damaged: reading.keeping_meanwhile(Box::pin(damaged)).await?,
         records: read.into_inner(),
         id: manifest.id.clone(),
     };
