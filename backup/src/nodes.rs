@@ -175,7 +175,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Reports that some nodes of `seen` failed while the work went on without them. Checks all nodes again if the last
-    /// check is old enough: each node that hangs costs a minute per request, so it is left out until it answers a
+    /// check is old enough: each node that hangs costs up to a minute per request, so it is left out until it answers a
     /// status request.
     pub(crate) async fn some_failed(&self, seen: &Held) {
         if seen.asked.elapsed() >= LOOKED_AT {
@@ -217,7 +217,7 @@ impl<'a> Nodes<'a> {
                 ended => return ended,
             };
             first = first.filter(|_| done() == before);
-            // The time counts from the first failure: a node that hung has already cost a minute, and others may
+            // The time counts from the first failure: a node that hung has already cost up to a minute, and others may
             // replace it.
             let since = *first.get_or_insert(clock::now());
             if since.elapsed() >= PATIENCE {

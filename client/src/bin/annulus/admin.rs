@@ -24,6 +24,14 @@ const MAX_AT_ONCE: usize = 32;
 /// Timeout for one node's answer.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time after which a silent connection is probed with a ping.
+const PING_AFTER: Duration = Duration::from_secs(10);
+
+/// Timeout for the answer to a ping, after which the connection is given up.
+///
+/// It is as long as that of the nodes' own pings, because a ping may wait behind the data of a restore.
+const PING_WITHIN: Duration = Duration::from_secs(20);
+
 /// Largest answer that is accepted, in bytes; the placement of the largest ring fits.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 
@@ -79,7 +87,10 @@ pub(crate) fn channel(address: &str, caller: &Caller) -> anyhow::Result<Channel>
 fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(NODE_TIMEOUT)
-        .tcp_nodelay(true);
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(PING_AFTER)
+        .keep_alive_timeout(PING_WITHIN)
+        .keep_alive_while_idle(true);
     Ok(endpoint)
 }
 
@@ -182,7 +193,25 @@ pub(crate) fn phase(status: &GetStatusResponse) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_silent_connection_is_given_up_well_within_a_minute() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut client = over(channel(&address, &Caller::default()).unwrap());
+        let call = tokio::spawn(async move { client.get_status(GetStatusRequest {}).await });
+        let (mut silent, _) = listener.accept().await.unwrap();
+        silent.read_u8().await.unwrap();
+        // Only now, or the time for connecting would pass at once.
+        tokio::time::pause();
+        let ended = timeout(Duration::from_secs(45), call).await;
+        let status = ended.expect("it still waits").unwrap().unwrap_err();
+        assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+    }
 
     #[test]
     fn numbered_names_are_ordered_by_number() {
