@@ -199,8 +199,10 @@ impl Node {
         // Before any other task, which would take an older disk for the latest one.
         let (own, vouches) = begin_to_vouch(&data, &keyspaces, &tasks);
         let clock = clocks.registered(&mut registry);
+        let phase = Arc::new(first_phase(config, &data));
+        let takes_part = phase.get() != Phase::OtherRing;
         let outside = (network, clock, randomness);
-        let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks);
+        let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks, takes_part);
         let (sites, other_sites) = sites.connect(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
         let disks = DiskStanding::registered(&mut registry);
@@ -214,13 +216,12 @@ impl Node {
         let metrics = ComponentMetrics::registered(&mut registry);
         let components = Components::assemble(&parts, config.components(), inputs, metrics);
         components.anti_entropy.register(&mut registry);
-        components.start(|_| true);
-        if let Some(dir) = &data.dir {
+        components.start(|_| takes_part);
+        if let Some(dir) = data.dir.as_ref().filter(|_| takes_part) {
             directory::look_after(dir, config, &parts);
         }
         let metrics = Metrics::complete(registry, &config.data_dir);
-        let phase = Arc::new(first_phase(config, &data));
-        if let Some(sites) = sites.filter(|_| phase.get() != Phase::OtherRing) {
+        if let Some(sites) = sites.filter(|_| takes_part) {
             sites.serve(config, components.coordinator.clone(), &metrics);
         }
 
@@ -240,7 +241,6 @@ impl Node {
         let (id, dir) = (core.data.node_id, core.data.dir.clone());
         let (replica, hints) = (core.data.replica.clone(), core.data.hints.clone());
         let edges = Edges::serve(listeners, core, config, &phase);
-        tracing::info!(node_id = %id, addresses = ?edges.addresses(), "listening");
         Self {
             id,
             dir,
@@ -341,8 +341,8 @@ fn first_phase(config: &Config, data: &Data) -> PhaseSetter {
         tracing::error!(
             %held,
             %meant,
-            "this disk holds another ring than the node runs for, so it serves no clients: give the node its own disk \
-             or an empty one"
+            "this disk holds another ring than the node runs for, so it serves no clients and talks to no other \
+             node: give the node its own disk or an empty one"
         );
         phase.set(Phase::OtherRing);
     }
@@ -377,13 +377,20 @@ async fn client_certificate(config: &Config) -> Result<Option<ClientCertificate>
 }
 
 /// Starts the transport to other nodes, and returns it with the parts that all components share.
+///
+/// Unless the node `takes_part` in the ring on its disk, its links are stopped before they connect, and all calls fail.
 fn connect(
     config: &Config,
     (network, clock, randomness): (Network, Arc<dyn Clock>, Arc<dyn Randomness>),
     data: &Data,
     keyspaces: Arc<Keyspaces>,
     tasks: &Tasks,
+    takes_part: bool,
 ) -> (NodeParts, TonicTransport) {
+    let links_stop = tasks.stop.child_token();
+    if !takes_part {
+        links_stop.cancel();
+    }
     let transport = TonicTransport::start(
         network,
         ClusterName::new(&config.cluster_name),
@@ -391,7 +398,7 @@ fn connect(
         clock.clone(),
         randomness.clone(),
         tasks.background.clone(),
-        tasks.stop.clone(),
+        links_stop,
     );
     let peers = Peers::new(
         Arc::new(transport.clone()),

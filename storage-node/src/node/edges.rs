@@ -146,7 +146,7 @@ pub(super) struct Edges {
 }
 
 impl Edges {
-    /// Serves the ports. Those for clients are closed instead if the disk holds another ring.
+    /// Serves the ports. All but the admin port are closed instead if the disk holds another ring.
     pub(super) fn serve(
         listeners: Listeners,
         core: Core,
@@ -162,7 +162,10 @@ impl Edges {
         core.parts.tasks.until_stopped(lately.follow(clock));
         let (health, follower) = health(&core, phase);
         core.parts.tasks.until_stopped(follower.follow());
-        serve_peers(listeners.peer, &core, config);
+        let takes_part = phase.get() != Phase::OtherRing;
+        if takes_part {
+            serve_peers(listeners.peer, &core, config);
+        }
 
         let (metrics, admin_stop) = (core.metrics.requests.clone(), Stop::default());
         let (agreement, all_metrics) = (core.agreement.clone(), core.metrics.clone());
@@ -178,7 +181,8 @@ impl Edges {
             admin: tokio::spawn(admin),
             admin_stop,
         };
-        if phase.get() != Phase::OtherRing {
+        let (node_id, addresses) = (core.data.node_id, edges.addresses);
+        if takes_part {
             let ports = [
                 listeners.http,
                 listeners.grpc,
@@ -186,6 +190,9 @@ impl Edges {
                 listeners.redis_cluster,
             ];
             edges.serve_clients(ports, core, config, phase, (overview, health));
+            tracing::info!(%node_id, ?addresses, "listening");
+        } else {
+            tracing::info!(%node_id, address = %addresses.admin, "only the admin port is open");
         }
         edges.clients.close();
         edges

@@ -77,21 +77,27 @@ impl SitesPort {
             let following = certificates.follow(CERTIFICATES_READ_EVERY);
             node.tasks.until_stopped(following);
         }
-        tracing::info!(address = %open.address, "listening for other sites");
-        let (listener, other_sites) = (open.listener, OtherSites::new(&parts));
-        (Some(SitesServing { listener, parts }), other_sites)
+        let other_sites = OtherSites::new(&parts);
+        let serving = SitesServing {
+            listener: open.listener,
+            address: open.address,
+            parts,
+        };
+        (Some(serving), other_sites)
     }
 }
 
 /// The port for other sites, ready to be served once the coordinator and the request metrics exist.
 pub(super) struct SitesServing {
     listener: Listener,
+    address: SocketAddr,
     parts: SitesParts,
 }
 
 impl SitesServing {
     /// Starts the tasks that send to other sites, and answers their requests.
     pub(super) fn serve(self, config: &Config, coordinator: Coordinator, metrics: &Metrics) {
+        tracing::info!(address = %self.address, "listening for other sites");
         let node = self.parts.node.clone();
         for work in sites::work(&self.parts) {
             node.tasks.until_stopped(work);

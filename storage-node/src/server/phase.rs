@@ -15,7 +15,7 @@ pub(crate) enum Phase {
         /// Whether it served until then. If not, it still refuses requests for keys.
         has_served: bool,
     },
-    /// Serving no clients until it stops, because the disk holds another ring than the node runs for.
+    /// Serving only the admin port until it stops, because the disk holds another ring than the node runs for.
     OtherRing,
 }
 

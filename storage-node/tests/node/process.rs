@@ -282,6 +282,25 @@ async fn a_node_on_a_disk_of_another_ring_answers_only_the_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_on_a_disk_of_another_ring_talks_to_no_member_of_it() {
+    let (mut node, mut member) = (Process::start("").await, Process::start("").await);
+    found_ring(&[&node, &member]).await;
+    node.terminate().await;
+    member.terminate().await;
+    let members_port = std::net::TcpListener::bind(member.addresses.peer).unwrap();
+    members_port.set_nonblocking(true).unwrap();
+    let other = PathBuf::from(Uuid::from_u128(10).to_string());
+    node.child = spawn_with(&node.config, &[("ANNULUS_NODE_CLUSTER_ID", other)]);
+    node.until_alive().await;
+    let own_port = node.addresses.peer;
+    until(async || tokio::net::TcpStream::connect(own_port).await.is_err()).await;
+    let ring = Uuid::from_u128(9).to_string();
+    assert_eq!(node.status().await["cluster_id"], ring);
+    node.terminate().await;
+    assert!(members_port.accept().is_err(), "the member was called");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_and_identity_outlive_orderly_and_sudden_ends() {
     let mut node = Process::start("").await;
     node.found().await;
