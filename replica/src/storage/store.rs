@@ -80,7 +80,8 @@ impl Store {
             ..options.clone()
         };
         let mark = Self::high_water_mark(data_dir);
-        let engine = open_engine(&data_dir.database(), &options, HighWater::read(&mark)?)?;
+        let (engine, had_gap) =
+            open_engine(&data_dir.database(), &options, HighWater::read(&mark)?)?;
         let had_writes = engine.sequence() > 0;
         let high_water = match HighWater::open(&mark, engine.sequence()) {
             Err(error @ (HighWaterError::DataLost { .. } | HighWaterError::LogDamaged)) => {
@@ -90,6 +91,10 @@ impl Store {
         };
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
+        // A write behind the gap replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
+        if had_gap && let Err(error) = recovery::make_scrubs_due(&engine) {
+            tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+        }
         // What the first log file has allocated is free afterwards. Values may be refused for lack of just this space.
         if (had_writes || free_space.is_short())
             && let Err(error) = engine.leave_first_log()
@@ -158,17 +163,19 @@ fn fits_first_log(data_dir: &DataDir, options: &RocksOptions) -> bool {
 }
 
 /// Opens the database, also if its log has a gap that an ordinary crash can leave. `marked`: the high-water mark.
+///
+/// Also returns whether there was such a gap.
 fn open_engine(
     database: &Path,
     options: &RocksOptions,
     marked: Option<u64>,
-) -> Result<RocksEngine, EngineError> {
+) -> Result<(RocksEngine, bool), EngineError> {
     match RocksEngine::open(database, options) {
         Err(EngineError::Corruption { detail, .. }) if is_gap_of_a_crash(&detail, marked) => {
             RocksEngine::close_gaps(database, options)?;
-            RocksEngine::open(database, options)
+            Ok((RocksEngine::open(database, options)?, true))
         }
-        opened => opened,
+        opened => Ok((opened?, false)),
     }
 }
 

@@ -130,20 +130,45 @@ fn a_damaged_length_at_the_end_of_an_older_log_is_noticed() {
     assert!(holds(&store, "first") && holds(&store, "third"));
 }
 
+/// Closes a store that is about to trim. Returns a copy of its directory, in which a power cut has lost the key `second`.
+fn with_a_gap(directory: &Path, store: Store) -> tempfile::TempDir {
+    let crashed = files::copy(directory);
+    put(&store, "second", Persistence::Buffered);
+    store.engine().trim_log().unwrap();
+    put(&store, "third", Persistence::Buffered);
+    drop(store);
+    // Of all that followed the last fsync, only the new log file has reached the disk.
+    let log = files::last_log(directory);
+    let name = log.strip_prefix(directory).unwrap();
+    fs::copy(&log, crashed.path().join(name)).unwrap();
+    crashed
+}
+
 #[test]
 fn an_older_log_may_lack_what_was_never_synced() {
     let directory = tempfile::tempdir().unwrap();
-    let store = about_to_trim(directory.path());
-    let crashed = files::copy(directory.path());
-    put(&store, "second", Persistence::Buffered);
-    store.engine().trim_log().unwrap();
-    drop(store);
-    // Of all that followed the last fsync, only the new log file has reached the disk.
-    let log = files::last_log(directory.path());
-    let name = log.strip_prefix(directory.path()).unwrap();
-    fs::copy(&log, crashed.path().join(name)).unwrap();
+    let crashed = with_a_gap(directory.path(), about_to_trim(directory.path()));
     let store = open_alone(crashed.path()).unwrap();
     assert!(holds(&store, "first") && !holds(&store, "second"));
+}
+
+#[test]
+fn a_gap_that_a_power_cut_leaves_makes_scrubs_due() {
+    const SCRUBBED: &[u8] = b"scrubbed/\0\x03";
+    let scrubbed_at_ms = |store: &Store| {
+        let record = store.engine().get(Space::Meta, SCRUBBED).unwrap().unwrap();
+        u64::from_le_bytes(record[..].try_into().unwrap())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let store = about_to_trim(directory.path());
+    let mut batch = Batch::new();
+    batch.put(Space::Meta, SCRUBBED, 77_u64.to_le_bytes().to_vec());
+    store.engine().write(&batch, Persistence::Synced).unwrap();
+    let crashed = with_a_gap(directory.path(), store);
+    assert_eq!(scrubbed_at_ms(&open_alone(directory.path()).unwrap()), 77);
+    let store = open_alone(crashed.path()).unwrap();
+    assert!(!holds(&store, "second") && holds(&store, "third"));
+    assert_eq!(scrubbed_at_ms(&store), 0);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::hash_tree::Block;
 use crate::replica::committer::Operation;
 use crate::replica::stored_tree::{self, Checked};
 use crate::replica::{ReplicaError, Scrubbed};
+use crate::storage::recovery::SCRUBBED_PREFIX;
 use crate::storage::{Batch, Cursor, Engine, EngineError, KeyRange, Persistence, Space};
 
 /// Number of blocks of leaves after which one part of a scrub ends. It also ends after `PART_BYTES` of records.
@@ -17,12 +18,6 @@ const PART_BYTES: usize = 4 * 1024 * 1024;
 /// Size of a block of leaves, in bytes of records, above which it is checked a second time before the committer
 /// repairs it: no other writes happen during the repair. Only keys with very many members make blocks that large.
 const MOST_IN_TURN: usize = 16 * 1024 * 1024;
-
-/// Prefix of the key under which the time of the last scrub is stored, in milliseconds since 1970, little-endian. The
-/// partition follows it.
-///
-/// During a long scrub, the block of leaves at which it goes on follows the time. Earlier programs ignore such a record.
-const KEY_PREFIX: &[u8] = b"scrubbed/";
 
 impl Replica {
     /// Scrubs a part of a vnode, starting from a block of leaves (the first is 0), and repairs wrong sums in its hash
@@ -173,5 +168,5 @@ fn decode(record: &[u8]) -> Option<(u64, u32)> {
 }
 
 fn key_of(partition: PartitionId) -> Vec<u8> {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat()
+    [SCRUBBED_PREFIX, &partition.0.to_be_bytes()].concat()
 }
