@@ -188,7 +188,12 @@ impl RocksOptions {
     /// Returns the options for a database whose log is damaged: every readable log record is used, and log files may
     /// be missing.
     pub(super) fn salvaging(&self) -> Options {
-        let mut options = self.ignoring_gaps();
+        // The disk may be nearly full, and so short a run gains nothing from allocating.
+        let frugal = Self {
+            preallocates: false,
+            ..self.clone()
+        };
+        let mut options = frugal.ignoring_gaps();
         options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
         options.set_track_and_verify_wals_in_manifest(false);
         options

@@ -189,3 +189,19 @@ fn release_log_space(database: &Path) {
         let _ = opened.and_then(|log| log.set_len(log.metadata()?.len()));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn salvaging_allocates_no_space_in_advance() {
+        let directory = tempfile::tempdir().unwrap();
+        RocksEngine::salvage(directory.path(), &RocksOptions::default()).unwrap();
+        // RocksDB notes the options of each run in a file.
+        let mut files = fs::read_dir(directory.path()).unwrap().flatten();
+        let noted = files.find(|file| file.file_name().to_string_lossy().starts_with("OPTIONS-"));
+        let noted = fs::read_to_string(noted.unwrap().path()).unwrap();
+        assert!(noted.contains("allow_fallocate=false"));
+    }
+}
