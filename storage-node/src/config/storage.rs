@@ -19,7 +19,7 @@ const MAX_PAGE_BYTES: u64 = 4 << 20;
 pub struct Storage {
     /// Storage engine. Default `rocksdb`.
     pub engine: EngineKind,
-    /// RocksDB's compaction style. Default `leveled`.
+    /// RocksDB's compaction style. Default `leveled`; `universal` needs more than half of the disk free.
     pub compaction: Compaction,
     /// Size of RocksDB's write buffer in bytes. Default 64 MiB. Each start takes up to a quarter less, so that nodes
     /// flush at different times.
