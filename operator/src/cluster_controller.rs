@@ -213,7 +213,8 @@ async fn run<N: NodeClient>(
         let evictions = evictions(valid, &world);
         let grown = grown(valid, &world);
         let applied = Box::pin(apply(&grown.cluster, &mut world, &evictions, context)).await;
-        round.grown = grown.events(&world);
+        round.applied = grown.events(&world);
+        round.applied.extend(applied.events);
         round.evictions = Some(evictions);
         round.errors.extend(applied.errors);
         round.key_lost = founded && applied.key_made;

@@ -53,6 +53,7 @@ use crate::context::Context;
 use crate::crd::{DesiredNodeState, KVNode};
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 use crate::node_client::NodeClient;
+use crate::status::Reason;
 use crate::watches::Cache;
 
 /// Result of an [`apply`].
@@ -61,6 +62,8 @@ pub(crate) struct Applied {
     pub(crate) errors: Vec<WriteError>,
     /// Whether the context key was missing and had to be made.
     pub(crate) key_made: bool,
+    /// Events to publish.
+    pub(crate) events: Vec<(Reason, String)>,
 }
 
 /// Creates and updates all objects of the cluster.
@@ -73,7 +76,7 @@ pub(crate) async fn apply<N: NodeClient>(
     let seats = seats(cluster, world);
     let published = world.issuing.as_ref().map(Issuing::published);
     let mut errors = apply_cluster(cluster, evictions, published, context).await;
-    errors.extend(apply_backups(cluster, world, context).await);
+    let events = apply_backups(cluster, world, context, &mut errors).await;
     errors.extend(apply_sites(cluster, context).await);
     errors.extend(release_kept_claims(cluster, &seats, world, &context.client).await);
     let revisions = Revisions::complete(cluster, world, context, &mut errors).await;
@@ -123,7 +126,11 @@ pub(crate) async fn apply<N: NodeClient>(
         .delete_unused(cluster, &rollout, world, context)
         .await;
     errors.extend(unused);
-    Applied { errors, key_made }
+    Applied {
+        errors,
+        key_made,
+        events,
+    }
 }
 
 /// Returns the revision that the spec asks for, by node.

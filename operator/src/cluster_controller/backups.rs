@@ -13,21 +13,23 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
 use crate::names;
+use crate::status::Reason;
 
-/// Creates, updates or deletes the CronJob for backups. Returns the errors.
+/// Creates, updates or deletes the CronJob for backups. Returns the events.
 pub(super) async fn apply_backups<N>(
     cluster: &ValidCluster,
     world: &ObservedCluster,
     context: &Context<N>,
-) -> Vec<WriteError> {
-    let (seen, mut errors) = (&context.cache.cron_jobs, Vec::new());
+    errors: &mut Vec<WriteError>,
+) -> Vec<(Reason, String)> {
+    let seen = &context.cache.cron_jobs;
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
         let to = Applier::new(cluster, context);
-        if let Some(live) = to.apply(seen, &desired, &mut errors).await {
-            delete_stuck_jobs(&live, &context.client, world.seen).await;
-        }
-        return errors;
+        return match to.apply(seen, &desired, errors).await {
+            Some(live) => delete_stuck_jobs(&live, &context.client, world.seen).await,
+            None => Vec::new(),
+        };
     }
     let name = names::backups(&cluster.name);
     let live = seen.get(&ObjectRef::new(&name).within(&cluster.namespace));
@@ -35,5 +37,5 @@ pub(super) async fn apply_backups<N>(
         let jobs: Api<CronJob> = Api::namespaced(context.client.clone(), &cluster.namespace);
         errors.extend(delete(&jobs, &*live).await.err());
     }
-    errors
+    Vec::new()
 }

@@ -46,8 +46,8 @@ pub(crate) struct PassResults {
     pub(crate) accepted: Option<Value>,
     /// Errors of objects that could not be written.
     pub(crate) errors: Vec<WriteError>,
-    /// Events for disks that began to grow automatically.
-    pub(crate) grown: Vec<(Reason, String)>,
+    /// Events for disks that began to grow automatically, and for Jobs that were deleted.
+    pub(crate) applied: Vec<(Reason, String)>,
     /// Event for disks that were named as destroyed, and answer.
     pub(crate) unnamed: Option<(Reason, String)>,
     /// Whether the context key of a founded cluster was missing.
@@ -74,7 +74,7 @@ impl PassResults {
             (Reason::ContextKeyReplaced, text.to_owned())
         });
         let membership = self.membership.iter().flat_map(|round| &round.events);
-        let others = self.grown.iter().chain(&self.certified.events);
+        let others = self.applied.iter().chain(&self.certified.events);
         let others = others.chain(&self.unnamed).cloned();
         membership.cloned().chain(key_lost).chain(others).collect()
     }

@@ -14,6 +14,7 @@ use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::if_unchanged;
 use crate::names;
+use crate::status::Reason;
 
 /// Time that a Job gets to start a pod, and to end once its result is known.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(600);
@@ -21,42 +22,55 @@ const PATIENCE: SignedDuration = SignedDuration::from_secs(600);
 /// Label that Kubernetes gives the pods of a Job: the Job's uid.
 const JOB_LABEL: &str = "batch.kubernetes.io/controller-uid";
 
-/// Deletes the active Jobs of a CronJob that are stuck.
+/// Deletes the active Jobs of a CronJob that are stuck. Returns an event for each.
 ///
 /// Failures are only logged, because a cluster must not count as stalled if the operator lacks the rights for Jobs.
-pub(super) async fn delete_stuck_jobs(schedule: &CronJob, client: &Client, now: Timestamp) {
+pub(super) async fn delete_stuck_jobs(
+    schedule: &CronJob,
+    client: &Client,
+    now: Timestamp,
+) -> Vec<(Reason, String)> {
     let status = schedule.status.as_ref();
     let active = status.and_then(|status| status.active.as_deref());
+    let mut events = Vec::new();
     for job in active.unwrap_or_default() {
-        if let Some(name) = job.name.as_deref()
-            && let Err(error) = delete_if_stuck(schedule, name, client, now).await
-        {
-            tracing::warn!(job = name, %error, "a Job of backups is not deleted if it is stuck");
+        let Some(name) = job.name.as_deref() else {
+            continue;
+        };
+        match delete_if_stuck(schedule, name, client, now).await {
+            Ok(Some(why)) => events.push((Reason::BackupJobDeleted, format!("{name}: {why}"))),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(job = name, %error, "a Job of backups is not deleted if it is stuck");
+            }
         }
     }
+    events
 }
 
+/// Deletes a Job if it is stuck. Returns why it was deleted; `None` if it was not.
 async fn delete_if_stuck(
     schedule: &CronJob,
     name: &str,
     client: &Client,
     now: Timestamp,
-) -> Result<(), kube::Error> {
+) -> Result<Option<&'static str>, kube::Error> {
     let namespace = schedule.namespace().unwrap_or_default();
     let jobs: Api<Job> = Api::namespaced(client.clone(), &namespace);
-    let Some(job) = jobs.get_opt(name).await? else {
-        return Ok(());
+    let job = jobs.get_opt(name).await?;
+    let Some(job) = job.filter(|job| job.metadata.deletion_timestamp.is_none()) else {
+        return Ok(None);
     };
     let why = if lingers(&job, now) {
         "it is over, but one of its pods does not end"
     } else if is_outdated(&job, schedule) {
         let pods = pods_of(&job, Api::namespaced(client.clone(), &namespace)).await?;
         if !fails_to_start(&job, &pods, now) {
-            return Ok(());
+            return Ok(None);
         }
         "its pod does not start, and the spec has changed since"
     } else {
-        return Ok(());
+        return Ok(None);
     };
     let unchanged = DeleteParams {
         preconditions: if_unchanged(&job).preconditions,
@@ -65,7 +79,7 @@ async fn delete_if_stuck(
     };
     jobs.delete(name, &unchanged).await?;
     tracing::info!(job = name, %namespace, "a Job of backups is deleted: {why}");
-    Ok(())
+    Ok(Some(why))
 }
 
 /// Returns the pods of a Job that are not being deleted. The cache has only those of nodes.

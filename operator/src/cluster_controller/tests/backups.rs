@@ -224,3 +224,25 @@ async fn a_cluster_is_well_although_the_operator_may_not_read_jobs() {
     assert!(job_stays(&lab, 0).await);
     assert_eq!(lab.condition("Stalled").0, "False");
 }
+
+#[tokio::test]
+async fn a_job_that_is_deleted_is_told_once() {
+    let lab = with_job(&["Pending"], &json!({})).await;
+    ask(&lab, &json!({"to": "claim://archive"}));
+    for (seconds, events) in [(60, 0), (3600, 1), (5, 0)] {
+        job_stays(&lab, seconds).await;
+        let mut told = lab.api.take_events();
+        told.retain(|it| it.starts_with("BackupJobDeleted: night"));
+        assert_eq!(told.len(), events, "{told:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_a_finalizer_keeps_is_not_deleted_again() {
+    let lab = with_job(&["Pending"], &json!({})).await;
+    let mut job = lab.api.get("jobs", "night").unwrap();
+    job["metadata"]["deletionTimestamp"] = json!(CLOCK.get().to_string());
+    lab.api.put("jobs", job);
+    ask(&lab, &json!({"to": "claim://archive"}));
+    assert!(job_stays(&lab, 3600).await);
+}
