@@ -2,7 +2,7 @@
 //!
 //! Nothing is kept while the rollout is paused, once copies are being dropped, or while a lost disk is replaced. Nor
 //! while a node that is to leave does not serve, unless it has just been restarted: the rollout waits until that node
-//! has left.
+//! has left. A node that is drained because its claim is being deleted counts as leaving: it is never restarted.
 
 use annulus_ring::{Node, Placement};
 use annulus_ring_control::{Kind, Plan, Step};
@@ -44,7 +44,10 @@ fn drops_spare_copy(ring: &Placement, cluster: &ValidCluster, world: &ObservedCl
 /// Whether members that stay have still to restart, and don't wait for one that leaves.
 fn restarts_are_left(ring: &Placement, cluster: &ValidCluster, world: &ObservedCluster) -> bool {
     let view = |member: &Node| world.nodes.get(&member.name);
-    let stays = |member: &Node| cluster.nodes.contains_key(&member.name);
+    let gives_up_disk = |view: &NodeView| view.drains() && view.loses_disk_with_pod();
+    let stays = |member: &Node| {
+        cluster.nodes.contains_key(&member.name) && !view(member).is_some_and(gives_up_disk)
+    };
     let restarts = |view: &NodeView| view.outdated || view.is_on_trial();
     let is_overdue = |view: &NodeView| {
         view.pod

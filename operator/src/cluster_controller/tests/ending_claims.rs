@@ -161,3 +161,30 @@ async fn no_disk_is_evicted_though_copies_are_to_spare() {
     lab.run().await.unwrap();
     assert_eq!(lab.condition("DisruptionAllowed").0, "False");
 }
+
+#[tokio::test]
+async fn a_rollout_that_can_not_restart_a_node_does_not_hold_up_its_drain() {
+    const ENDING: &str = "orders-default-2";
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.partitions = 16);
+    lab.run_until("Ready").await;
+    let has_pod_after = async |runs: usize| {
+        for _ in 0..runs {
+            let _ = lab.run().await;
+            pass(1);
+        }
+        lab.api.get("pods", ENDING).is_some()
+    };
+    lab.end_claim(ENDING);
+    lab.set_image("node:2");
+    lab.edit(|cluster| cluster.spec.replication_factor = 2);
+    assert!(has_pod_after(12).await);
+    let epoch = lab.ring().unwrap().spec.epoch;
+    assert_eq!(epoch, 1, "with three copies, its pod can be deleted");
+
+    let mut node = lab.api.get("kvnodes", ENDING).unwrap();
+    node["metadata"]["annotations"][names::DRAIN_ANNOTATION] = json!("true");
+    lab.api.put("kvnodes", node);
+    assert!(!has_pod_after(200).await, "it goes once it is empty");
+    assert_eq!(lab.images(), ["node:2"; 2]);
+}
