@@ -44,6 +44,16 @@ pub(super) fn is_withheld(view: &NodeView) -> bool {
     !view.serves() && view.report.as_ref().is_some_and(is_cut_off)
 }
 
+/// Whether the node of this name is cut off while others reach each other. None of their requests can use its copies.
+pub(super) fn is_left_out(name: &str, world: &ObservedCluster) -> bool {
+    let own = world.nodes.get(name).and_then(|view| view.report.as_ref());
+    let Some(own) = own.filter(|own| is_cut_off(own)) else {
+        return false;
+    };
+    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
+    reports.flat_map(|it| &it.sees).any(|id| *id != own.id)
+}
+
 /// Whether the node has other members and reaches none, though it has had time to find them.
 fn is_cut_off(report: &NodeReport) -> bool {
     report.phase == NodePhase::Serving

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use annulus_ring::{Node, NodeId, Placement, partitions_below};
 use annulus_ring_control::is_displaced;
 
-use crate::cluster_controller::cut_off::is_withheld;
+use crate::cluster_controller::cut_off::{is_left_out, is_withheld};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::cluster_controller::rules::rules;
@@ -88,7 +88,8 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
 
 /// Whether the operator may restart this node with another pod. It is the same question for one certain node, which a
 /// budget cannot express. A node that lacks data itself may be restarted when others may not. If requests always need
-/// every copy, the restart is allowed although it interrupts them.
+/// every copy, the restart is allowed although it interrupts them. A node that is cut off from the rest is not missed,
+/// and may need the restart to reach them again.
 pub(crate) fn can_spare(
     cluster: &ValidCluster,
     world: &ObservedCluster,
@@ -97,7 +98,8 @@ pub(crate) fn can_spare(
 ) -> bool {
     let needed = needed(cluster, world);
     let is_enough = others_hold(world, evictions, name, needed);
-    evictions.never || is_enough.unwrap_or(true) // who is no member owns nothing
+    let is_enough = is_enough.unwrap_or(true); // who is no member owns nothing
+    is_enough || evictions.never || is_left_out(name, world)
 }
 
 /// Whether the ring can do without this node's disk for good. The others must have as many copies as requests need, or

@@ -74,3 +74,37 @@ async fn a_node_that_has_just_started_is_not_taken_for_cut_off() {
     lab.run().await.unwrap();
     assert!(lab.withholding().is_empty());
 }
+
+#[tokio::test]
+async fn a_cut_off_node_follows_a_corrected_spec_though_requests_need_every_copy() {
+    for (copies, level) in [(3, "all"), (1, "quorum")] {
+        let lab = Lab::new(3);
+        lab.edit(|cluster| {
+            cluster.spec.replication_factor = copies;
+            cluster.spec.consistency.write = level.into();
+        });
+        lab.run_until("Ready").await;
+        lab.isolate(&['2']);
+        lab.set_image("node:2");
+        // A node with the only copies stays ready.
+        if copies > 1 {
+            lab.run_without_victim().await;
+        }
+        for _ in 0..8 {
+            lab.run().await.unwrap();
+        }
+        assert_eq!(lab.images(), ["node:1", "node:1", "node:2"], "{copies}");
+    }
+}
+
+#[tokio::test]
+async fn no_node_is_restarted_while_all_are_cut_off() {
+    let lab = Lab::ready(3).await;
+    let before = lab.uids();
+    lab.isolate(&['0', '1', '2']);
+    lab.set_image("node:2");
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.uids(), before);
+}
