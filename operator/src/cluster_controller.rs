@@ -231,7 +231,8 @@ async fn run<N: NodeClient>(
     match facts.retrying.clone() {
         Some(message) => Err(ReconcileError::Retrying(message)),
         None if facts.is_moving() && !stands_still(cluster, world.seen) => Ok(MOVING_INTERVAL),
-        None if facts.steady() => Ok(STEADY_INTERVAL),
+        // No watch reports that a site has joined.
+        None if facts.steady() && facts.site_joining.is_none() => Ok(STEADY_INTERVAL),
         None => Ok(POLL_INTERVAL),
     }
 }

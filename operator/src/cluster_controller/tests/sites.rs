@@ -79,3 +79,11 @@ async fn a_site_is_available_as_soon_as_one_node_has_joined() {
     assert_eq!(lab.condition("Available").0, "True");
     assert_eq!(lab.condition("Ready").1, "SiteJoining");
 }
+
+#[tokio::test]
+async fn a_site_that_joins_is_looked_at_as_often_as_a_cluster_that_changes() {
+    let lab = Lab::joining_site().await;
+    assert_eq!(lab.run().await.unwrap(), Action::requeue(POLL_INTERVAL));
+    lab.run_while(JOINED, 1).await;
+    assert_eq!(lab.run().await.unwrap(), Action::requeue(STEADY_INTERVAL));
+}
