@@ -21,6 +21,8 @@ use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 
 /// Time in seconds for which a node withholds its readiness: twice the longest pause between two runs.
 const WITHHELD_SECONDS: u32 = 120;
+/// The same for a node that has just started. It is short, because most of these are connected a moment later.
+const STARTING_SECONDS: u32 = 15;
 /// Number of nodes that are told at the same time.
 const CONCURRENT_CALLS: usize = 32;
 
@@ -54,10 +56,14 @@ pub(super) fn is_left_out(name: &str, world: &ObservedCluster) -> bool {
     reports.flat_map(|it| &it.sees).any(|id| *id != own.id)
 }
 
-/// Whether the node has other members and reaches none, though it has had time to find them.
+/// Whether the node is alone, though it has had time to find the others.
 fn is_cut_off(report: &NodeReport) -> bool {
+    report.health.has_settled && is_alone(report)
+}
+
+/// Whether the node has other members and reaches none.
+fn is_alone(report: &NodeReport) -> bool {
     report.phase == NodePhase::Serving
-        && report.health.has_settled
         && report.sees.is_empty()
         && !report.health.disconnected.is_empty()
 }
@@ -72,7 +78,7 @@ fn to_tell(world: &ObservedCluster) -> Vec<(NodeAddress, u32)> {
         let report = view.report.as_ref().filter(|it| it.id == member.id)?;
         Some((view, report))
     });
-    let (cut_off, others): (Vec<_>, Vec<_>) = members.partition(|(_, report)| is_cut_off(report));
+    let (cut_off, others): (Vec<_>, Vec<_>) = members.partition(|(_, report)| is_alone(report));
     if cut_off.is_empty() {
         return Vec::new();
     }
@@ -80,9 +86,10 @@ fn to_tell(world: &ObservedCluster) -> Vec<(NodeAddress, u32)> {
         let reached = report.sees.iter().copied().chain([report.id]).collect();
         view.serves() && are_enough(ring, &reached)
     });
-    let told = cut_off.iter().filter_map(|(view, _)| {
+    let told = cut_off.iter().filter_map(|(view, report)| {
         let seconds = match (others_serve, view.serves()) {
-            (true, _) => WITHHELD_SECONDS,
+            (true, _) if report.health.has_settled => WITHHELD_SECONDS,
+            (true, _) => STARTING_SECONDS,
             (false, false) => 0,
             (false, true) => return None,
         };

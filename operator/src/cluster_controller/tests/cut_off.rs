@@ -67,12 +67,17 @@ async fn nodes_that_are_all_cut_off_stay_ready() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_just_started_is_not_taken_for_cut_off() {
+async fn a_node_that_has_just_started_waits_for_its_first_connection_and_that_is_no_fault() {
     let lab = Lab::ready(3).await;
     lab.isolate(&['2']);
     lab.every_node(|node| node.health.has_settled = node.name != VICTIM);
-    lab.run().await.unwrap();
-    assert!(lab.withholding().is_empty());
+    lab.run_without_victim().await;
+    assert_eq!(lab.withholding(), [VICTIM]);
+    assert_eq!(lab.condition("Degraded").1, "NodesNotReady");
+
+    lab.every_node(|node| node.is_silent = node.name != VICTIM);
+    lab.run_without_victim().await;
+    assert!(lab.withholding().is_empty(), "it may be the last one alive");
 }
 
 #[tokio::test]
