@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_causality::VersionVector;
+use annulus_causality::{HlcStamp, VersionVector};
 use annulus_ring::RingEpoch;
 use tokio::sync::oneshot;
 
@@ -170,36 +170,7 @@ impl Committer {
         })?;
         let partition = vnode.partition();
         let outcome = outcome.map_err(|error| ReplicaError::VnodeUnsound { partition, error });
-        Ok(Some(match sound(vnode, outcome)? {
-            Outcome::Unsure(unsure) => Applied::Unsure(unsure),
-            Outcome::CutAhead(ahead_ms) => return Err(ReplicaError::CutAhead { ahead_ms }),
-            Outcome::Refused {
-                step,
-                why,
-                relied_on,
-            } => Applied::Refused {
-                step,
-                why,
-                relied_on,
-            },
-            Outcome::Done {
-                answers,
-                changed,
-                relied_on,
-                latest,
-            } => {
-                if let Some(first) = changed.first() {
-                    last_stamp::set(vnode, (last, latest), first.address.keyspace(), batch);
-                }
-                let changed = changed.into_iter();
-                let write = |touched| write_touched(touched, (vnode, apply.fence), batch);
-                Applied::Done {
-                    answers,
-                    written: changed.filter_map(write).collect(),
-                    relied_on,
-                }
-            }
-        }))
+        carry_out(sound(vnode, outcome)?, last, (vnode, apply.fence), batch).map(Some)
     }
 
     fn measure(&self, list: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
@@ -251,6 +222,45 @@ pub(super) fn elements_of(list: &KeyAddress) -> KeyRange {
     let kind = member_at(Kind::List, &[]);
     let kind = kind.as_ref().map_or(&[][..], Member::as_bytes);
     key_encoding::members_range(list.stored(), kind)
+}
+
+/// Adds the changes of an update to the batch, and returns its answer. `last` is the vnode's last stamp before it.
+fn carry_out(
+    outcome: Outcome,
+    last: HlcStamp,
+    (vnode, fence): (&Arc<Vnode>, RingEpoch),
+    batch: &mut CommitBatch,
+) -> Result<Applied, ReplicaError> {
+    Ok(match outcome {
+        Outcome::Unsure(unsure) => Applied::Unsure(unsure),
+        Outcome::CutAhead(ahead_ms) => return Err(ReplicaError::CutAhead { ahead_ms }),
+        Outcome::Refused {
+            step,
+            why,
+            relied_on,
+        } => Applied::Refused {
+            step,
+            why,
+            relied_on,
+        },
+        Outcome::Done {
+            answers,
+            changed,
+            relied_on,
+            latest,
+        } => {
+            if let Some(first) = changed.first() {
+                last_stamp::set(vnode, (last, latest), first.address.keyspace(), batch);
+            }
+            let changed = changed.into_iter();
+            let write = |touched| write_touched(touched, (vnode, fence), batch);
+            Applied::Done {
+                answers,
+                written: changed.filter_map(write).collect(),
+                relied_on,
+            }
+        }
+    })
 }
 
 fn write_touched(
