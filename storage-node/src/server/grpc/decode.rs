@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{RequestId, VersionVector};
+use annulus_causality::RequestId;
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::{Get, List, WriteRequest};
 use annulus_proto::kv::v1 as pb;
@@ -16,50 +16,42 @@ use tokio::time::Instant;
 use crate::server::client_edge::{ClientEdge, check_value};
 use crate::server::listing::Page;
 
-/// A request, its key and the rules of its keyspace.
-pub(super) struct Decoded<T> {
-    pub(super) keyspace: Arc<Keyspace>,
-    pub(super) key: Key,
-    pub(super) request: T,
-}
-
 pub(super) async fn get(
     edge: &ClientEdge,
     message: pb::GetRequest,
     deadline: Instant,
-) -> Result<Decoded<Get>, RequestError> {
+) -> Result<(Arc<Keyspace>, Get), RequestError> {
     let keyspace = KeyspaceName::from_wire(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Read).await?;
     let key = Key::new(message.key)?;
-    let demanded = context(edge, &keyspace, &key, "min_context", &message.min_context)?;
+    let contexts = edge.contexts();
+    let demanded = contexts.verify_opaque(&keyspace, &key, "min_context", &message.min_context)?;
     let request = Get {
         keyspace: keyspace.name.clone(),
-        key: key.clone(),
+        key,
         read: Consistency::from_wire("read_consistency", &message.read_consistency)?,
         min_context: Some(demanded).filter(|clock| !clock.is_empty()),
         deadline,
     };
-    Ok(Decoded {
-        keyspace,
-        key,
-        request,
-    })
+    Ok((keyspace, request))
 }
 
 pub(super) async fn put(
     edge: &ClientEdge,
     message: pb::PutRequest,
     deadline: Instant,
-) -> Result<Decoded<WriteRequest>, RequestError> {
+) -> Result<WriteRequest, RequestError> {
     let keyspace = KeyspaceName::from_wire(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let key = Key::new(message.key)?;
     check_value(&keyspace, message.value.len())?;
-    let request = WriteRequest {
-        keyspace: keyspace.clone(),
-        context: context(edge, &keyspace, &key, "context", &message.context)?,
-        key: key.clone(),
+    let contexts = edge.contexts();
+    let context = contexts.verify_opaque(&keyspace, &key, "context", &message.context)?;
+    Ok(WriteRequest {
+        keyspace,
+        key,
         value: Some(message.value),
+        context,
         read: None,
         ttl: message.ttl.map(TimeToLive::from_seconds).transpose()?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
@@ -68,11 +60,6 @@ pub(super) async fn put(
         tried_for: tried_for(message.tried_ms),
         sloppy: message.sloppy,
         deadline,
-    };
-    Ok(Decoded {
-        keyspace,
-        key,
-        request,
     })
 }
 
@@ -80,16 +67,17 @@ pub(super) async fn delete(
     edge: &ClientEdge,
     message: pb::DeleteRequest,
     deadline: Instant,
-) -> Result<Decoded<WriteRequest>, RequestError> {
+) -> Result<WriteRequest, RequestError> {
     let keyspace = KeyspaceName::from_wire(&message.keyspace)?;
     let keyspace = edge.keyspace(&keyspace, Right::Write).await?;
     let key = Key::new(message.key)?;
-    let seen = context(edge, &keyspace, &key, "context", &message.context)?;
-    let request = WriteRequest {
-        keyspace: keyspace.clone(),
-        key: key.clone(),
+    let contexts = edge.contexts();
+    let context = contexts.verify_opaque(&keyspace, &key, "context", &message.context)?;
+    Ok(WriteRequest {
+        keyspace,
+        key,
         value: None,
-        context: seen,
+        context,
         ttl: None,
         read: Consistency::from_wire("read_consistency", &message.read_consistency)?,
         write: Consistency::from_wire("write_consistency", &message.write_consistency)?,
@@ -98,11 +86,6 @@ pub(super) async fn delete(
         tried_for: tried_for(message.tried_ms),
         sloppy: message.sloppy,
         deadline,
-    };
-    Ok(Decoded {
-        keyspace,
-        key,
-        request,
     })
 }
 
@@ -123,16 +106,6 @@ pub(super) async fn list(
         deadline,
     };
     Ok((keyspace, list))
-}
-
-fn context(
-    edge: &ClientEdge,
-    keyspace: &Keyspace,
-    key: &Key,
-    field: &'static str,
-    bytes: &[u8],
-) -> Result<VersionVector, RequestError> {
-    edge.contexts().verify_opaque(keyspace, key, field, bytes)
 }
 
 /// Returns for how long a client has been retrying a request; at most a day. `None` for 0, which means not given.

@@ -14,9 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::decode::{self, Decoded};
 use super::timeout::timeout;
-use super::{MAX_MESSAGE_BYTES, batch, framing};
+use super::{MAX_MESSAGE_BYTES, batch, decode, framing};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 use crate::server::request_bytes::RequestBytes;
@@ -137,11 +136,8 @@ pub(super) async fn get(
 ) -> Result<(pb::GetResponse, AnswerRoom), RequestError> {
     let admitted = edge.admit()?;
     let deadline = edge.deadline(&admitted, timeout);
-    let Decoded {
-        keyspace,
-        key,
-        request,
-    } = decode::get(edge, message, deadline).await?;
+    let (keyspace, request) = decode::get(edge, message, deadline).await?;
+    let key = request.key.clone();
     let (shown, room) = edge.get(admitted, keyspace.clone(), request).await?;
     let seal = |clock| edge.contexts().opaque(&keyspace, &key, clock);
     if shown.siblings.is_empty() {
@@ -168,11 +164,8 @@ pub(super) async fn put(
 ) -> Result<pb::PutResponse, RequestError> {
     let admitted = edge.admit()?;
     let deadline = edge.deadline(&admitted, timeout);
-    let Decoded {
-        keyspace,
-        key,
-        request,
-    } = decode::put(edge, message, deadline).await?;
+    let request = decode::put(edge, message, deadline).await?;
+    let (keyspace, key) = (request.keyspace.clone(), request.key.clone());
     let written = edge.write(admitted, request).await?;
     let context = edge.contexts().opaque(&keyspace, &key, written.clock);
     Ok(pb::PutResponse {
@@ -189,11 +182,8 @@ pub(super) async fn delete(
 ) -> Result<pb::DeleteResponse, RequestError> {
     let admitted = edge.admit()?;
     let deadline = edge.deadline(&admitted, timeout);
-    let Decoded {
-        keyspace,
-        key,
-        request,
-    } = decode::delete(edge, message, deadline).await?;
+    let request = decode::delete(edge, message, deadline).await?;
+    let (keyspace, key) = (request.keyspace.clone(), request.key.clone());
     let deleted = edge.write(admitted, request).await?;
     let context = edge.contexts().opaque(&keyspace, &key, deleted.clock);
     Ok(pb::DeleteResponse {
