@@ -13,7 +13,6 @@ use annulus_cluster::peer::wire;
 use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::copies_server::Copies;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
-use annulus_proto::write_status;
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError, SlicesWanted, StoredState};
 use annulus_replica::storage::Sum;
 use annulus_replica::storage::key_encoding::Member;
@@ -25,6 +24,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::status::StatusSource;
+use crate::server::grpc::to_status;
 
 /// Largest message in bytes, in each direction: a key of the largest size, with some room.
 pub(super) const MAX_STATES_BYTES: usize = 64 << 20;
@@ -195,8 +195,7 @@ impl Copies for CopiesService {
         &self,
         call: Request<pb::ReadSumsRequest>,
     ) -> Result<Response<pb::ReadSumsResponse>, Status> {
-        let sums = self.sums(call.into_inner()).await;
-        let sums = sums.map_err(|error| write_status(&error))?;
+        let sums = self.sums(call.into_inner()).await.map_err(to_status)?;
         let held = (0..).zip(sums).filter(|(_, sum)| *sum != Sum::ZERO);
         let slices = held.map(|(slice, sum)| pb::SliceSum {
             slice,
@@ -213,8 +212,7 @@ impl Copies for CopiesService {
         call: Request<pb::ReadStatesRequest>,
     ) -> Result<Response<pb::ReadStatesResponse>, Status> {
         let page = self.page(call.into_inner()).await;
-        page.map(Response::new)
-            .map_err(|error| write_status(&error))
+        page.map(Response::new).map_err(to_status)
     }
 
     async fn merge_states(
@@ -222,7 +220,7 @@ impl Copies for CopiesService {
         call: Request<pb::MergeStatesRequest>,
     ) -> Result<Response<pb::MergeStatesResponse>, Status> {
         let merged = self.merge_all(call.into_inner()).await;
-        let changed = merged.map_err(|error| write_status(&error))?;
+        let changed = merged.map_err(to_status)?;
         Ok(Response::new(pb::MergeStatesResponse { changed }))
     }
 }

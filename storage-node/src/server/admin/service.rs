@@ -12,7 +12,6 @@ use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::admin_server::Admin;
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
 use annulus_proto::ring::v1::MoveStage;
-use annulus_proto::write_status;
 use annulus_replica::clock::milliseconds;
 use annulus_replica::replica::{DigestPage, Rebuilding, Replica, ReplicaError};
 use annulus_replica::storage::Sum;
@@ -23,6 +22,7 @@ use tonic::{Request, Response, Status};
 
 use super::status::StatusSource;
 use super::withheld::Withheld;
+use crate::server::grpc::to_status;
 
 /// The service through which the operator manages this node.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::GetPlacementResponse>, Status> {
         let held = self.status.placement().current().ok_or_else(|| {
             let reason = "this node was not told its placement yet";
-            write_status(&RequestError::rejected(ErrorCode::NotFound, reason))
+            to_status(RequestError::rejected(ErrorCode::NotFound, reason))
         })?;
         Ok(Response::new(pb::GetPlacementResponse {
             placement: Some((&*held).into()),
@@ -90,7 +90,7 @@ impl Admin for AdminService {
                 Err(ReplicaError::Corrupt { .. }) => Sum::default(),
                 // The node gave up this vnode after it was listed.
                 Err(ReplicaError::NotOwner { .. }) => continue,
-                Err(error) => return Err(write_status(&error.into())),
+                Err(error) => return Err(to_status(error)),
             };
             let own = comparisons
                 .iter()
@@ -139,7 +139,7 @@ impl Admin for AdminService {
         }
         let reason = "this node and that one are not both owners of the partition";
         let refused = RequestError::rejected(ErrorCode::NotFound, reason);
-        Err(write_status(&refused))
+        Err(to_status(refused))
     }
 
     async fn get_moves(
@@ -201,10 +201,10 @@ impl Admin for AdminService {
         let issue = offered.issue.clone();
         let installed = self.status.access().install(offered).await;
         installed.map_err(|error| match error {
-            AccessError::Refused(refused) => write_status(&refused.into()),
+            AccessError::Refused(refused) => to_status(refused),
             AccessError::File { .. } => {
                 tracing::error!(%error, "keep who may do what");
-                write_status(&RequestError::rejected(
+                to_status(RequestError::rejected(
                     ErrorCode::Unavailable,
                     error.to_string(),
                 ))
@@ -276,8 +276,7 @@ fn pages(
             let Some(after) = position else {
                 return Ok(None);
             };
-            let page = replica.digests(partition, after).await;
-            let page = page.map_err(|error| write_status(&error.into()))?;
+            let page = replica.digests(partition, after).await.map_err(to_status)?;
             let next = page.next.clone().map(Some);
             Ok(Some((write_page(page), next)))
         }
@@ -301,7 +300,7 @@ fn write_page(page: DigestPage) -> pb::ListDigestsResponse {
 }
 
 fn read_partition(number: u32) -> Result<PartitionId, Status> {
-    wire::read_partition(number).map_err(|refused| write_status(&refused.into()))
+    wire::read_partition(number).map_err(to_status)
 }
 
 fn write_comparison(status: &ComparisonStatus) -> pb::Comparison {
@@ -313,7 +312,7 @@ fn write_comparison(status: &ComparisonStatus) -> pb::Comparison {
 }
 
 fn invalid(field: &'static str, reason: &str) -> Status {
-    write_status(&FieldRefused::invalid(field, reason).into())
+    to_status(FieldRefused::invalid(field, reason))
 }
 
 /// Returns the status for a placement that was not installed: `FAILED_PRECONDITION` if the node holds a newer or
@@ -329,5 +328,5 @@ fn write_install_error(error: &InstallError) -> Status {
             ErrorCode::Unavailable
         }
     };
-    write_status(&RequestError::rejected(code, error.to_string()))
+    to_status(RequestError::rejected(code, error.to_string()))
 }

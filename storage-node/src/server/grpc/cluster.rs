@@ -4,12 +4,12 @@ use std::future::ready;
 
 use annulus_proto::cluster::v1 as pb;
 use annulus_proto::cluster::v1::cluster_server::Cluster;
-use annulus_proto::write_status;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 
+use super::{edge_for, held, to_status};
 use crate::server::client_edge::ClientEdge;
 use crate::server::overview::{News, Overview};
 
@@ -27,11 +27,8 @@ impl ClusterService {
 
     /// Returns the client edge for the caller of this call. Where clients must log in, only known users get it.
     fn edge<T>(&self, call: &Request<T>) -> Result<ClientEdge, Status> {
-        let edge = self
-            .edge
-            .clone()
-            .asked_in(call.metadata().as_ref(), call.extensions());
-        edge.know().map_err(|error| write_status(&error))?;
+        let edge = edge_for(&self.edge, call);
+        edge.know().map_err(to_status)?;
         Ok(edge)
     }
 }
@@ -44,11 +41,9 @@ impl Cluster for ClusterService {
     ) -> Result<Response<pb::GetStateResponse>, Status> {
         let edge = self.edge(&call)?;
         let state = self.overview.edition().await.state();
-        let room = edge.room(state.encoded_len());
-        let room = room.map_err(|error| write_status(&error))?;
-        let mut response = Response::new(pb::GetStateResponse { state: Some(state) });
-        response.extensions_mut().insert(room);
-        Ok(response)
+        let room = edge.room(state.encoded_len()).map_err(to_status)?;
+        let answer = pb::GetStateResponse { state: Some(state) };
+        Ok(held(answer, Some(room)))
     }
 
     type WatchStateStream = BoxStream<'static, Result<pb::WatchStateResponse, Status>>;
@@ -58,8 +53,7 @@ impl Cluster for ClusterService {
         call: Request<pb::WatchStateRequest>,
     ) -> Result<Response<Self::WatchStateStream>, Status> {
         let edge = self.edge(&call)?;
-        let news = self.overview.watch();
-        let news = news.map_err(|error| write_status(&error))?;
+        let news = self.overview.watch().map_err(to_status)?;
         // The stream ends when its client is no longer a known user.
         let news = news.take_while(move |_| ready(edge.know().is_ok()));
         let told = news.map(|news| {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use annulus_cluster::coordinator::Cursor;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::key_value_server::KeyValue;
-use annulus_proto::model::{FieldRefused, Key, RequestError};
-use annulus_proto::write_status;
+use annulus_proto::model::{Key, RequestError};
 use axum::body::Body;
 use futures::stream::BoxStream;
 use prost::Message as _;
@@ -15,7 +14,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::timeout::timeout;
-use super::{MAX_MESSAGE_BYTES, batch, decode, framing};
+use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held, to_status};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 use crate::server::request_bytes::RequestBytes;
@@ -53,13 +52,6 @@ impl KeyValueService {
         response.extensions_mut().insert(rooms);
         response
     }
-
-    /// Returns the client edge for the caller of this call.
-    fn edge<T>(&self, call: &Request<T>) -> ClientEdge {
-        self.edge
-            .clone()
-            .asked_in(call.metadata().as_ref(), call.extensions())
-    }
 }
 
 #[tonic::async_trait]
@@ -68,50 +60,40 @@ impl KeyValue for KeyValueService {
         &self,
         call: Request<pb::GetRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = get(&self.edge(&call), call.into_inner(), timeout).await;
-        let (answer, room) = answer.map_err(|error| write_status(&error))?;
-        let mut response = Response::new(answer);
-        response.extensions_mut().insert(room);
-        Ok(response)
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let answer = get(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
+        let (answer, room) = answer.map_err(to_status)?;
+        Ok(held(answer, Some(room)))
     }
 
     async fn put(
         &self,
         call: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = put(&self.edge(&call), call.into_inner(), timeout).await;
-        answer
-            .map(Response::new)
-            .map_err(|error| write_status(&error))
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let answer = put(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
+        answer.map(Response::new).map_err(to_status)
     }
 
     async fn delete(
         &self,
         call: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = delete(&self.edge(&call), call.into_inner(), timeout).await;
-        answer
-            .map(Response::new)
-            .map_err(|error| write_status(&error))
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let answer = delete(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
+        answer.map(Response::new).map_err(to_status)
     }
 
     async fn list_keys(
         &self,
         call: Request<pb::ListKeysRequest>,
     ) -> Result<Response<pb::ListKeysResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let edge = self.edge(&call);
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let edge = edge_for(&self.edge, &call);
         let answer = list(&edge, call.into_inner(), timeout).await;
-        let answer = answer.map_err(|error| write_status(&error))?;
-        let room = edge.room(answer.encoded_len());
-        let mut response = Response::new(answer);
-        response
-            .extensions_mut()
-            .insert(room.map_err(|error| write_status(&error))?);
-        Ok(response)
+        let answer = answer.map_err(to_status)?;
+        let room = edge.room(answer.encoded_len()).map_err(to_status)?;
+        Ok(held(answer, Some(room)))
     }
 
     type BatchStream = BoxStream<'static, Result<pb::BatchResponse, Status>>;
@@ -123,10 +105,6 @@ impl KeyValue for KeyValueService {
     ) -> Result<Response<Self::BatchStream>, Status> {
         Err(Status::unimplemented("this port serves no batches"))
     }
-}
-
-fn refused(refused: FieldRefused) -> Status {
-    write_status(&refused.into())
 }
 
 pub(super) async fn get(

@@ -5,7 +5,6 @@ use annulus_cluster::agreement::{Agreement, Listed};
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::keyspaces_server::Keyspaces;
 use annulus_proto::model::{Consistency, FieldRefused, KeyspaceName, RequestError};
-use annulus_proto::write_status;
 use annulus_replica::keyspace::KeyspaceRules;
 use annulus_replica::keyspace::change::Change;
 use serde::Serialize;
@@ -14,6 +13,7 @@ use serde_json::Value;
 use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
+use super::{edge_for, to_status};
 use crate::server::client_edge::ClientEdge;
 
 /// Start of the names of managers that the operator speaks for. It does so on the admin port.
@@ -47,8 +47,7 @@ impl KeyspacesService {
 
     /// Returns the client edge for the caller of this call; `None` if rights are not checked.
     fn edge(&self, call: &Request<()>) -> Option<ClientEdge> {
-        let edge = self.edge.clone()?;
-        Some(edge.asked_in(call.metadata().as_ref(), call.extensions()))
+        self.edge.as_ref().map(|edge| edge_for(edge, call))
     }
 
     fn list(&self, call: &Request<()>) -> Result<pb::ListKeyspacesResponse, RequestError> {
@@ -140,9 +139,7 @@ impl Keyspaces for KeyspacesService {
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
         let listed = self.list(&call.map(drop));
-        listed
-            .map(Response::new)
-            .map_err(|error| write_status(&error))
+        listed.map(Response::new).map_err(to_status)
     }
 
     async fn create_keyspace(
@@ -156,7 +153,7 @@ impl Keyspaces for KeyspacesService {
             manager,
         };
         let created = self.write(message.keyspace, &call, wanted).await;
-        let keyspace = created.map_err(|error| write_status(&error))?;
+        let keyspace = created.map_err(to_status)?;
         Ok(Response::new(pb::CreateKeyspaceResponse { keyspace }))
     }
 
@@ -171,7 +168,7 @@ impl Keyspaces for KeyspacesService {
             manager,
         };
         let changed = self.write(message.keyspace, &call, wanted).await;
-        let keyspace = changed.map_err(|error| write_status(&error))?;
+        let keyspace = changed.map_err(to_status)?;
         Ok(Response::new(pb::ChangeKeyspaceResponse { keyspace }))
     }
 
@@ -179,8 +176,7 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::DeleteKeyspaceRequest>,
     ) -> Result<Response<pb::DeleteKeyspaceResponse>, Status> {
-        let deleted = self.delete(call).await;
-        deleted.map_err(|error| write_status(&error))?;
+        self.delete(call).await.map_err(to_status)?;
         Ok(Response::new(pb::DeleteKeyspaceResponse {}))
     }
 }

@@ -23,6 +23,8 @@ use annulus_proto::kv::v1::key_value_server::KeyValueServer;
 use annulus_proto::kv::v1::keyspaces_server::KeyspacesServer;
 use annulus_proto::kv::v1::ring_server::RingServer;
 use annulus_proto::kv::v1::types_server::TypesServer;
+use annulus_proto::model::RequestError;
+use annulus_proto::write_status;
 use annulus_replica::keyspace::MAX_VALUE_BYTES;
 use annulus_ring::RingEpoch;
 use axum::Router;
@@ -40,6 +42,7 @@ use self::key_value::KeyValueService;
 pub(super) use self::keyspaces::KeyspacesService;
 use self::ring::RingService;
 use self::types::TypesService;
+use super::answer_bytes::AnswerRoom;
 use super::client_edge::ClientEdge;
 use super::overview::Overview;
 use super::reflection::{self, MAX_OPEN_MESSAGE_BYTES};
@@ -117,4 +120,24 @@ pub(crate) fn router(
     let served = "the services that reflection lists";
     let router = unserved::refuse_others(routes.into_axum_router(), served);
     (router, KeyValueCalls { single, batches })
+}
+
+/// Returns the client edge for the caller of this call.
+fn edge_for<T>(edge: &ClientEdge, call: &tonic::Request<T>) -> ClientEdge {
+    let headers = call.metadata().as_ref();
+    edge.clone().asked_in(headers, call.extensions())
+}
+
+/// Attaches the reserved memory to an answer, until the client has it.
+fn held<T>(answer: T, room: Option<AnswerRoom>) -> tonic::Response<T> {
+    let mut response = tonic::Response::new(answer);
+    if let Some(room) = room {
+        response.extensions_mut().insert(room);
+    }
+    response
+}
+
+/// Converts an error to the status that the caller gets.
+pub(super) fn to_status(error: impl Into<RequestError>) -> tonic::Status {
+    write_status(&error.into())
 }

@@ -5,10 +5,10 @@ use annulus_cluster::coordinator::Coordinator;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::ring_server::Ring;
 use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
-use annulus_proto::write_status;
 use annulus_ring::RingEpoch;
 use tonic::{Request, Response, Status};
 
+use super::{edge_for, to_status};
 use crate::server::client_edge::ClientEdge;
 
 /// The service that gives clients the placement. Cheap to clone.
@@ -37,16 +37,13 @@ impl Ring for RingService {
         &self,
         call: Request<pb::GetRingRequest>,
     ) -> Result<Response<pb::GetRingResponse>, Status> {
-        let edge = self
-            .edge
-            .clone()
-            .asked_in(call.metadata().as_ref(), call.extensions());
-        edge.know().map_err(|error| write_status(&error))?;
+        let edge = edge_for(&self.edge, &call);
+        edge.know().map_err(to_status)?;
         let placement = self.coordinator.placement();
         let placement = placement.filter(|placement| placement.epoch() > self.brought);
         let placement = placement.ok_or_else(|| {
             let reason = "this node was not told its placement yet; try again later";
-            write_status(&RequestError::rejected(ErrorCode::Unavailable, reason))
+            to_status(RequestError::rejected(ErrorCode::Unavailable, reason))
         })?;
         let epoch = placement.epoch().0;
         let is_current = call.into_inner().known_epoch == epoch;

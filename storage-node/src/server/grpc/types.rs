@@ -6,7 +6,6 @@ use annulus_cluster::access::Right;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::types_server::Types;
 use annulus_proto::model::{Consistency, FieldRefused, Key, RequestError};
-use annulus_proto::write_status;
 use annulus_replica::types::wire::{read_keyspace, read_update, write_answers, write_scalar};
 use annulus_replica::types::{
     Change, Content, CountMembers, Expiry, Head, Member, Precision, ReadMembers, ReadValue, Updated,
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
+use super::{edge_for, held, to_status};
 use crate::server::answer_bytes::AnswerRoom;
 use crate::server::client_edge::{
     ClientEdge, MOST_NAMES, not_found, page_limit, update_refused, usual_expiry,
@@ -30,13 +30,6 @@ impl TypesService {
     pub(super) fn new(edge: ClientEdge) -> Self {
         Self { edge }
     }
-
-    /// Returns the client edge for the caller of this call.
-    fn edge<T>(&self, call: &Request<T>) -> ClientEdge {
-        self.edge
-            .clone()
-            .asked_in(call.metadata().as_ref(), call.extensions())
-    }
 }
 
 #[tonic::async_trait]
@@ -45,32 +38,21 @@ impl Types for TypesService {
         &self,
         call: Request<pb::UpdateRequest>,
     ) -> Result<Response<pb::UpdateResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = update(&self.edge(&call), call.into_inner(), timeout).await;
-        answer.map(held).map_err(|error| write_status(&error))
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let answer = update(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
+        let (answer, room) = answer.map_err(to_status)?;
+        Ok(held(answer, room))
     }
 
     async fn read(
         &self,
         call: Request<pb::ReadRequest>,
     ) -> Result<Response<pb::ReadResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(refused)?;
-        let answer = read(&self.edge(&call), call.into_inner(), timeout).await;
-        answer.map(held).map_err(|error| write_status(&error))
+        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let answer = read(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
+        let (answer, room) = answer.map_err(to_status)?;
+        Ok(held(answer, room))
     }
-}
-
-/// Attaches the reserved memory to an answer, until the client has it.
-fn held<T>((answer, room): (T, Option<AnswerRoom>)) -> Response<T> {
-    let mut response = Response::new(answer);
-    if let Some(room) = room {
-        response.extensions_mut().insert(room);
-    }
-    response
-}
-
-fn refused(refused: FieldRefused) -> Status {
-    write_status(&refused.into())
 }
 
 async fn update(
