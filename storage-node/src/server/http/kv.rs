@@ -87,20 +87,13 @@ struct AbsentBody<'key> {
 
 pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
     let get = call.take_get()?;
-    let Call {
-        edge,
-        admitted,
-        keyspace,
-        key,
-        raw,
-        ..
-    } = call;
-    let (shown, room) = edge.get(admitted, keyspace.clone(), get).await?;
-    let seal = |clock| edge.contexts().readable(&keyspace, &key, clock);
+    let (edge, keyspace, key) = (&call.edge, &call.keyspace, &call.key);
+    let (shown, room) = edge.get(call.admitted, keyspace.clone(), get).await?;
+    let seal = |clock| edge.contexts().readable(keyspace, key, clock);
     let context = (!shown.clock.is_empty()).then(|| seal(shown.clock));
     let (context, error) = match (&*shown.siblings, context) {
-        ([], context) => return Ok(absent(&key, context, &not_found(Bytes::new()))),
-        ([only], context) if raw.answer => {
+        ([], context) => return Ok(absent(key, context, &not_found(Bytes::new()))),
+        ([only], context) if call.raw.answer => {
             let beside = Beside {
                 context: context.as_ref(),
                 ttl: only.ttl,
@@ -108,7 +101,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
             };
             return Ok(held(raw::found(only.value.clone(), &beside), room));
         }
-        (several, context) => (context, raw.answer.then(|| not_one(several.len()))),
+        (several, context) => (context, call.raw.answer.then(|| not_one(several.len()))),
     };
     let values = shown.siblings.into_iter().map(|sibling| FoundValue {
         value: STANDARD.encode(&sibling.value),
@@ -116,7 +109,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
         ttl: sibling.ttl,
     });
     let body = JsonLine(FoundBody {
-        key: text(&key),
+        key: text(key),
         values: values.collect(),
         context: context.unwrap_or_else(|| seal(VersionVector::new())),
         error: error.as_ref().map(ErrorBody::from),
@@ -157,17 +150,11 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
         ttl,
         ..call.to_write(Some(value))
     };
-    let Call {
-        edge,
-        admitted,
-        keyspace,
-        key,
-        ..
-    } = call;
-    let written = edge.write(admitted, put).await?;
-    let context = edge.contexts().readable(&keyspace, &key, written.clock);
+    let (edge, keyspace, key) = (&call.edge, &call.keyspace, &call.key);
+    let written = edge.write(call.admitted, put).await?;
+    let context = edge.contexts().readable(keyspace, key, written.clock);
     let body = JsonLine(WrittenBody {
-        key: text(&key),
+        key: text(key),
         context: &context,
     });
     let mut response = (StatusCode::CREATED, body).into_response();
@@ -201,26 +188,20 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
         context: context.unwrap_or_default(),
         ..call.to_write(None)
     };
-    let Call {
-        edge,
-        admitted,
-        keyspace,
-        key,
-        ..
-    } = call;
-    let deleted = edge.write(admitted, delete).await?;
+    let (edge, keyspace, key) = (&call.edge, &call.keyspace, &call.key);
+    let deleted = edge.write(call.admitted, delete).await?;
     let (known, sloppy) = (!deleted.clock.is_empty(), deleted.sloppy);
-    let context = edge.contexts().readable(&keyspace, &key, deleted.clock);
+    let context = edge.contexts().readable(keyspace, key, deleted.clock);
     if deleted.existed {
         let body = DeletedBody {
-            key: text(&key),
+            key: text(key),
             deleted: true,
             context,
         };
         Ok(headers::mark_sloppy(JsonLine(body).into_response(), sloppy))
     } else {
         let nothing = RequestError::rejected(ErrorCode::NotFound, nothing);
-        Ok(absent(&key, known.then_some(context), &nothing))
+        Ok(absent(key, known.then_some(context), &nothing))
     }
 }
 

@@ -41,47 +41,34 @@ impl From<FieldRefused> for PathError {
 impl Target {
     /// Parses the raw path of a request.
     pub(super) fn parse(path: &str) -> Result<Self, PathError> {
-        if let Some(key) = path.strip_prefix("/kv/") {
-            return Ok(Self {
-                form: Form::Kv,
-                keyspace: KeyspaceName::kv(),
-                key: decode_key(key)?,
-            });
-        }
-        if let Some(key) = path.strip_prefix("/v1/data/") {
-            let (form, keyspace) = (Form::Data, KeyspaceName::data());
-            return Ok(Self {
-                form,
-                keyspace,
-                key: decode_key(key)?,
-            });
-        }
-        if let Some(key) = path.strip_prefix("/v1/types/") {
-            let (form, keyspace) = (Form::Types, KeyspaceName::types());
-            return Ok(Self {
-                form,
-                keyspace,
-                key: decode_key(key)?,
-            });
-        }
-        let rest = path
-            .strip_prefix("/v1/keyspaces/")
-            .ok_or(PathError::Unknown)?;
-        let mut parts = rest.splitn(3, '/');
-        let (Some(keyspace), Some(form), Some(key)) = (parts.next(), parts.next(), parts.next())
-        else {
-            return Err(PathError::Unknown);
+        let (form, keyspace, key) = if let Some(key) = path.strip_prefix("/kv/") {
+            (Form::Kv, KeyspaceName::kv(), key)
+        } else if let Some(key) = path.strip_prefix("/v1/data/") {
+            (Form::Data, KeyspaceName::data(), key)
+        } else if let Some(key) = path.strip_prefix("/v1/types/") {
+            (Form::Types, KeyspaceName::types(), key)
+        } else {
+            let rest = path
+                .strip_prefix("/v1/keyspaces/")
+                .ok_or(PathError::Unknown)?;
+            let mut parts = rest.splitn(3, '/');
+            let (Some(keyspace), Some(form), Some(key)) =
+                (parts.next(), parts.next(), parts.next())
+            else {
+                return Err(PathError::Unknown);
+            };
+            let form = match form {
+                "data" => Form::Data,
+                "kv" => Form::Kv,
+                "types" => Form::Types,
+                _ => return Err(PathError::Unknown),
+            };
+            let keyspace = decode(keyspace, "keyspace")?;
+            (form, KeyspaceName::new(&keyspace)?, key)
         };
-        let form = match form {
-            "data" => Form::Data,
-            "kv" => Form::Kv,
-            "types" => Form::Types,
-            _ => return Err(PathError::Unknown),
-        };
-        let keyspace = decode(keyspace, "keyspace")?;
         Ok(Self {
             form,
-            keyspace: KeyspaceName::new(&keyspace)?,
+            keyspace,
             key: decode_key(key)?,
         })
     }
