@@ -248,6 +248,12 @@ impl Step {
         }
     }
 
+    /// Returns this step with another expiry for its key.
+    #[must_use]
+    pub fn with_expiry(self, expiry: Expiry) -> Self {
+        Self { expiry, ..self }
+    }
+
     /// Creates a step that deletes a key.
     pub fn delete(key: Key) -> Self {
         Self::new(key, Change::Delete)

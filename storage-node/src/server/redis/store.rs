@@ -232,12 +232,7 @@ impl Store {
         change: Change,
         expiry: Expiry,
     ) -> Result<Option<Answer>, Failure> {
-        let key = key.clone();
-        let step = Step {
-            key,
-            change,
-            expiry,
-        };
+        let step = Step::new(key.clone(), change).with_expiry(expiry);
         let answers = self.update(vec![step]).await?;
         Ok(answers.and_then(|answers| answers.into_iter().next()))
     }

@@ -194,12 +194,7 @@ pub(crate) async fn bitop(call: &Call) -> Answered {
                 only: Only::Always,
             }
         };
-        let (key, expiry) = (key.clone(), store.usual_expiry());
-        steps.push(Step {
-            key,
-            change,
-            expiry,
-        });
+        steps.push(Step::new(key.clone(), change).with_expiry(store.usual_expiry()));
         if store.update(steps).await?.is_some() {
             return Ok(Reply::count(length));
         }

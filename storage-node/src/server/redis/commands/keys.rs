@@ -281,7 +281,7 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
     // These go with the first part that is written.
     let mut opening = value.conditions;
     if has_members {
-        opening.push(step(to, Change::Delete, Expiry::Keep));
+        opening.push(Step::delete(to.clone()));
     }
     let mut has_begun = false;
     for (at, part) in value.parts.into_iter().enumerate() {
@@ -294,19 +294,16 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
         if let Some(from) = from.filter(|from| !is_held && store.are_together([to, from]))
             && let Some((removed, put)) = part.move_in_one_step()
         {
-            steps.extend([
-                step(from, removed, Expiry::Keep),
-                step(to, put, Expiry::Keep),
-            ]);
+            steps.extend([Step::new(from.clone(), removed), Step::new(to.clone(), put)]);
             // Others may have taken all of a part.
             has_begun |= store.update(steps).await?.is_some();
             continue;
         }
-        steps.push(step(to, part.made, value.expiry));
+        steps.push(Step::new(to.clone(), part.made).with_expiry(value.expiry));
         let mut removed = Vec::new();
         if let Some(from) = from {
             let changes = part.removed.into_iter();
-            removed.extend(changes.map(|change| step(from, change, Expiry::Keep)));
+            removed.extend(changes.map(|change| Step::new(from.clone(), change)));
             if store.are_together([to, from]) {
                 steps.append(&mut removed);
             }
@@ -323,15 +320,6 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
         let _ = store.update(Step::delete_emptied(from)).await;
     }
     Ok(has_begun)
-}
-
-fn step(key: &Key, change: Change, expiry: Expiry) -> Step {
-    let key = key.clone();
-    Step {
-        key,
-        change,
-        expiry,
-    }
 }
 
 /// Renames a key, to a name that may be taken (`Always`) or must be free (`Absent`). Returns false if it is not free. A

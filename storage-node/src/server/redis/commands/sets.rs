@@ -13,7 +13,7 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
 use crate::server::redis::store::{
-    Answer, Change, Expiry, Kind, Member, MemberChange, Only, Start, Step, Store, at_once,
+    Answer, Change, Kind, Member, MemberChange, Only, Start, Step, Store, at_once,
 };
 
 /// Number of members below which a set is small, if they fit one page.
@@ -222,13 +222,9 @@ pub(crate) async fn smove(call: &Call) -> Answered {
     if !is_there || from == to {
         return Ok(Reply::flag(is_there));
     }
-    let step = |key: &Key, change| Step {
-        key: key.clone(),
-        expiry: Expiry::Keep,
-        change: Change::Members {
-            kind: Kind::Set,
-            changes: vec![change],
-        },
+    let step = |key: &Key, change| {
+        let (kind, changes) = (Kind::Set, vec![change]);
+        Step::new(key.clone(), Change::Members { kind, changes })
     };
     let added = step(&to, put(name.clone()));
     let removed = step(&from, MemberChange::remove(name.clone(), Only::Always));

@@ -114,10 +114,7 @@ async fn replace(
         };
         let any_text = store.only_if_text(key);
         let mut steps = Vec::from_iter(any_text.filter(|_| condition == Only::Present));
-        steps.push(Step {
-            expiry,
-            ..Step::new(key.clone(), set_to(value.clone(), condition))
-        });
+        steps.push(Step::new(key.clone(), set_to(value.clone(), condition)).with_expiry(expiry));
         let answers = store.update(steps).await?;
         match answers.and_then(|mut answers| answers.pop()) {
             Some(answer) => return Ok(Reply::found(answer.value.map(|value| value.to_bytes()))),
@@ -189,10 +186,7 @@ pub(crate) async fn getex(call: &Call) -> Answered {
         return Err(Failure::SYNTAX);
     }
     if let Some(expiry) = expiry.filter(|_| !call.store.is_in_transaction()) {
-        let expire = Step {
-            expiry,
-            ..Step::new(key, Change::Expire)
-        };
+        let expire = Step::new(key, Change::Expire).with_expiry(expiry);
         return get_and_change(&call.store, expire).await;
     }
     let Some(text) = call.store.text(&key).await? else {

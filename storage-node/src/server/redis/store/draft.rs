@@ -249,10 +249,7 @@ impl Draft {
             if draft.counted(0).is_none() && step.expiry == Expiry::Keep {
                 let expiry = store.usual_expiry();
                 let is_set = expiry != Expiry::Never;
-                usual = is_set.then(|| Step {
-                    expiry,
-                    ..step.clone()
-                });
+                usual = is_set.then(|| step.clone().with_expiry(expiry));
             }
             let step = usual.as_ref().unwrap_or(step);
             let mut known = known(store, draft, step).await?;
