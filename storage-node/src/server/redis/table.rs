@@ -177,7 +177,7 @@ static COMMANDS: &[Command] = commands! {
         "dbsize" "" 1 "readonly fast" (0 0 0) "1.0.0":
             Data scans::dbsize, "Counts the keys by reading all of them";
         "flushall" "[ASYNC|SYNC]" -1 "write" (0 0 0) "1.0.0":
-            Data scans::flushall, "Deletes all keys, where the nodes allow it";
+            Data scans::flushdb, "Deletes all keys, where the nodes allow it";
         "flushdb" "[ASYNC|SYNC]" -1 "write" (0 0 0) "1.0.0":
             Data scans::flushdb, "Deletes all keys, where the nodes allow it";
         "info" "[section [section ...]]" -1 "loading stale" (0 0 0) "1.0.0":

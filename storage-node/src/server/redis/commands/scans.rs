@@ -218,10 +218,6 @@ pub(crate) async fn flushdb(call: &Call) -> Answered {
     }
 }
 
-pub(crate) async fn flushall(call: &Call) -> Answered {
-    flushdb(call).await
-}
-
 pub(crate) async fn sscan(call: &Call) -> Answered {
     scan_members(call, Kind::Set).await
 }

@@ -279,7 +279,7 @@ pub(crate) async fn zrange(call: &Call) -> Answered {
 
 pub(crate) async fn zrevrange(call: &Call) -> Answered {
     let by = By::read_places(&call.words, 2)?;
-    let range = Range::read_older(by, true, &call.words, 4)?;
+    let range = Range::read_older(by, true, &call.words)?;
     if range.limit.is_some() {
         return Err(Failure::SYNTAX);
     }
@@ -288,22 +288,22 @@ pub(crate) async fn zrevrange(call: &Call) -> Answered {
 
 pub(crate) async fn zrangebyscore(call: &Call) -> Answered {
     let by = By::read_scores(&call.words.bytes(2), &call.words.bytes(3))?;
-    show(call, Range::read_older(by, false, &call.words, 4)?).await
+    show(call, Range::read_older(by, false, &call.words)?).await
 }
 
 pub(crate) async fn zrevrangebyscore(call: &Call) -> Answered {
     let by = By::read_scores(&call.words.bytes(3), &call.words.bytes(2))?;
-    show(call, Range::read_older(by, true, &call.words, 4)?).await
+    show(call, Range::read_older(by, true, &call.words)?).await
 }
 
 pub(crate) async fn zrangebylex(call: &Call) -> Answered {
     let by = By::read_names(&call.words.bytes(2), &call.words.bytes(3))?;
-    show(call, Range::read_older(by, false, &call.words, 4)?).await
+    show(call, Range::read_older(by, false, &call.words)?).await
 }
 
 pub(crate) async fn zrevrangebylex(call: &Call) -> Answered {
     let by = By::read_names(&call.words.bytes(3), &call.words.bytes(2))?;
-    show(call, Range::read_older(by, true, &call.words, 4)?).await
+    show(call, Range::read_older(by, true, &call.words)?).await
 }
 
 async fn rank(call: &Call, is_reverse: bool) -> Answered {

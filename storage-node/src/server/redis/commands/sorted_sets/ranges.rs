@@ -193,14 +193,9 @@ impl Range {
     }
 
     /// Parses the options of older commands, whose kind of range is in their name: `[WITHSCORES] [LIMIT offset count]`
-    /// from `at` on.
-    pub(super) fn read_older(
-        by: By,
-        is_reverse: bool,
-        words: &Arguments,
-        at: usize,
-    ) -> Result<Self, Failure> {
-        let (mut options, mut limit, mut with_scores) = (words.options(at), None, false);
+    /// after the key and the two bounds.
+    pub(super) fn read_older(by: By, is_reverse: bool, words: &Arguments) -> Result<Self, Failure> {
+        let (mut options, mut limit, mut with_scores) = (words.options(4), None, false);
         while !options.is_over() {
             read_end(&mut options, &mut limit, &mut with_scores)?;
         }
