@@ -115,17 +115,12 @@ impl Coordinator {
         (keyspace, key): (&Arc<Keyspace>, &Key),
         deadline: Instant,
     ) -> Result<E::Answer, RequestError> {
-        for _ in 0..MAX_ROUNDS {
-            let placement = self.0.placement.require()?;
+        let round = |placement: Arc<Placement>| async move {
             let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
             let place = (&placement, &address);
-            match request.here(self, place, false, deadline).await {
-                Ok(answer) => return Ok(answer),
-                Err(RoundError::Failed(error)) => return Err(error),
-                Err(RoundError::Stale(epoch)) => self.await_placement(epoch, deadline).await,
-            }
-        }
-        Err(placement_keeps_changing())
+            request.here(self, place, false, deadline).await
+        };
+        self.in_rounds(deadline, round).await
     }
 
     async fn try_owners<E: Forwardable>(

@@ -7,10 +7,11 @@ use annulus_proto::model::{Consistency, Key, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, ReplicaError};
+use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::get::Read;
-use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
+use super::{Coordinator, RoundError, placement_keeps_changing, quorum_of};
 use crate::site_notes::SiteNotes;
 
 impl Coordinator {
@@ -56,20 +57,17 @@ impl Coordinator {
         (keyspace, key): (Arc<Keyspace>, Key),
         (level, deadline): (Consistency, Instant),
     ) -> Result<Option<u64>, RequestError> {
-        for _ in 0..MAX_ROUNDS {
-            let placement = self.0.placement.require()?;
+        let (keyspace, key) = (&keyspace, &key);
+        let round = |placement: Arc<Placement>| async move {
             let read = Read {
                 needed: quorum_of("r", None, level, &placement)?,
                 address: KeyAddress::of(&placement, keyspace.clone(), key.clone()),
                 min_context: None,
                 deadline,
             };
-            match self.read_round(&placement, &read).await {
-                Ok(state) => return Ok(state.map(|state| state.digest())),
-                Err(RoundError::Failed(error)) => return Err(error),
-                Err(RoundError::Stale(epoch)) => self.await_placement(epoch, deadline).await,
-            }
-        }
-        Err(placement_keeps_changing())
+            self.read_round(&placement, &read).await
+        };
+        let state = self.in_rounds(deadline, round).await?;
+        Ok(state.map(|state| state.digest()))
     }
 }

@@ -35,7 +35,7 @@ pub use self::cursor::Cursor;
 use self::merged::{Head, Known, Part, merge};
 use self::walk::Walk;
 use super::owners::{OwnerFailure, in_time};
-use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
+use super::{Coordinator, RoundError, quorum_of};
 
 /// Most listings that this node works on at once; one more is answered `overloaded`.
 pub(super) const AT_ONCE: usize = 16;
@@ -126,30 +126,22 @@ impl Coordinator {
 
     /// Returns the keys of a partition, as far as its owners have sent them.
     async fn part(&self, partition: PartitionId, wanted: &Wanted) -> Result<Part, RequestError> {
-        for _ in 0..MAX_ROUNDS {
-            let placement = self.0.placement.require()?;
-            match self.part_round(&placement, partition, wanted).await {
-                Ok(known) => {
-                    let policy = wanted.keyspace.conflict.into();
-                    return Ok(merge(known, policy, self.0.clock.wall_ms()));
-                }
-                Err(RoundError::Failed(error)) => return Err(error),
-                Err(RoundError::Stale(epoch)) => self.await_placement(epoch, wanted.deadline).await,
-            }
-        }
-        Err(placement_keeps_changing())
+        let round = |placement| self.part_round(placement, partition, wanted);
+        let known = self.in_rounds(wanted.deadline, round).await?;
+        let policy = wanted.keyspace.conflict.into();
+        Ok(merge(known, policy, self.0.clock.wall_ms()))
     }
 
     /// Asks owners under one placement until as many have answered as a read needs.
     async fn part_round(
         &self,
-        placement: &Arc<Placement>,
+        placement: Arc<Placement>,
         partition: PartitionId,
         wanted: &Wanted,
     ) -> Result<Vec<Known>, RoundError> {
-        let needed = quorum_of("r", wanted.read, wanted.keyspace.read, placement)?;
-        let ask = |owner| self.heads(placement, owner, partition, wanted);
-        self.ask_several(placement, (partition, needed), "listed their keys", ask)
+        let needed = quorum_of("r", wanted.read, wanted.keyspace.read, &placement)?;
+        let ask = |owner| self.heads(&placement, owner, partition, wanted);
+        self.ask_several(&placement, (partition, needed), "listed their keys", ask)
             .await
     }
 
