@@ -84,9 +84,8 @@ impl Peers {
             again: wanted.is_again,
         });
         match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Propose(reply) => read_agreed(reply).map_err(|error| {
-                PeerFailure::Lost(format!("{} sent a bad answer: {error}", self.name_of(to)))
-            }),
+            reply::Body::Propose(reply) => read_agreed(reply)
+                .map_err(|error| self.bad_answer(to, &format!("a bad answer: {error}"))),
             other => Err(self.unexpected(to, &other)),
         }
     }

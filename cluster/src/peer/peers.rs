@@ -170,17 +170,20 @@ impl Peers {
         read: Read,
         deadline: Instant,
     ) -> Result<ReadReply, PeerFailure> {
-        match self
-            .ask(to, epoch, request::Body::Read(read), deadline)
-            .await?
-        {
+        let body = request::Body::Read(read);
+        match self.ask(to, epoch, body, deadline).await? {
             reply::Body::Read(reply) => Ok(reply),
             other => Err(self.unexpected(to, &other)),
         }
     }
 
+    /// Returns the failure of a call whose answer can't be used; `what` says what the peer has sent.
+    pub(super) fn bad_answer(&self, from: NodeId, what: &str) -> PeerFailure {
+        PeerFailure::Lost(format!("{} sent {what}", self.name_of(from)))
+    }
+
     pub(super) fn sent_bad_state(&self, from: NodeId, error: &CodecError) -> PeerFailure {
-        PeerFailure::Lost(format!("{} sent a bad state: {error}", self.name_of(from)))
+        self.bad_answer(from, &format!("a bad state: {error}"))
     }
 
     /// Reads the digest of a key's state from a peer; `None`: the peer has no record of the key.
@@ -480,9 +483,8 @@ impl Peers {
 
     fn read_page(&self, from: NodeId, reply: reply::Body) -> Result<StatesPage, PeerFailure> {
         match reply {
-            reply::Body::ScanStates(reply) => wire::read_states(reply).map_err(|error| {
-                PeerFailure::Lost(format!("{} sent a bad page: {error}", self.name_of(from)))
-            }),
+            reply::Body::ScanStates(reply) => wire::read_states(reply)
+                .map_err(|error| self.bad_answer(from, &format!("a bad page: {error}"))),
             other => Err(self.unexpected(from, &other)),
         }
     }

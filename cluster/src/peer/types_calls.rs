@@ -111,10 +111,6 @@ impl Peers {
             other => Err(self.unexpected(to, &other)),
         }
     }
-
-    fn bad_answer(&self, from: NodeId, what: &str) -> PeerFailure {
-        PeerFailure::Lost(format!("{} sent {what}", self.name_of(from)))
-    }
 }
 
 /// Writes the result of an update that another node forwarded.

@@ -47,8 +47,7 @@ impl Peers {
                     .as_ref()
                     .is_none_or(|read| read.len() == blocks.len());
                 if !is_whole {
-                    let message = format!("{} sent other blocks than asked for", self.name_of(to));
-                    return Err(PeerFailure::Lost(message));
+                    return Err(self.bad_answer(to, "other blocks than asked for"));
                 }
                 Ok(Weighed { answer, bytes })
             }
@@ -76,9 +75,8 @@ impl Peers {
             reply::Body::Leaves(reply) => {
                 let bytes = asked + reply.encoded_len();
                 let read = reply.leaves.into_iter().map(tree_wire::read_leaf);
-                let answer = read.collect::<Result<_, _>>().map_err(|refused| {
-                    PeerFailure::Lost(format!("{} sent bad keys: {refused}", self.name_of(to)))
-                })?;
+                let bad = |refused| self.bad_answer(to, &format!("bad keys: {refused}"));
+                let answer = read.collect::<Result<_, _>>().map_err(bad)?;
                 Ok(Weighed { answer, bytes })
             }
             other => Err(self.unexpected(to, &other)),
@@ -106,8 +104,7 @@ impl Peers {
                 let bytes = asked + reply.encoded_len();
                 let read = reply.leaves.into_iter().next().map(tree_wire::read_part);
                 let Some(Ok(answer)) = read else {
-                    let message = format!("{} sent a bad part of a leaf", self.name_of(to));
-                    return Err(PeerFailure::Lost(message));
+                    return Err(self.bad_answer(to, "a bad part of a leaf"));
                 };
                 Ok(Weighed { answer, bytes })
             }
