@@ -1,4 +1,4 @@
-//! Calls to the admin ports of nodes: their status, hot keys and copies of partitions.
+//! Calls to the admin ports of nodes: their status, moves, hot keys and copies of partitions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use annulus_client::{Login, Tls};
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::{
-    GetStatusRequest, GetStatusResponse, HotKey, ListHotKeysRequest, ListVnodesRequest, NodePhase,
-    Vnode,
+    GetMovesRequest, GetMovesResponse, GetStatusRequest, GetStatusResponse, HotKey,
+    ListHotKeysRequest, ListVnodesRequest, NodePhase, Vnode,
 };
 use annulus_ring::{Node, PartitionId, Placement};
 use annulus_tls::{Dialer, Target};
@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 const MAX_AT_ONCE: usize = 32;
 
 /// Timeout for one node's answer.
-pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time after which a silent connection is probed with a ping.
 const PING_AFTER: Duration = Duration::from_secs(10);
@@ -112,24 +112,14 @@ async fn answer_to<T>(
     }
 }
 
-/// Returns each node's hot keys, or why it did not report them, by node name.
-pub(crate) async fn hot_keys(
-    placement: &Placement,
-    caller: &Caller,
-) -> Vec<(String, Result<Vec<HotKey>, String>)> {
-    let asked = placement.nodes().iter().cloned().map(|node| async move {
-        let said = hot_keys_at(&node.addresses.admin, caller).await;
-        (node.name, said)
-    });
-    let mut said: Vec<_> = stream::iter(asked)
-        .buffer_unordered(MAX_AT_ONCE)
-        .collect()
-        .await;
-    said.sort_by(|(one, _), (other, _)| natural(one).cmp(&natural(other)));
-    said
+/// Returns a node's report on its moves, or why there is none.
+pub(crate) async fn moves(address: &str) -> Result<GetMovesResponse, String> {
+    let mut client = client(address).map_err(|error| format!("{error:#}"))?;
+    answer_to(client.get_moves(GetMovesRequest {})).await
 }
 
-async fn hot_keys_at(address: &str, caller: &Caller) -> Result<Vec<HotKey>, String> {
+/// Returns a node's hot keys, or why it did not report them.
+pub(crate) async fn hot_keys(address: &str, caller: &Caller) -> Result<Vec<HotKey>, String> {
     let channel = channel(address, caller).map_err(|error| format!("{error:#}"))?;
     let mut client = AdminClient::with_interceptor(channel, caller.clone());
     let answer = answer_to(client.list_hot_keys(ListHotKeysRequest {})).await?;
@@ -156,16 +146,22 @@ pub(crate) async fn unsound(address: &str) -> BTreeSet<PartitionId> {
 pub(crate) async fn statuses(
     placement: &Placement,
 ) -> Vec<(Node, Result<GetStatusResponse, String>)> {
-    let asked = placement.nodes().iter().cloned().map(|node| async move {
-        let status = status(&node.addresses.admin).await;
-        (node, status)
+    ask_all(placement, status).await
+}
+
+/// Asks every node at its admin address. Returns the nodes with their answers, sorted by name.
+pub(crate) async fn ask_all<'a, F: Future>(
+    placement: &'a Placement,
+    ask: impl Fn(&'a str) -> F,
+) -> Vec<(Node, F::Output)> {
+    let asked = placement.nodes().iter().map(|node| {
+        let answer = ask(node.addresses.admin.as_str());
+        async move { (node.clone(), answer.await) }
     });
-    let mut statuses: Vec<_> = stream::iter(asked)
-        .buffer_unordered(MAX_AT_ONCE)
-        .collect()
-        .await;
-    statuses.sort_by(|(one, _), (other, _)| natural(&one.name).cmp(&natural(&other.name)));
-    statuses
+    let answers = stream::iter(asked).buffer_unordered(MAX_AT_ONCE);
+    let mut answers: Vec<(Node, F::Output)> = answers.collect().await;
+    answers.sort_by(|(one, _), (other, _)| natural(&one.name).cmp(&natural(&other.name)));
+    answers
 }
 
 /// Returns a sort key that orders `node-2` before `node-10`.

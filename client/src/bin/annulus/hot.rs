@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use annulus_proto::admin::v1::HotKey;
+use annulus_ring::Node;
 use serde::Serialize;
 
 use crate::admin;
@@ -44,7 +45,8 @@ pub(crate) async fn run(connection: &Connection, format: Format, _: &Hot) -> any
     let placement = connection.client().await?.ring().await?;
     let caller = connection.caller()?;
     let (mut said, mut silent) = (Vec::new(), Vec::new());
-    for (node, answer) in admin::hot_keys(&placement, &caller).await {
+    let answers = admin::ask_all(&placement, |address| admin::hot_keys(address, &caller)).await;
+    for (Node { name: node, .. }, answer) in answers {
         match answer {
             Ok(hot) => said.push((node, hot)),
             Err(why) => {

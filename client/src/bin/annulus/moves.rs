@@ -2,17 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use annulus_proto::admin::v1::{GetMovesRequest, GetMovesResponse};
+use annulus_proto::admin::v1::GetMovesResponse;
 use annulus_ring::{Node, NodeId, Placement, Stage, plan};
-use futures::StreamExt;
-use futures::stream;
 use serde::Serialize;
-use tokio::time::timeout;
 
 use crate::admin;
-
-/// Largest number of nodes that are asked concurrently.
-const MAX_AT_ONCE: usize = 32;
 
 /// Width of a progress bar, in characters.
 const BAR_WIDTH: usize = 30;
@@ -56,23 +50,9 @@ pub(crate) async fn under_way(placement: &Placement) -> Option<Moves> {
     if placement.moves().is_empty() {
         return None;
     }
-    let asked = placement.nodes().iter().map(|node| async move {
-        let report = report(&node.addresses.admin).await;
-        (node.id, report)
-    });
-    let reports = stream::iter(asked).buffer_unordered(MAX_AT_ONCE);
-    let reports: BTreeMap<NodeId, GetMovesResponse> = reports
-        .filter_map(|(id, report)| async move { Some((id, report?)) })
-        .collect()
-        .await;
-    Some(gather(placement, &reports))
-}
-
-async fn report(address: &str) -> Option<GetMovesResponse> {
-    let mut client = admin::client(address).ok()?;
-    let asked = client.get_moves(GetMovesRequest {});
-    let answer = timeout(admin::NODE_TIMEOUT, asked).await.ok()?.ok()?;
-    Some(answer.into_inner())
+    let answers = admin::ask_all(placement, admin::moves).await.into_iter();
+    let reports = answers.filter_map(|(node, report)| Some((node.id, report.ok()?)));
+    Some(gather(placement, &reports.collect()))
 }
 
 /// Returns for each node the number of vnodes that it will have in the end, and how many of these no move has begun
