@@ -1,8 +1,6 @@
 //! Restores one keyspace of a backup into a running cluster, as new writes. Merging the old states would have no effect
 //! where the cluster has newer ones, deletes above all.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
@@ -14,6 +12,7 @@ use annulus_proto::model::MAX_TTL_SECONDS;
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::{keyspaces, report};
@@ -45,18 +44,8 @@ pub(super) struct Rewrite {
     overwrite: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 struct Tally {
-    written: AtomicU64,
-    same: AtomicU64,
-    kept: AtomicU64,
-    cut: AtomicU64,
-    partial: AtomicU64,
-}
-
-#[derive(Serialize)]
-struct Answer {
-    keyspace: String,
     written: u64,
     /// Number of keys that already had the same values.
     same: u64,
@@ -67,6 +56,13 @@ struct Answer {
     cut: u64,
     /// Number of keys that lack some of their values, because these exceed the limits for concurrent values.
     partial: u64,
+}
+
+#[derive(Serialize)]
+struct Answer {
+    keyspace: String,
+    #[serde(flatten)]
+    tally: Tally,
     damaged: Vec<Damage>,
 }
 
@@ -81,7 +77,7 @@ struct Writing<'a> {
     rules: &'a Kept,
     prefix: &'a [u8],
     overwrite: bool,
-    tally: Tally,
+    tally: Mutex<Tally>,
 }
 
 pub(super) async fn run(
@@ -100,7 +96,7 @@ pub(super) async fn run(
         rules: &rules,
         prefix: how.prefix.as_deref().unwrap_or_default().as_bytes(),
         overwrite: how.overwrite,
-        tally: Tally::default(),
+        tally: Mutex::default(),
     };
     let damaged = reading.each("restored", async |records: Vec<KeyRecord>| {
         writing.all(records).await
@@ -109,25 +105,14 @@ pub(super) async fn run(
     let damaged = damaged.await.context(not_all)?;
     let is_there = keyspaces::check_still_there(client, [&rules]);
     is_there.await.context(not_all)?;
-    let Tally {
-        written,
-        same,
-        kept,
-        cut,
-        partial,
-    } = writing.tally;
     let answer = Answer {
         keyspace: writing.target.to_string(),
-        written: written.into_inner(),
-        same: same.into_inner(),
-        kept: kept.into_inner(),
-        cut: cut.into_inner(),
-        partial: partial.into_inner(),
+        tally: writing.tally.into_inner(),
         damaged,
     };
     output::print_done(format, &answer, describe);
     let exit = report(&answer.damaged, "are damaged and were not restored");
-    Ok(if answer.partial > 0 {
+    Ok(if answer.tally.partial > 0 {
         Exit::Failed
     } else {
         exit
@@ -136,25 +121,26 @@ pub(super) async fn run(
 
 /// Returns the sentence that tells people what was written.
 fn describe(answer: &Answer) -> String {
+    let tally = &answer.tally;
     let count = |count| text::show_count(count, true);
-    let mut said = vec![format!("{} keys written", count(answer.written))];
-    if answer.cut > 0 {
-        let (cut, target) = (count(answer.cut), &answer.keyspace);
+    let mut said = vec![format!("{} keys written", count(tally.written))];
+    if tally.cut > 0 {
+        let (cut, target) = (count(tally.cut), &answer.keyspace);
         said.push(format!(
             "{cut} of them had several values, of which {target} keeps the last"
         ));
     }
-    if answer.same > 0 {
-        said.push(format!("{} are as they were", count(answer.same)));
+    if tally.same > 0 {
+        said.push(format!("{} are as they were", count(tally.same)));
     }
-    if answer.kept > 0 {
-        let kept = count(answer.kept);
+    if tally.kept > 0 {
+        let kept = count(tally.kept);
         said.push(format!(
             "{kept} have other values now (--overwrite replaces them)"
         ));
     }
-    if answer.partial > 0 {
-        said.push(format!("{} lack some values", count(answer.partial)));
+    if tally.partial > 0 {
+        said.push(format!("{} lack some values", count(tally.partial)));
     }
     said.join(", ")
 }
@@ -242,10 +228,10 @@ impl Writing<'_> {
         let default_ends = self.rules.ends_values();
         let is_right = is_same(&found, &values, now_ms)
             && (!self.overwrite || end_alike(&found, &values, default_ends, now_ms));
-        let tally = if is_right {
-            &self.tally.same
+        if is_right {
+            self.tally.lock().same += 1;
         } else if !found.is_absent() && !self.overwrite {
-            &self.tally.kept
+            self.tally.lock().kept += 1;
         } else {
             match self.write(&key, found, &values, now_ms).await {
                 // Merged copies can have more concurrent values than writes may add.
@@ -255,10 +241,10 @@ impl Writing<'_> {
                         "error: key {key} lacks some of its {count} values, which are too many or too large to be \
                          written side by side: restore the whole backup into a new cluster to read them all"
                     ));
-                    &self.tally.partial
+                    self.tally.lock().partial += 1;
                 }
                 // Another client wrote the key in the meantime, and the conflict showed it.
-                Err(error) if is_refused(&error) && !self.overwrite => &self.tally.kept,
+                Err(error) if is_refused(&error) && !self.overwrite => self.tally.lock().kept += 1,
                 Err(error) if error.code == ErrorCode::TooLarge => {
                     let raise = format!("annulus keyspace set {} --max-value-bytes", self.target);
                     return Err(error)
@@ -266,12 +252,12 @@ impl Writing<'_> {
                 }
                 written => {
                     written.with_context(|| format!("key {key}"))?;
-                    self.tally.cut.fetch_add(is_cut.into(), Ordering::Relaxed);
-                    &self.tally.written
+                    let mut tally = self.tally.lock();
+                    tally.cut += u64::from(is_cut);
+                    tally.written += 1;
                 }
             }
-        };
-        tally.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(())
     }
 
@@ -395,10 +381,10 @@ mod tests {
             rules: &kept,
             prefix: b"",
             overwrite: false,
-            tally: Tally::default(),
+            tally: Mutex::default(),
         };
         writing.one(record()).await?;
-        Ok(writing.tally)
+        Ok(writing.tally.into_inner())
     }
 
     /// Returns a key with one value.
@@ -423,7 +409,7 @@ mod tests {
         for (conflict, counts) in [("siblings", (1, 0)), ("strong", (0, 1))] {
             let rejected = RequestError::rejected(ErrorCode::Conflict, "as told");
             let Tally { partial, kept, .. } = restore(conflict, rejected).await.unwrap();
-            assert_eq!((partial.into_inner(), kept.into_inner()), counts);
+            assert_eq!((partial, kept), counts);
 
             let unknown = RequestError::unknown(ErrorCode::Conflict, "as told");
             let error = restore(conflict, unknown).await.unwrap_err();
