@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use annulus_backup::{Files, Found};
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::LocalBoxFuture;
@@ -28,23 +28,18 @@ impl Files for Bucket {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> LocalBoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
             let written = self.0.put(&Path::from(name), content.into()).await;
-            written
-                .map_err(|error| told(&error))
-                .with_context(|| format!("write {name}"))?;
+            written.map_err(|error| failed("write", name, &error))?;
             Ok(())
         })
     }
 
     fn get<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Option<Bytes>>> {
         Box::pin(async move {
-            let read = || format!("read {name}");
+            let unread = |error: Error| failed("read", name, &error);
             match self.0.get(&Path::from(name)).await {
-                Ok(found) => {
-                    let content = found.bytes().await.map_err(|error| told(&error));
-                    Ok(Some(content.with_context(read)?))
-                }
+                Ok(found) => found.bytes().await.map(Some).map_err(unread),
                 Err(Error::NotFound { .. }) => Ok(None),
-                Err(error) => Err(told(&error)).with_context(read),
+                Err(error) => Err(unread(error)),
             }
         })
     }
@@ -62,9 +57,7 @@ impl Files for Bucket {
             };
             let files = self.0.list(Some(&Path::from(folder)));
             let files = files.map_ok(found).try_collect::<Vec<_>>().await;
-            files
-                .map_err(|error| told(&error))
-                .with_context(|| format!("list {folder}"))
+            files.map_err(|error| failed("list", folder, &error))
         })
     }
 
@@ -72,9 +65,7 @@ impl Files for Bucket {
         Box::pin(async move {
             let path = Path::from(folder);
             let listed = self.0.list_with_delimiter(Some(&path)).await;
-            let listed = listed
-                .map_err(|error| told(&error))
-                .with_context(|| format!("list {folder}"))?;
+            let listed = listed.map_err(|error| failed("list", folder, &error))?;
             let names = listed.common_prefixes.iter().filter_map(Path::filename);
             Ok(names.map(str::to_owned).collect())
         })
@@ -83,10 +74,8 @@ impl Files for Bucket {
     fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
             match self.0.delete(&Path::from(name)).await {
-                Err(error) if !matches!(error, Error::NotFound { .. }) => {
-                    Err(told(&error)).with_context(|| format!("remove {name}"))
-                }
-                _ => Ok(()),
+                Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(failed("remove", name, &error)),
             }
         })
     }
@@ -109,6 +98,11 @@ impl Bucket {
         let bucket = bucket.map_err(|error| error.to_string())?;
         Ok(Self(Arc::new(PrefixStore::new(bucket, prefix))))
     }
+}
+
+/// Returns the error of doing something with a file or a folder.
+fn failed(to: &str, name: &str, error: &Error) -> anyhow::Error {
+    told(error).context(format!("{to} {name}"))
 }
 
 /// Builds an error with its causes, each mentioned once: the store's errors repeat the text of their causes, except for
