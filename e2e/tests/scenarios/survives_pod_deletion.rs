@@ -84,13 +84,16 @@ async fn a_pod_that_is_cut_off_leaves_the_service(cluster: &KvCluster) -> Result
         Ok(())
     })
     .await;
-    let told = cluster.await_condition("Degraded", "True", RECOVERY).await;
+    // In its first minute, a node is only called not ready.
+    let told = eventually("the status names the cut", RECOVERY, || async {
+        let told = cluster.await_condition("Degraded", "True", RECOVERY).await?;
+        let is_right = told.reason == "NodesDisconnected" && told.message.contains(&victim.pod);
+        ensure!(is_right, "{told:?}");
+        Ok(())
+    })
+    .await;
     lab.block(None)?;
     left?;
-    let told = told?;
-    ensure!(
-        told.reason == "NodesDisconnected" && told.message.contains(&victim.pod),
-        "{told:?}"
-    );
+    told?;
     cluster.await_ready(RECOVERY).await
 }
