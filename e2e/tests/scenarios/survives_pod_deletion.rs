@@ -86,7 +86,9 @@ async fn a_pod_that_is_cut_off_leaves_the_service(cluster: &KvCluster) -> Result
     .await;
     // In its first minute, a node is only called not ready.
     let told = eventually("the status names the cut", RECOVERY, || async {
-        let told = cluster.await_condition("Degraded", "True", RECOVERY).await?;
+        let told = cluster
+            .await_condition("Degraded", "True", RECOVERY)
+            .await?;
         let is_right = told.reason == "NodesDisconnected" && told.message.contains(&victim.pod);
         ensure!(is_right, "{told:?}");
         Ok(())

@@ -4,6 +4,7 @@
 //! `sync = true`; `Resume()` is never called, so that after a failed log write RocksDB stays
 //! read-only until the process has restarted (`docs/protocol/durability.md`).
 
+mod blobs;
 mod shrinking;
 
 use std::path::Path;
@@ -15,23 +16,21 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
     CStrLike, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions,
-    Options, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch, WriteOptions, properties,
+    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
 };
 
+use self::blobs::{Blobs, Collection};
 use self::shrinking::Garbage;
 use super::engine::{
     Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
     Persistence, ScanLimit, Space,
 };
+use super::free_space::disk_space;
 use super::record_cache::RecordCache;
 use super::rocks_error::{again_if_unreadable, failed};
 use super::rocks_options::{
-    CACHE_FILES, CACHE_MEMTABLE_LEAST, COLLECT_ALL_BLOBS, COLLECT_OLD_BLOBS, Compaction,
-    LIMIT_CACHE, MEMTABLE_BYTES, RocksOptions,
+    CACHE_FILES, CACHE_MEMTABLE_LEAST, Compaction, LIMIT_CACHE, MEMTABLE_BYTES, RocksOptions,
 };
-
-/// Longest wait until the space of deleted large values is freed. The rest is freed by later compactions.
-const COLLECTING_AT_MOST: Duration = Duration::from_secs(600);
 
 /// The spaces whose memtables fill slowly. A log file stays until every memtable with a write from it is flushed, so
 /// they would keep all log files until `log_bytes_max` is reached. Deleting so many at once can stall the disk.
@@ -55,7 +54,7 @@ pub struct RocksEngine {
     garbage: Garbage,
     compaction: Compaction,
     /// Held while a compaction runs with options of its own.
-    compacting: Mutex<()>,
+    compacting: Mutex<Blobs>,
     /// Whether dropped files are still on the disk. Meanwhile RocksDB deletes no files.
     has_dropped: Mutex<bool>,
     /// See [`Engine::lasting_damage`].
@@ -131,11 +130,6 @@ impl RocksEngine {
         self.db
             .cf_handle(space.as_str())
             .expect("every space was opened with the database")
-    }
-
-    /// Returns the size of all blob files, which hold large values, in bytes.
-    fn blob_bytes(&self) -> u64 {
-        self.figure(Space::Data, c"rocksdb.live-blob-file-size")
     }
 
     /// Converts the error of a read, and notes damage in a space that is not rebuilt with a vnode.
@@ -408,40 +402,33 @@ impl Engine for RocksEngine {
 
     fn compact(&self, space: Space, ranges: &[KeyRange]) -> Result<(), EngineError> {
         self.delete_dropped()?; // the compaction may need their space
-        let _alone = self.compacting.lock();
+        let blobs = &mut *self.compacting.lock();
+        self.collect(blobs, Collection::default())?; // or each range could cause copies of the same large values
         // A range with new writes would cause a flush of its own, and all that the new file overlaps would be rewritten.
         let is_in_use = |range: &KeyRange| {
             let first = self.scan(space, range, ScanLimit::ONE);
             first.is_ok_and(|first| !first.is_empty())
         };
-        let compact = || {
-            for range in ranges.iter().filter(|range| !is_in_use(range)) {
-                if self.compaction == Compaction::Universal {
-                    // It rewrites the whole space anyway, but flushes only for deletions in the range that it is given.
-                    self.compact_range(space, &KeyRange::default());
-                    break;
-                }
-                self.compact_range(space, range);
+        for range in ranges.iter().filter(|range| !is_in_use(range)) {
+            if self.compaction == Compaction::Universal {
+                // It rewrites the whole space anyway, but flushes only for deletions in the range that it is given.
+                self.compact_range(space, &KeyRange::default());
+                break;
             }
-        };
-        if space != Space::Data || self.blob_bytes() == 0 {
-            compact();
+            self.compact_range(space, range);
+        }
+        if space != Space::Data {
             return Ok(());
         }
         // Blob files hold values of all partitions; those of others must be moved before files can be deleted.
-        self.set_data_options(&COLLECT_ALL_BLOBS)?;
-        compact();
-        let mut patience = WaitForCompactOptions::default();
-        patience.set_timeout(COLLECTING_AT_MOST.as_secs() * 1_000_000);
-        let collected = self.db.wait_for_compact(&patience);
-        self.set_data_options(&COLLECT_OLD_BLOBS)?;
-        collected.map_err(|error| failed("collect blobs", &error))
+        let free_bytes = disk_space(self.db.path()).map_or(0, |disk| disk.free_bytes);
+        self.force_collection(blobs, self.share_that_fits(free_bytes))
     }
 
     fn shrink(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
         self.shrink_hints()?;
         self.shrink_data(free_bytes)?;
-        self.shrink_blobs(free_bytes())
+        self.shrink_blobs(free_bytes)
     }
 
     fn end_compactions(&self) {

@@ -34,23 +34,6 @@ const OPEN_FILES_MAX: i32 = 4096;
 /// overwriting 4 KiB values is 6 % slower and takes ten times the space; from 16 KiB on it is 40 % faster in about
 /// the same space.
 const BLOB_MIN_BYTES: u64 = 16 * 1024;
-/// Normal garbage collection of blob files: a compaction moves values only out of the oldest quarter of them. Moving
-/// all values that it meets would cost as much as blob files save.
-pub(super) const COLLECT_OLD_BLOBS: [(&str, &str); 2] = [
-    ("blob_garbage_collection_age_cutoff", "0.25"),
-    ("blob_garbage_collection_force_threshold", "1.0"),
-];
-/// Garbage collection of blob files while deleted replicas are cleaned up: out of all files, if at least half is
-/// garbage.
-pub(super) const COLLECT_ALL_BLOBS: [(&str, &str); 2] = [
-    ("blob_garbage_collection_age_cutoff", "1.0"),
-    ("blob_garbage_collection_force_threshold", "0.5"),
-];
-/// No garbage collection of blob files: they are deleted only when all their values are.
-pub(super) const COLLECT_NO_BLOBS: [(&str, &str); 2] = [
-    ("blob_garbage_collection_age_cutoff", "0.0"),
-    ("blob_garbage_collection_force_threshold", "1.0"),
-];
 /// RocksDB's name for the limit on the input of one compaction.
 pub(super) const COMPACTION_BYTES: &str = "max_compaction_bytes";
 /// RocksDB's default for that limit, in bytes: 25 tables.
@@ -261,6 +244,7 @@ impl RocksOptions {
             options.set_blob_compression_type(DBCompressionType::Lz4);
             options.set_blob_cache(cache);
             options.set_enable_blob_gc(true);
+            options.set_blob_gc_age_cutoff(0.0); // until there is garbage: `rocks/blobs.rs`
         }
     }
 }

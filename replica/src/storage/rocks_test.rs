@@ -1,11 +1,12 @@
 //! Tests of RocksDB as a storage engine.
 
 use annulus_ring::PartitionId;
+use rocksdb::WaitForCompactOptions;
 
 use super::*;
 use crate::storage::{conformance, key_encoding};
 
-fn small() -> RocksOptions {
+pub(super) fn small() -> RocksOptions {
     RocksOptions {
         memtable_bytes: 1 << 20,
         block_cache_bytes: 1 << 20,
@@ -530,7 +531,7 @@ fn deletes_free_their_space_also_after_a_restart() {
 }
 
 /// Returns 32 KiB that can't be compressed.
-fn noise(seed: u64) -> Vec<u8> {
+pub(super) fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let words = std::iter::repeat_with(|| {
         state = state

@@ -15,14 +15,13 @@ use parking_lot::Mutex;
 use rocksdb::properties;
 
 use super::RocksEngine;
+use super::blobs::Collection;
 use crate::storage::engine::{Batch, Engine as _, EngineError, KeyRange, Persistence, Space};
 use crate::storage::rocks_error::failed;
-use crate::storage::rocks_options::{
-    COLLECT_NO_BLOBS, COLLECT_OLD_BLOBS, COMPACTION_BYTES, COMPACTION_BYTES_MAX,
-};
+use crate::storage::rocks_options::{COMPACTION_BYTES, COMPACTION_BYTES_MAX};
 
 /// Fewest deleted bytes that are worth a compaction.
-const LEAST_BYTES: u64 = 8 << 20;
+pub(super) const LEAST_BYTES: u64 = 8 << 20;
 
 /// Key of the count of deleted bytes in [`Space::Meta`].
 const KEY: &[u8] = b"deleted-bytes";
@@ -39,9 +38,6 @@ pub(super) struct Garbage {
     lasting: Mutex<Lasting>,
     /// Whether the compaction waits for room, so that this is logged once.
     lacks_room: AtomicBool,
-    /// Size of the blob files at the last look, and when they were last collected, in bytes.
-    blobs_seen: AtomicU64,
-    blobs_collected: AtomicU64,
 }
 
 /// Tracks the count of deleted bytes that a restart would find.
@@ -141,24 +137,6 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// Rewrites the blob files if they are half garbage, and no writes change them. RocksDB keeps these figures on disk.
-    pub(super) fn shrink_blobs(&self, free_bytes: u64) -> Result<(), EngineError> {
-        let Garbage {
-            blobs_seen,
-            blobs_collected,
-            ..
-        } = &self.garbage;
-        let all = self.blob_bytes();
-        let garbage = self.figure(Space::Data, c"rocksdb.live-blob-file-garbage-size");
-        let live = all.saturating_sub(garbage);
-        let is_still = blobs_seen.swap(all, Ordering::Relaxed) == all;
-        let is_due = is_still && garbage >= live.max(LEAST_BYTES) && live < free_bytes / 2;
-        if is_due && blobs_collected.swap(all, Ordering::Relaxed) != all {
-            self.compact(Space::Data, &[])?; // without ranges, this only collects blobs
-        }
-        Ok(())
-    }
-
     /// Returns the size of level 0 and of the next level with files. RocksDB merges these in one step.
     fn first_compaction_bytes(&self) -> Result<u64, EngineError> {
         let files = self
@@ -176,14 +154,12 @@ impl RocksEngine {
 
     /// Compacts all tables, in steps of about `step_bytes`. Large values are not moved.
     fn compact_tables(&self, step_bytes: u64) -> Result<(), EngineError> {
-        let _alone = self.compacting.lock();
-        let set = |blobs: [_; 2], bytes: u64| {
-            self.set_data_options(&blobs)?;
-            self.set_data_options(&[(COMPACTION_BYTES, &bytes.to_string())])
-        };
-        set(COLLECT_NO_BLOBS, step_bytes)?;
+        let blobs = &mut *self.compacting.lock();
+        let set = |bytes: u64| self.set_data_options(&[(COMPACTION_BYTES, &bytes.to_string())]);
+        self.collect(blobs, Collection::default())?;
+        set(step_bytes)?;
         self.compact_range(Space::Data, &KeyRange::default());
-        set(COLLECT_OLD_BLOBS, COMPACTION_BYTES_MAX)
+        set(COMPACTION_BYTES_MAX)
     }
 }
 

@@ -1,0 +1,259 @@
+//! Decides when compactions move large values out of old blob files, so that these can be deleted.
+//!
+//! A blob file goes only when none of its values is in use. To get there, a compaction copies each value that it meets
+//! out of the oldest files. RocksDB does so whether or not there is garbage, and whether or not the copies fit on the
+//! disk. Tables hold only references, so one compaction may meet all large values of a node. With a fixed share of
+//! files, the cost of a write would therefore grow with the data.
+//!
+//! Invariants: no value is moved before there is garbage to free; the files that one compaction may copy from are
+//! together no larger than half of the free space.
+
+use rocksdb::{ErrorKind, WaitForCompactOptions};
+
+use super::RocksEngine;
+use super::shrinking::LEAST_BYTES;
+use crate::storage::engine::{EngineError, Space};
+use crate::storage::rocks_error::failed;
+
+/// Longest time for which a collection is forced, in seconds. The rest is freed by later compactions.
+const FORCED_SECONDS: u32 = 600;
+
+/// Share of garbage below which a forced collection ends, in thousandths.
+const LITTLE: u64 = 100;
+
+/// All blob files, in thousandths.
+const ALL: u64 = 1000;
+
+/// Share of the files that ordinary compactions move values out of while there is much garbage, in thousandths.
+const OLDEST: u64 = 250;
+
+/// How compactions treat blob files. By default they move nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Collection {
+    /// Share of the files out of which values are moved, oldest first, in thousandths.
+    share: u64,
+    /// Whether RocksDB starts compactions of its own until these files have [`LITTLE`] garbage.
+    is_forced: bool,
+}
+
+/// What is known about the collection of blob files in this run.
+#[derive(Debug, Default)]
+pub(super) struct Blobs {
+    /// The options that RocksDB has.
+    set: Collection,
+    /// Size of the files at the last look, in bytes.
+    seen_bytes: u64,
+    /// Size of the files at the last forced collection, in bytes, and the share of them that it had room for.
+    tried: (u64, u64),
+}
+
+impl RocksEngine {
+    /// Returns the size of all blob files, in bytes.
+    pub(super) fn blob_bytes(&self) -> u64 {
+        self.figure(Space::Data, c"rocksdb.live-blob-file-size")
+    }
+
+    /// Lets ordinary compactions move values if a quarter of the blob files, or of the free space, is garbage.
+    ///
+    /// If half is garbage and no writes cause compactions, it starts them. RocksDB keeps these figures on disk.
+    pub(super) fn shrink_blobs(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
+        let blobs = &mut *self.compacting.lock();
+        let (all, garbage) = self.blobs_and_garbage();
+        let is_still = std::mem::replace(&mut blobs.seen_bytes, all) == all;
+        if is_still && garbage >= LEAST_BYTES.max(all / 2) {
+            let share = self.share_that_fits(free_bytes());
+            if share > 0 && (all != blobs.tried.0 || share > blobs.tried.1) {
+                blobs.tried = (all, share);
+                self.force_collection(blobs, share)?;
+            }
+        }
+        let ((all, garbage), free_bytes) = (self.blobs_and_garbage(), free_bytes());
+        let mut usual = Collection::default();
+        if garbage > all.min(free_bytes) / 4 {
+            usual.share = self.share_that_fits(free_bytes).min(OLDEST);
+        }
+        self.collect(blobs, usual)
+    }
+
+    /// Moves values out of blob files until little garbage is left. Each step takes `share` thousandths of the files.
+    pub(super) fn force_collection(
+        &self,
+        blobs: &mut Blobs,
+        share: u64,
+    ) -> Result<(), EngineError> {
+        let is_done = || {
+            let (all, garbage) = self.blobs_and_garbage();
+            garbage * ALL <= all * LITTLE
+        };
+        let mut a_second = WaitForCompactOptions::default();
+        a_second.set_timeout(1_000_000);
+        let (is_forced, mut waited) = (true, Ok(()));
+        // Under load, compactions may never pause, and each would copy values.
+        for _ in (0..FORCED_SECONDS).take_while(|_| !is_done()) {
+            self.collect(blobs, Collection { share, is_forced })?;
+            match self.db.wait_for_compact(&a_second) {
+                Err(error) if error.kind() == ErrorKind::TimedOut => continue,
+                ended => waited = ended,
+            }
+            break;
+        }
+        self.collect(blobs, Collection::default())?;
+        waited.map_err(|error| failed("collect blobs", &error))
+    }
+
+    /// Tells RocksDB how to treat blob files, unless it knows: each change holds writes up for a sync.
+    pub(super) fn collect(&self, blobs: &mut Blobs, how: Collection) -> Result<(), EngineError> {
+        if blobs.set != how {
+            let fraction = |share: u64| format!("{}.{:03}", share / ALL, share % ALL);
+            let garbage = if how.is_forced { LITTLE } else { ALL };
+            let set = self.set_data_options(&[
+                ("blob_garbage_collection_age_cutoff", &fraction(how.share)),
+                (
+                    "blob_garbage_collection_force_threshold",
+                    &fraction(garbage),
+                ),
+            ]);
+            // RocksDB may use options that it could not write down. No share is that large, so they are set again.
+            blobs.set.share = u64::MAX;
+            set?;
+            blobs.set = how;
+        }
+        Ok(())
+    }
+
+    /// Returns the size of all blob files, and of the garbage in them, in bytes.
+    fn blobs_and_garbage(&self) -> (u64, u64) {
+        let garbage = self.figure(Space::Data, c"rocksdb.live-blob-file-garbage-size");
+        (self.blob_bytes(), garbage)
+    }
+
+    /// Returns the share of the blob files whose values fit into half of the free space, in thousandths.
+    pub(super) fn share_that_fits(&self, free_bytes: u64) -> u64 {
+        let (all, garbage) = self.blobs_and_garbage();
+        if all.saturating_sub(garbage) < free_bytes / 2 {
+            return ALL;
+        }
+        share_within(&self.blob_file_sizes(), free_bytes / 2)
+    }
+
+    /// Returns the sizes of the blob files, in bytes. A directory that can't be read has none.
+    fn blob_file_sizes(&self) -> Vec<u64> {
+        let files = self.db.path().read_dir().into_iter().flatten().flatten();
+        let blobs = files.filter(|file| file.path().extension().is_some_and(|it| it == "blob"));
+        let sizes = blobs.filter_map(|file| Some(file.metadata().ok()?.len()));
+        sizes.collect()
+    }
+}
+
+/// Returns the share of the files that are together within `room` bytes, whichever they are, in thousandths.
+fn share_within(sizes: &[u64], room: u64) -> u64 {
+    let largest = sizes.iter().max().copied().unwrap_or(0);
+    match room.checked_div(largest) {
+        None | Some(0) => 0,
+        // RocksDB rounds the number of files down.
+        Some(fitting) => ALL.min(fitting.saturating_mul(ALL) / sizes.len() as u64 + 1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::super::tests::{noise, small};
+    use super::*;
+    use crate::storage::engine::{Batch, Engine as _, KeyRange, Persistence};
+
+    const PLENTY: u64 = 1 << 40;
+
+    /// Writes one blob file of 512 KiB for each round. Each has values of 16 groups: the first byte of their keys.
+    fn write(engine: &RocksEngine, rounds: Range<u8>) {
+        for round in rounds {
+            let mut batch = Batch::new();
+            for group in 0..16 {
+                batch.put(Space::Data, vec![group, round], noise(u64::from(round)));
+            }
+            engine.write(&batch, Persistence::Buffered).unwrap();
+            engine.flush().unwrap();
+            let patience = WaitForCompactOptions::default();
+            engine.db.wait_for_compact(&patience).unwrap();
+            engine.shrink(&|| PLENTY).unwrap();
+        }
+    }
+
+    fn delete_groups(engine: &RocksEngine, count: u8) -> KeyRange {
+        let (start, end) = (vec![0], Some(vec![count]));
+        let mut batch = Batch::new();
+        batch.delete_range(Space::Data, start.clone(), vec![count]);
+        engine.write(&batch, Persistence::Buffered).unwrap();
+        KeyRange { start, end }
+    }
+
+    /// Returns the names of the blob files.
+    fn files(engine: &RocksEngine) -> Vec<std::path::PathBuf> {
+        let files = engine.db.path().read_dir().unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        let blobs = paths.filter(|path| path.extension().is_some_and(|it| it == "blob"));
+        blobs.collect()
+    }
+
+    #[test]
+    fn new_values_cause_no_copies_of_old_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..3);
+        let first = files(&engine);
+        write(&engine, 3..20);
+        assert!(first.iter().all(|file| file.exists()));
+    }
+
+    #[test]
+    fn overwritten_values_leave_files_that_others_are_in() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        // One value of each file stays.
+        for round in 0..40 {
+            let mut batch = Batch::new();
+            batch.put(Space::Data, vec![16, round], noise(u64::from(round)));
+            engine.write(&batch, Persistence::Buffered).unwrap();
+            write(&engine, 0..1);
+        }
+        let (left, written) = (engine.blob_bytes(), 40 * 17 * (32 << 10));
+        assert!(left < written / 2, "{left} of {written} bytes are left");
+    }
+
+    #[test]
+    fn a_deleted_quarter_comes_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..10);
+        let full = engine.blob_bytes();
+        let deleted = delete_groups(&engine, 4);
+        engine.compact(Space::Data, &[deleted]).unwrap();
+        assert!(engine.blob_bytes() < full * 4 / 5);
+    }
+
+    #[test]
+    fn garbage_is_freed_in_steps_if_the_rest_does_not_fit_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..30);
+        let (full, free_bytes) = (engine.blob_bytes(), 3 << 20);
+        let deleted = delete_groups(&engine, 12);
+        engine.compact_range(Space::Data, &deleted);
+        (0..2).for_each(|_| engine.shrink(&|| free_bytes).unwrap());
+        let left = engine.blob_bytes();
+        assert!(left < full / 2, "{left} of {full} bytes are left");
+        // Each step has written one file.
+        let sizes = engine.blob_file_sizes();
+        assert!(sizes.iter().all(|it| *it < free_bytes / 2), "{sizes:?}");
+    }
+
+    #[test]
+    fn a_share_names_the_files_that_fit() {
+        for (count, fitting) in [(1, 0), (1, 1), (3, 1), (20, 1), (30, 7), (999, 998), (5, 5)] {
+            let share = share_within(&vec![10; count], 10 * fitting + 9);
+            assert_eq!(share * count as u64 / ALL, fitting, "of {count}");
+        }
+        assert_eq!(share_within(&[], 10), 0);
+    }
+}
