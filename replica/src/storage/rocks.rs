@@ -482,3 +482,7 @@ impl Engine for RocksEngine {
 #[cfg(test)]
 #[path = "rocks_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "rocks_growth_test.rs"]
+mod growth_tests;

@@ -23,6 +23,11 @@ const ZSTD_LEVEL: i32 = 1;
 /// RocksDB's default for a setting of zlib, which has to be given together with the level.
 const ZSTD_WINDOW_BITS: i32 = -14;
 
+/// Number of threads for flushes and compactions: one flushes, three compact.
+///
+/// RocksDB runs one compaction at a time until it falls behind. Without more threads, a long compaction lets level 0 of
+/// all spaces fill up, which stops all writes.
+const BACKGROUND_JOBS: u32 = 4;
 /// Number of bytes after which background writes are synced, so that no burst of them delays the log.
 const BYTES_PER_SYNC: u64 = 1024 * 1024;
 /// Size of a file of RocksDB's own text log, in bytes. `TEXT_LOGS` of them are kept.
@@ -120,7 +125,7 @@ impl Default for RocksOptions {
             block_cache_bytes: 256 * 1024 * 1024,
             record_cache_bytes: 192 * 1024 * 1024,
             blob_min_bytes: Some(BLOB_MIN_BYTES),
-            background_jobs: 2,
+            background_jobs: BACKGROUND_JOBS,
             log_bytes_max: 512 * 1024 * 1024,
             preallocates: true,
             free_space: FreeSpaceSteps::default(),

@@ -1,0 +1,56 @@
+//! Tests of what RocksDB does only with much data, or after a long time.
+
+use std::sync::mpsc;
+
+use rocksdb::CompactionDecision;
+
+use super::*;
+
+/// Waits for what RocksDB's threads do. Returns false if it has not happened after a minute.
+#[expect(clippy::disallowed_methods, reason = "RocksDB has real threads")]
+fn comes_true(condition: impl Fn() -> bool) -> bool {
+    (0..6000).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        condition()
+    })
+}
+
+/// Writes tables with the same key, so that they have to be merged.
+fn write_tables(db: &DB, space: Space, key: &[u8], tables: usize) {
+    let family = db.cf_handle(space.as_str()).unwrap();
+    for _ in 0..tables {
+        db.put_cf(family, key, b"").unwrap();
+        db.flush_cf(family).unwrap();
+    }
+}
+
+/// RocksDB slows all writes down once any space has 20 tables on level 0, and stops them at 36.
+#[test]
+fn a_long_compaction_does_not_hold_up_the_others() {
+    let (directory, options) = (tempfile::tempdir().unwrap(), RocksOptions::default());
+    let (begins, has_begun) = mpsc::channel();
+    let (holding, released) = mpsc::channel::<()>();
+    let hold = move |_: u32, _: &[u8], _: &[u8]| {
+        let _ = begins.send(());
+        let _ = released.recv(); // ends when the sender is dropped
+        CompactionDecision::Keep
+    };
+    let mut spaces = options.spaces();
+    let [(Space::Data, data), ..] = &mut spaces else {
+        panic!("the data comes first");
+    };
+    data.set_compaction_filter("hold", hold);
+    let spaces = spaces.map(|(space, it)| ColumnFamilyDescriptor::new(space.as_str(), it));
+    let db = DB::open_cf_descriptors(&options.database(), directory.path(), spaces).unwrap();
+    write_tables(&db, Space::Data, b"k", 4);
+    has_begun.recv().unwrap();
+
+    write_tables(&db, Space::Tree, b"k", 8);
+    let were_merged = comes_true(|| {
+        let tables = db.live_files().unwrap().into_iter();
+        let of_trees = tables.filter(|it| it.column_family_name == Space::Tree.as_str());
+        of_trees.count() < 8
+    });
+    drop(holding);
+    assert!(were_merged, "the tables of hash trees pile up");
+}
