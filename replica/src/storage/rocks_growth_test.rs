@@ -54,3 +54,22 @@ fn a_long_compaction_does_not_hold_up_the_others() {
     drop(holding);
     assert!(were_merged, "the tables of hash trees pile up");
 }
+
+/// The manifest notes each table that is written, with its first and last key. A start reads all of it.
+#[test]
+fn the_manifest_does_not_grow_with_the_tables_that_are_gone() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    let (key, patience) = (vec![0; 64 << 10], WaitForCompactOptions::default());
+    for _ in 0..64 {
+        write_tables(&engine.db, Space::Meta, &key, 1);
+        engine.db.wait_for_compact(&patience).unwrap();
+    }
+    drop(engine);
+    let name = std::fs::read_to_string(directory.path().join("CURRENT")).unwrap();
+    let manifest = directory.path().join(name.trim());
+    let bytes = manifest.metadata().unwrap().len();
+    assert!(bytes < 6 << 20, "{bytes} bytes of manifest");
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    assert!(engine.get(Space::Meta, &key).unwrap().is_some());
+}

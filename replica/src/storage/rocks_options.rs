@@ -33,6 +33,8 @@ const BYTES_PER_SYNC: u64 = 1024 * 1024;
 /// Size of a file of RocksDB's own text log, in bytes. `TEXT_LOGS` of them are kept.
 const TEXT_LOG_BYTES: usize = 16 * 1024 * 1024;
 const TEXT_LOGS: usize = 5;
+/// Size from which the manifest is written anew, in bytes. RocksDB raises it to six times the size of a new one.
+const MANIFEST_BYTES: usize = 4 * 1024 * 1024;
 /// Number of files that are kept open; each one keeps its index in memory.
 const OPEN_FILES_MAX: i32 = 4096;
 /// Smallest value that is stored in blob files, in bytes. Measured with `benches/committer.rs`: with blob files,
@@ -165,6 +167,7 @@ impl RocksOptions {
         options.set_max_background_jobs(clamped(self.background_jobs));
         options.set_bytes_per_sync(BYTES_PER_SYNC);
         options.set_max_open_files(OPEN_FILES_MAX);
+        options.set_max_manifest_file_size(MANIFEST_BYTES);
         // Deleting obsolete files takes long, so a lookup should not have to do it.
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_log_level(LogLevel::Warn);
