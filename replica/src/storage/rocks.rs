@@ -472,7 +472,8 @@ impl Engine for RocksEngine {
             record_cache_bytes: self.records.bytes(),
             compaction_pending_bytes: all(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
             compactions_running: data(properties::NUM_RUNNING_COMPACTIONS),
-            write_stalled: data(properties::IS_WRITE_STOPPED) != 0,
+            write_stalled: data(properties::IS_WRITE_STOPPED) != 0
+                || data(properties::ACTUAL_DELAYED_WRITE_RATE) != 0,
             background_errors: u64::from(self.lasting_damage.get().is_some())
                 + data(properties::BACKGROUND_ERRORS),
         }

@@ -73,3 +73,17 @@ fn the_manifest_does_not_grow_with_the_tables_that_are_gone() {
     let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
     assert!(engine.get(Space::Meta, &key).unwrap().is_some());
 }
+
+/// RocksDB slows writes down long before it stops them, and a node that can't keep up stays in that state.
+#[test]
+fn writes_that_are_slowed_down_count_as_stalled() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    // No compaction ends this state, because tables of caches are never merged.
+    let at_first_table = [("level0_slowdown_writes_trigger", "1")];
+    let caches = engine.family(Space::Cache);
+    engine.db.set_options_cf(caches, &at_first_table).unwrap();
+    assert!(!engine.estimates().write_stalled);
+    write_tables(&engine.db, Space::Cache, b"k", 1);
+    assert!(comes_true(|| engine.estimates().write_stalled));
+}
