@@ -2,7 +2,7 @@
 
 use std::sync::mpsc;
 
-use rocksdb::CompactionDecision;
+use rocksdb::{CompactionDecision, WaitForCompactOptions};
 
 use super::*;
 
@@ -72,6 +72,34 @@ fn the_manifest_does_not_grow_with_the_tables_that_are_gone() {
     assert!(bytes < 6 << 20, "{bytes} bytes of manifest");
     let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
     assert!(engine.get(Space::Meta, &key).unwrap().is_some());
+}
+
+/// Both the manifest and each log file name log files, and a start refuses a database that lacks one.
+#[test]
+fn a_crash_after_a_new_manifest_loses_nothing() {
+    let (directory, options) = (tempfile::tempdir().unwrap(), RocksOptions::default());
+    let mut database = options.database();
+    database.set_max_manifest_file_size(1);
+    let engine = RocksEngine::open_as(&database, directory.path(), &options).unwrap();
+    let current = || std::fs::read(directory.path().join("CURRENT")).unwrap();
+    let first = current();
+    for round in 0..24_u8 {
+        let mut batch = Batch::new();
+        batch.put(Space::Data, vec![round], vec![round]);
+        engine.write(&batch, Persistence::Synced).unwrap();
+        // The data stays in its log files, of which each flush begins another one.
+        write_tables(&engine.db, Space::Meta, &[0; 1024], 1);
+        let patience = WaitForCompactOptions::default();
+        engine.db.wait_for_compact(&patience).unwrap();
+        let crashed = tempfile::tempdir().unwrap();
+        for file in directory.path().read_dir().unwrap().flatten() {
+            // Obsolete files are deleted meanwhile.
+            let _ = std::fs::copy(file.path(), crashed.path().join(file.file_name()));
+        }
+        let again = RocksEngine::open(crashed.path(), &options).unwrap();
+        assert!((0..=round).all(|key| again.get(Space::Data, &[key]).unwrap().is_some()));
+    }
+    assert_ne!(current(), first);
 }
 
 /// RocksDB slows writes down long before it stops them, and a node that can't keep up stays in that state.
