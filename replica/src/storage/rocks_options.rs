@@ -41,6 +41,9 @@ const OPEN_FILES_MAX: i32 = 4096;
 /// overwriting 4 KiB values is 6 % slower and takes ten times the space; from 16 KiB on it is 40 % faster in about
 /// the same space.
 const BLOB_MIN_BYTES: u64 = 16 * 1024;
+/// Size at which a blob file ends, in bytes: about that of a flush. The largest file decides how many may be copied at
+/// once. With RocksDB's 256 MiB, that is too few to keep up with overwrites on a small disk.
+const BLOB_FILE_BYTES: u64 = 64 * 1024 * 1024;
 /// RocksDB's name for the limit on the input of one compaction.
 pub(super) const COMPACTION_BYTES: &str = "max_compaction_bytes";
 /// RocksDB's default for that limit, in bytes: 25 tables.
@@ -249,6 +252,7 @@ impl RocksOptions {
         if let Some(bytes) = self.blob_min_bytes {
             options.set_enable_blob_files(true);
             options.set_min_blob_size(bytes);
+            options.set_blob_file_size(BLOB_FILE_BYTES);
             options.set_blob_compression_type(DBCompressionType::Lz4);
             options.set_blob_cache(cache);
             options.set_enable_blob_gc(true);

@@ -162,6 +162,7 @@ mod tests {
     use super::super::tests::{noise, small};
     use super::*;
     use crate::storage::engine::{Batch, Engine as _, KeyRange, Persistence};
+    use crate::storage::rocks_options::RocksOptions;
 
     const PLENTY: u64 = 1 << 40;
 
@@ -246,6 +247,20 @@ mod tests {
         // Each step has written one file.
         let sizes = engine.blob_file_sizes();
         assert!(sizes.iter().all(|it| *it < free_bytes / 2), "{sizes:?}");
+    }
+
+    #[test]
+    fn no_file_is_too_large_to_be_copied_on_a_small_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+        // 80 MiB in one step, as when a compaction copies values.
+        let (mut batch, value) = (Batch::new(), bytes::Bytes::from(noise(1)));
+        for number in 0..2560_u16 {
+            batch.put(Space::Data, number.to_be_bytes().to_vec(), value.clone());
+        }
+        engine.write(&batch, Persistence::Buffered).unwrap();
+        engine.flush().unwrap();
+        assert_ne!(engine.share_that_fits(140 << 20), 0);
     }
 
     #[test]
