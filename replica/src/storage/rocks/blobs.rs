@@ -55,12 +55,13 @@ impl RocksEngine {
 
     /// Lets ordinary compactions move values if a quarter of the blob files, or of the free space, is garbage.
     ///
-    /// If half is garbage and no writes cause compactions, it starts them. RocksDB keeps these figures on disk.
+    /// If half is garbage, or more than is free, and no writes cause compactions, it starts them: a full disk takes no
+    /// writes. RocksDB keeps these figures on disk.
     pub(super) fn shrink_blobs(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
         let blobs = &mut *self.compacting.lock();
         let (all, garbage) = self.blobs_and_garbage();
         let is_still = std::mem::replace(&mut blobs.seen_bytes, all) == all;
-        if is_still && garbage >= LEAST_BYTES.max(all / 2) {
+        if is_still && garbage >= LEAST_BYTES.max(free_bytes().min(all / 2)) {
             let share = self.share_that_fits(free_bytes());
             if share > 0 && (all != blobs.tried.0 || share > blobs.tried.1) {
                 blobs.tried = (all, share);
@@ -261,6 +262,19 @@ mod tests {
         engine.write(&batch, Persistence::Buffered).unwrap();
         engine.flush().unwrap();
         assert_ne!(engine.share_that_fits(140 << 20), 0);
+    }
+
+    #[test]
+    fn a_disk_with_more_garbage_than_room_gets_space_back_without_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..48);
+        let full = engine.blob_bytes();
+        let less_than_half = delete_groups(&engine, 7);
+        engine.compact_range(Space::Data, &less_than_half);
+        (0..2).for_each(|_| engine.shrink(&|| 3 << 20).unwrap());
+        let left = engine.blob_bytes();
+        assert!(left < full * 3 / 4, "{left} of {full} bytes are left");
     }
 
     #[test]
