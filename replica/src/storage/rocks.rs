@@ -19,7 +19,7 @@ use rocksdb::{
     Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
 };
 
-use self::blobs::{Blobs, Collection};
+use self::blobs::Blobs;
 use self::shrinking::Garbage;
 use super::engine::{
     Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
@@ -403,7 +403,10 @@ impl Engine for RocksEngine {
     fn compact(&self, space: Space, ranges: &[KeyRange]) -> Result<(), EngineError> {
         self.delete_dropped()?; // the compaction may need their space
         let blobs = &mut *self.compacting.lock();
-        self.collect(blobs, Collection::default())?; // or each range could cause copies of the same large values
+        let free_bytes = || disk_space(self.db.path()).map_or(0, |disk| disk.free_bytes);
+        if space == Space::Data {
+            self.collect(blobs, self.beside_deleted_ranges(free_bytes()))?;
+        }
         // A range with new writes would cause a flush of its own, and all that the new file overlaps would be rewritten.
         let is_in_use = |range: &KeyRange| {
             let first = self.scan(space, range, ScanLimit::ONE);
@@ -421,8 +424,7 @@ impl Engine for RocksEngine {
             return Ok(());
         }
         // Blob files hold values of all partitions; those of others must be moved before files can be deleted.
-        let free_bytes = disk_space(self.db.path()).map_or(0, |disk| disk.free_bytes);
-        self.force_collection(blobs, self.share_that_fits(free_bytes))
+        self.force_collection(blobs, self.share_that_fits(free_bytes()))
     }
 
     fn shrink(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {

@@ -14,6 +14,7 @@ use super::RocksEngine;
 use super::shrinking::LEAST_BYTES;
 use crate::storage::engine::{EngineError, Space};
 use crate::storage::rocks_error::failed;
+use crate::storage::rocks_options::Compaction;
 
 /// Longest time for which a collection is forced, in seconds. The rest is freed by later compactions.
 const FORCED_SECONDS: u32 = 600;
@@ -76,6 +77,18 @@ impl RocksEngine {
         self.collect(blobs, usual)
     }
 
+    /// Returns how blob files are treated while deleted ranges are compacted.
+    ///
+    /// Leveled compaction moves nothing, or each range could cause copies of the same values. Universal compaction
+    /// takes all ranges in one step, and that is its only chance: RocksDB forces no collection there.
+    pub(super) fn beside_deleted_ranges(&self, free_bytes: u64) -> Collection {
+        let mut how = Collection::default();
+        if self.compaction == Compaction::Universal && self.blob_bytes() > 0 {
+            how.share = self.share_that_fits(free_bytes);
+        }
+        how
+    }
+
     /// Moves values out of blob files until little garbage is left. Each step takes `share` thousandths of the files.
     pub(super) fn force_collection(
         &self,
@@ -102,7 +115,7 @@ impl RocksEngine {
         waited.map_err(|error| failed("collect blobs", &error))
     }
 
-    /// Tells RocksDB how to treat blob files, unless it knows: each change holds writes up for a sync.
+    /// Tells RocksDB how to treat blob files, unless it knows: each change writes and syncs a file.
     pub(super) fn collect(&self, blobs: &mut Blobs, how: Collection) -> Result<(), EngineError> {
         if blobs.set != how {
             let fraction = |share: u64| format!("{}.{:03}", share / ALL, share % ALL);
@@ -225,13 +238,19 @@ mod tests {
 
     #[test]
     fn a_deleted_quarter_comes_back() {
-        let directory = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
-        write(&engine, 0..10);
-        let full = engine.blob_bytes();
-        let deleted = delete_groups(&engine, 4);
-        engine.compact(Space::Data, &[deleted]).unwrap();
-        assert!(engine.blob_bytes() < full * 4 / 5);
+        for compaction in [Compaction::Leveled, Compaction::Universal] {
+            let directory = tempfile::tempdir().unwrap();
+            let options = RocksOptions {
+                compaction,
+                ..small()
+            };
+            let engine = RocksEngine::open(directory.path(), &options).unwrap();
+            write(&engine, 0..10);
+            let full = engine.blob_bytes();
+            let deleted = delete_groups(&engine, 4);
+            engine.compact(Space::Data, &[deleted]).unwrap();
+            assert!(engine.blob_bytes() < full * 4 / 5, "{compaction:?}");
+        }
     }
 
     #[test]
