@@ -41,7 +41,12 @@ pub(super) async fn withhold_readiness<N: NodeClient>(
         .await;
 }
 
-/// Whether the node is not ready, and reaches no other member.
+/// Whether the node is not ready and reaches no other member, also if it has just started.
+pub(super) fn may_be_withheld(view: &NodeView) -> bool {
+    !view.serves() && view.report.as_ref().is_some_and(is_alone)
+}
+
+/// Whether the node is not ready and reaches no other member, though it has had time to find them.
 pub(super) fn is_withheld(view: &NodeView) -> bool {
     !view.serves() && view.report.as_ref().is_some_and(is_cut_off)
 }

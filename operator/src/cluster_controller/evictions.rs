@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use annulus_ring::{Node, NodeId, Placement, partitions_below};
 use annulus_ring_control::is_displaced;
 
-use crate::cluster_controller::cut_off::{is_left_out, is_withheld};
+use crate::cluster_controller::cut_off::{is_left_out, may_be_withheld};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::cluster_controller::rules::rules;
@@ -237,7 +237,7 @@ fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
         return Some(format!("{name} mends {} of its copies", report.mending));
     }
     // It is ready again if the operator stops, and the last budget then stands.
-    if is_withheld(view) {
+    if may_be_withheld(view) {
         return Some(format!("{name} reaches no other node"));
     }
     let other = out_of_reach(member, world).filter(|_| view.serves())?;

@@ -74,6 +74,7 @@ async fn a_node_that_has_just_started_waits_for_its_first_connection_and_that_is
     lab.run_without_victim().await;
     assert_eq!(lab.withholding(), [VICTIM]);
     assert_eq!(lab.condition("Degraded").1, "NodesNotReady");
+    assert_eq!(lab.condition("DisruptionAllowed").1, "NoCopyToSpare");
 
     lab.every_node(|node| node.is_silent = node.name != VICTIM);
     lab.run_without_victim().await;
