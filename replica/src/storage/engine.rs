@@ -398,6 +398,9 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Lets no write or flush wait for compactions any more, and leaves those that are due to the next start. May block.
+    fn defer_compactions(&self) {}
+
     /// Makes running compactions end soon, unfinished. Nothing may be written afterwards.
     fn end_compactions(&self) {}
 

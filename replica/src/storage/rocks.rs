@@ -433,6 +433,16 @@ impl Engine for RocksEngine {
         self.shrink_blobs(free_bytes)
     }
 
+    fn defer_compactions(&self) {
+        // With this option RocksDB ignores how much waits for compaction. Nothing waits for that of caches.
+        let options = [("disable_auto_compactions", "true")];
+        for space in Space::ALL.into_iter().filter(|it| *it != Space::Cache) {
+            if let Err(error) = self.db.set_options_cf(self.family(space), &options) {
+                tracing::warn!(%error, "the stop may have to wait for compactions");
+            }
+        }
+    }
+
     fn end_compactions(&self) {
         let waits = false;
         self.db.cancel_all_background_work(waits);

@@ -1,10 +1,15 @@
 //! Tests of what RocksDB does only with much data, or after a long time.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
+use prometheus_client::registry::Registry;
 use rocksdb::{CompactionDecision, WaitForCompactOptions};
 
 use super::*;
+use crate::clock::{Clock, SystemClock};
+use crate::entropy::SystemRandomness;
+use crate::replica::{Replica, ReplicaOptions};
+use crate::storage::Store;
 
 /// Waits for what RocksDB's threads do. Returns false if it has not happened after a minute.
 #[expect(clippy::disallowed_methods, reason = "RocksDB has real threads")]
@@ -24,10 +29,9 @@ fn write_tables(db: &DB, space: Space, key: &[u8], tables: usize) {
     }
 }
 
-/// RocksDB slows all writes down once any space has 20 tables on level 0, and stops them at 36.
-#[test]
-fn a_long_compaction_does_not_hold_up_the_others() {
-    let (directory, options) = (tempfile::tempdir().unwrap(), RocksOptions::default());
+/// Opens a database whose data has four tables. Their compaction lasts until the sender is dropped.
+fn with_long_compaction(directory: &Path) -> (DB, mpsc::Sender<()>) {
+    let options = RocksOptions::default();
     let (begins, has_begun) = mpsc::channel();
     let (holding, released) = mpsc::channel::<()>();
     let hold = move |_: u32, _: &[u8], _: &[u8]| {
@@ -41,10 +45,17 @@ fn a_long_compaction_does_not_hold_up_the_others() {
     };
     data.set_compaction_filter("hold", hold);
     let spaces = spaces.map(|(space, it)| ColumnFamilyDescriptor::new(space.as_str(), it));
-    let db = DB::open_cf_descriptors(&options.database(), directory.path(), spaces).unwrap();
+    let db = DB::open_cf_descriptors(&options.database(), directory, spaces).unwrap();
     write_tables(&db, Space::Data, b"k", 4);
     has_begun.recv().unwrap();
+    (db, holding)
+}
 
+/// RocksDB slows all writes down once any space has 20 tables on level 0, and stops them at 36.
+#[test]
+fn a_long_compaction_does_not_hold_up_the_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let (db, holding) = with_long_compaction(directory.path());
     write_tables(&db, Space::Tree, b"k", 8);
     let were_merged = comes_true(|| {
         let tables = db.live_files().unwrap().into_iter();
@@ -53,6 +64,34 @@ fn a_long_compaction_does_not_hold_up_the_others() {
     });
     drop(holding);
     assert!(were_merged, "the tables of hash trees pile up");
+}
+
+/// While level 0 is full, writes and flushes wait for a compaction. A pod has only a minute to stop.
+#[tokio::test]
+async fn a_clean_end_waits_for_no_compaction_while_writes_are_stopped() {
+    let [replaced, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut engine = RocksEngine::open(replaced.path(), &RocksOptions::default()).unwrap();
+    let (db, holding) = with_long_compaction(directory.path());
+    engine.db = db;
+    let engine = Arc::new(engine);
+    let store = Store::over(engine.clone()).unwrap();
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let (options, randomness) = (ReplicaOptions::default(), Arc::new(SystemRandomness));
+    let mut registry = Registry::default();
+    let replica = Replica::start(&options, store, &clock, randomness, &mut registry).unwrap();
+    let at_four_tables = [
+        ("level0_slowdown_writes_trigger", "4"),
+        ("level0_stop_writes_trigger", "4"),
+    ];
+    engine.set_data_options(&at_four_tables).unwrap();
+    let was_stalled = engine.estimates().write_stalled;
+
+    // The stop has to wait for the write that is queued before it.
+    let both = futures::future::join(replica.raise_generation(9), replica.stop());
+    let ended = tokio::time::timeout(Duration::from_secs(60), both).await;
+    drop(holding);
+    assert!(was_stalled);
+    assert_eq!(ended, Ok((Ok(()), Ok(()))));
 }
 
 /// The manifest notes each table that is written, with its first and last key. A start reads all of it.

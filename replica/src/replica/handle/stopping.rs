@@ -45,6 +45,8 @@ impl Replica {
 impl Shared {
     /// Finishes a stop after the queues are closed. Blocks.
     fn stop(&self) -> Result<(), ReplicaError> {
+        // This comes first, because the committers and the I/O pool may be waiting for a compaction already.
+        self.engine.defer_compactions();
         if !self.workers.join() {
             return Err(ReplicaError::Stopped { applied: true });
         }
