@@ -33,6 +33,8 @@ pub struct ScrubSettings {
     pub interval: Duration,
     /// Rate limit for reading in bytes per second, over longer periods.
     pub bytes_per_second: u64,
+    /// Time in which all data should be read, for which the rate is raised; `None`: the rate is fixed.
+    pub within: Option<Duration>,
 }
 
 metrics! {
@@ -68,6 +70,8 @@ pub struct Scrub {
     due_ms: BTreeMap<PartitionId, u64>,
     /// The block of leaves at which each vnode's next scrub begins; 0 if there is no entry.
     positions: BTreeMap<PartitionId, u32>,
+    /// Bytes that the latest scrub of a vnode has read.
+    last_read: u64,
     pacer: Pacer,
 }
 
@@ -87,6 +91,7 @@ impl Scrub {
             metrics,
             due_ms: BTreeMap::new(),
             positions: BTreeMap::new(),
+            last_read: 0,
         }
     }
 
@@ -148,17 +153,24 @@ impl Scrub {
         self.due_ms.insert(partition, due_ms);
     }
 
+    /// Sets the rate for the next vnode from the amount of data, and returns it in bytes per second.
+    fn follow_data(&mut self) -> u64 {
+        let vnodes = self.due_ms.len() as u64;
+        let measured = std::mem::take(&mut self.last_read).saturating_mul(vnodes);
+        let (least, within) = (self.settings.bytes_per_second, self.settings.within);
+        let rate = self.parts.scan_rate(least, within, measured);
+        self.pacer.limiter.get_mut().set_rate(rate);
+        rate
+    }
+
     async fn scrub(
         &mut self,
         placement: &Placement,
         partition: PartitionId,
     ) -> Result<(), ReplicaError> {
+        let store_after = self.follow_data().saturating_mul(STORE_EVERY_SECONDS);
         let (replica, metrics) = (&self.parts.replica, &self.metrics);
         let position = self.positions.get(&partition).copied().unwrap_or(0);
-        let store_after = self
-            .settings
-            .bytes_per_second
-            .saturating_mul(STORE_EVERY_SECONDS);
         let (mut next, mut wrong, mut unstored) = (Some(position), 0, 0_u64);
         while let Some(first) = next {
             let part = replica
@@ -169,6 +181,7 @@ impl Scrub {
             wrong += part.wrong;
             next = part.next;
             unstored += part.bytes as u64;
+            self.last_read += part.bytes as u64;
             if let Some(position) = next.filter(|_| unstored >= store_after) {
                 replica.set_scrub_position(partition, position).await?;
                 self.positions.insert(partition, position);

@@ -42,8 +42,8 @@ const PAGE: ScanLimit = ScanLimit {
     bytes: 1 << 20,
 };
 
-/// How many times faster than its rate the scan passes records that it frees, whatever clients do. It has to keep up
-/// with those that write them.
+/// How many times faster than [`Pace::scan_bytes_per_second`] the scan passes records that it frees, whatever clients
+/// do. It has to keep up with those that write them.
 const FASTER_OVER_GARBAGE: u64 = 8;
 
 /// Smallest share of [`Pace::keys_per_second`] while clients wait. The reaper has to keep up with their writes.
@@ -68,6 +68,8 @@ pub struct Pace {
     pub request_timeout: Duration,
     /// Rate limit for scanning, in bytes of data per second.
     pub scan_bytes_per_second: u64,
+    /// Time in which all data should be scanned, for which that rate is raised; `None`: the rate is fixed.
+    pub scan_within: Option<Duration>,
     /// Rate limit for keys that are confirmed, removed or changed, per second.
     pub keys_per_second: u64,
     /// Time for which the changes in one partition may keep the others waiting.
@@ -87,6 +89,10 @@ pub struct Reaper {
     /// Number of vnodes that each pass leaves to its end, modulo their count.
     rotation: usize,
     unfinished: Unfinished,
+    /// Number of vnodes in the latest pass.
+    vnodes: u64,
+    /// Bytes that the latest scan of a partition has read.
+    last_read: u64,
     scanning: RateLimiter,
     changing: RateLimiter,
 }
@@ -133,6 +139,8 @@ impl Reaper {
             rounds: Waiting::default(),
             rotation: 0,
             unfinished: Unfinished::default(),
+            vnodes: 0,
+            last_read: 0,
             scanning: RateLimiter::new(pace.scan_bytes_per_second, SAVES, now),
             changing: RateLimiter::new(pace.keys_per_second, SAVES, now),
             parts: parts.clone(),
@@ -202,6 +210,7 @@ impl Reaper {
     async fn pass(&mut self) {
         let vnodes = self.parts.replica.vnodes();
         let partitions: Vec<_> = vnodes.iter().map(|vnode| vnode.partition).collect();
+        self.vnodes = partitions.len() as u64;
         let (last, first) = partitions.split_at(self.rotation % partitions.len().max(1));
         for partition in first.iter().chain(last) {
             self.visit(*partition).await;
@@ -246,8 +255,18 @@ impl Reaper {
         self.status.looked_at(partition, tally);
     }
 
+    /// Sets the rate for the next partition from the amount of data. Returns which share of it is the configured rate.
+    fn follow_data(&mut self) -> f64 {
+        let measured = std::mem::take(&mut self.last_read).saturating_mul(self.vnodes);
+        let least = self.pace.scan_bytes_per_second.max(1);
+        let rate = self.parts.scan_rate(least, self.pace.scan_within, measured);
+        self.scanning.set_rate(rate);
+        least as f64 / rate as f64
+    }
+
     /// Scans on from the cursor, until the partition ends or its changes have taken their slice of time.
     async fn scan(&mut self, scan: &mut Scan) {
+        let configured = self.follow_data();
         let mut changing = Duration::ZERO;
         loop {
             let now_ms = self.parts.clock.wall_ms();
@@ -271,6 +290,7 @@ impl Reaper {
                 ..
             } = page;
             self.metrics.scanned.inc_by(bytes as u64);
+            self.last_read += bytes as u64;
             let begun = self.parts.clock.now();
             for finding in findings {
                 self.look_at(scan, finding).await;
@@ -286,7 +306,7 @@ impl Reaper {
             let garbage = std::mem::take(&mut scan.garbage);
             self.scanning.spend((bytes - garbage) as u64, share, now);
             self.scanning
-                .spend(garbage as u64 / FASTER_OVER_GARBAGE, 1.0, now);
+                .spend(garbage as u64 / FASTER_OVER_GARBAGE, configured, now);
             sleep(self.scanning.owed(now)).await;
             self.finish_rounds().await;
             scan.cursor = next;

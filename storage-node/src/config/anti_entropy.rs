@@ -33,8 +33,9 @@ pub struct AntiEntropy {
     /// Interval between scrubs of a partition, which read back all of its data. Default 7days.
     #[serde(deserialize_with = "fields::duration")]
     pub scrub_interval: Duration,
-    /// Long-term average of bytes per second that scrubs may read. Default 10,000,000.
-    pub scrub_bytes_per_second: u64,
+    /// Long-term average of bytes per second that scrubs may read. Default: what reads all data in half of
+    /// `scrub_interval`, from 10,000,000 to 64,000,000.
+    pub scrub_bytes_per_second: Option<u64>,
 }
 
 impl Default for AntiEntropy {
@@ -47,13 +48,16 @@ impl Default for AntiEntropy {
             bytes_per_second: 5_000_000,
             leaves_per_round: 256,
             scrub_interval: Duration::from_secs(7 * 24 * 3600),
-            scrub_bytes_per_second: 10_000_000,
+            scrub_bytes_per_second: None,
         }
     }
 }
 
 /// Most hash tree leaves that one request may ask for.
 const MOST_LEAVES: usize = 1024;
+
+/// Lowest rate of scrubs if none is configured, in bytes per second.
+const LEAST_SCRUB_RATE: u64 = 10_000_000;
 
 impl AntiEntropy {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
@@ -75,7 +79,7 @@ impl AntiEntropy {
         if self.scrub_interval < Duration::from_secs(60) {
             return field("scrub_interval", "must be 1m at least");
         }
-        if self.scrub_bytes_per_second < 1000 {
+        if self.scrub_bytes_per_second.is_some_and(|rate| rate < 1000) {
             return field("scrub_bytes_per_second", "must be 1,000 at least");
         }
         if !(1..=MOST_LEAVES).contains(&self.leaves_per_round) {
@@ -85,9 +89,11 @@ impl AntiEntropy {
     }
 
     pub(crate) fn scrub(&self) -> ScrubSettings {
+        let given = self.scrub_bytes_per_second;
         ScrubSettings {
             interval: self.scrub_interval,
-            bytes_per_second: self.scrub_bytes_per_second,
+            bytes_per_second: given.unwrap_or(LEAST_SCRUB_RATE),
+            within: given.is_none().then_some(self.scrub_interval / 2),
         }
     }
 

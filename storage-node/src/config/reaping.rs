@@ -18,6 +18,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which the changes in one partition may keep the others waiting.
 const SLICE: Duration = Duration::from_secs(10);
 
+/// Lowest rate of the scan if none is configured, in bytes per second.
+const LEAST_SCAN_RATE: u64 = 8 << 20;
+
+/// Time in which the scan should read all data if no rate is configured.
+const SCAN_WITHIN: Duration = Duration::from_secs(24 * 3600);
+
 /// When and how fast tombstones of deleted keys and expired values are removed. Must be the same on every node of a
 /// cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -34,8 +40,8 @@ pub struct Reaping {
     /// Pause between two scans of all this node's data. Default 1h.
     #[serde(deserialize_with = "fields::duration")]
     pub interval: Duration,
-    /// Bytes per second that the scan reads. Default 8 MiB.
-    pub scan_bytes_per_second: u64,
+    /// Bytes per second that the scan reads. Default: what reads all data in a day, from 8 MiB to 64 MB.
+    pub scan_bytes_per_second: Option<u64>,
     /// Keys per second that are removed or changed; half as many while clients wait. Default 10,000.
     pub keys_per_second: u64,
 }
@@ -47,7 +53,7 @@ impl Default for Reaping {
             age: rule.age,
             max_clock_skew: rule.max_clock_skew,
             interval: Duration::from_secs(3600),
-            scan_bytes_per_second: 8 << 20,
+            scan_bytes_per_second: None,
             keys_per_second: 10_000,
         }
     }
@@ -80,9 +86,9 @@ impl Reaping {
         }
         for (path, rate) in [
             ("reaping.scan_bytes_per_second", self.scan_bytes_per_second),
-            ("reaping.keys_per_second", self.keys_per_second),
+            ("reaping.keys_per_second", Some(self.keys_per_second)),
         ] {
-            if rate == 0 {
+            if rate == Some(0) {
                 return Err(ConfigError::field(path, "must be 1 or more"));
             }
         }
@@ -106,7 +112,8 @@ impl Reaping {
             settle: longest + limits.max_request_timeout,
             settle_sites: longest.max(STATE_LIFETIME) + limits.max_request_timeout,
             request_timeout: REQUEST_TIMEOUT.min(limits.max_request_timeout),
-            scan_bytes_per_second: self.scan_bytes_per_second,
+            scan_bytes_per_second: self.scan_bytes_per_second.unwrap_or(LEAST_SCAN_RATE),
+            scan_within: self.scan_bytes_per_second.is_none().then_some(SCAN_WITHIN),
             keys_per_second: self.keys_per_second,
             slice: SLICE,
         }

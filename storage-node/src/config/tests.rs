@@ -202,6 +202,29 @@ fn a_bad_field_is_named() {
 }
 
 #[test]
+fn only_rates_of_scans_that_are_not_given_follow_the_data() {
+    let rates = |yaml: &str| {
+        let config = Config::parse(yaml).unwrap();
+        let pace = config.reaping.pace(&config.limits);
+        let scrub = config.anti_entropy.scrub();
+        [
+            (pace.scan_bytes_per_second, pace.scan_within),
+            (scrub.bytes_per_second, scrub.within),
+        ]
+    };
+    let hours = |hours: u64| Some(Duration::from_secs(hours * 3600));
+    assert_eq!(
+        rates(LEAST),
+        [(8 << 20, hours(24)), (10_000_000, hours(84))]
+    );
+    let given = format!(
+        "{{{}, reaping: {{scan_bytes_per_second: 5}}, anti_entropy: {{scrub_bytes_per_second: 5000}}}}",
+        LEAST.trim_matches(['{', '}'])
+    );
+    assert_eq!(rates(&given), [(5, None), (5000, None)]);
+}
+
+#[test]
 fn a_short_reap_age_needs_short_lives_of_everything_else() {
     let yaml = format!(
         "{{{}, reaping: {{age: 3s, max_clock_skew: 500ms}}, hints: {{ttl: 1s}}, \

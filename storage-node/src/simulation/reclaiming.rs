@@ -28,6 +28,7 @@ pub(super) fn pace() -> Pace {
         settle_sites: Duration::ZERO, // simulated clusters have no other sites
         request_timeout: Duration::from_secs(1),
         scan_bytes_per_second: 1 << 20,
+        scan_within: None,
         keys_per_second: 1000,
         slice: Duration::from_secs(1),
     }

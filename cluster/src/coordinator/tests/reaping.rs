@@ -23,6 +23,7 @@ const AT_ONCE: Pace = Pace {
     settle_sites: Duration::ZERO,
     request_timeout: Duration::from_secs(5),
     scan_bytes_per_second: 1 << 30,
+    scan_within: None,
     keys_per_second: 1 << 20,
     slice: Duration::ZERO,
 };
@@ -190,6 +191,25 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     .await;
     assert!(keeps_any(&cluster, &many).await, "it had to wait");
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
+}
+
+#[tokio::test]
+async fn a_scan_is_as_fast_as_the_amount_of_data_needs() {
+    let cluster = Cluster::start_forgetful(3).await;
+    for ask in keys_in(&cluster, PartitionId(0), 10) {
+        let (ask, value) = (ask.w("all"), "v".repeat(1000));
+        cluster.nodes[0].put(&ask, &value).await.unwrap();
+    }
+    // At the lowest rate, the first partition would be followed by a pause of ten minutes.
+    let pace = Pace {
+        scan_bytes_per_second: 1,
+        scan_within: Some(Duration::from_secs(1)),
+        ..AT_ONCE
+    };
+    let reaper = cluster.reaper(0, pace);
+    let status = reaper.status();
+    tokio::spawn(reaper.run());
+    until("a pass ends", async || status.report().passes > 0).await;
 }
 
 /// Returns a document with `kv` and another keyspace, and the one that deletes the other.

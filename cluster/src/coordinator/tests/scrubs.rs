@@ -1,4 +1,4 @@
-//! A scrub that is interrupted goes on where it was.
+//! A scrub that is interrupted goes on where it was, and its rate follows the amount of data.
 
 use std::time::Duration;
 
@@ -21,10 +21,15 @@ fn bytes_read(registry: &Registry) -> u64 {
 }
 
 /// Runs a new scrub, as after a start, until `is_over` holds. That is given the bytes read, which this returns.
-async fn scrub(node: &TestNode, bytes_per_second: u64, is_over: impl AsyncFn(u64) -> bool) -> u64 {
+async fn scrub(
+    node: &TestNode,
+    (bytes_per_second, within): (u64, Option<Duration>),
+    is_over: impl AsyncFn(u64) -> bool,
+) -> u64 {
     let settings = ScrubSettings {
         interval: Duration::from_secs(10 * 365 * 24 * 3600),
         bytes_per_second,
+        within,
     };
     let mut registry = Registry::default();
     let metrics = ScrubMetrics::registered(&mut registry);
@@ -56,9 +61,25 @@ async fn a_scrub_goes_on_after_a_restart_and_the_next_one_reads_everything() {
 
     replica.set_scrubbed_at_ms(partition, 0).await.unwrap();
     // At this rate, the first record is followed by a long pause.
-    let first = scrub(node, 1, async |bytes: u64| bytes > 0).await;
-    let rest = scrub(node, UNLIMITED, &is_done).await;
+    let first = scrub(node, (1, None), async |bytes: u64| bytes > 0).await;
+    let rest = scrub(node, (UNLIMITED, None), &is_done).await;
     replica.set_scrubbed_at_ms(partition, 0).await.unwrap();
-    let whole = scrub(node, UNLIMITED, &is_done).await;
+    let whole = scrub(node, (UNLIMITED, None), &is_done).await;
     assert_eq!(first + rest, whole);
+}
+
+#[tokio::test]
+async fn a_scrub_is_as_fast_as_the_amount_of_data_needs() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    let ask = Ask::key("k").w("all");
+    node.put(&ask, &"v".repeat(10_000)).await.unwrap();
+    let (partition, _) = cluster.placement(1).locate("kv", b"k");
+    let replica = &node.replica;
+    let is_done = async |_: u64| replica.scrubbed_at_ms(partition).await.unwrap() != Some(0);
+
+    replica.set_scrubbed_at_ms(partition, 0).await.unwrap();
+    // At the lowest rate, the record would be followed by a pause of ten minutes.
+    let read = scrub(node, (1, Some(Duration::from_secs(1))), &is_done).await;
+    assert!(read >= 10_000, "{read}");
 }

@@ -38,6 +38,7 @@ pub(super) fn settings() -> ComponentSettings {
         scrub: ScrubSettings {
             interval: 10_000 * MS,
             bytes_per_second: UNLIMITED,
+            within: None,
         },
         moves: MoveOptions {
             streams: 2,
@@ -53,6 +54,7 @@ pub(super) fn settings() -> ComponentSettings {
             settle_sites: Duration::ZERO,
             request_timeout: 5000 * MS,
             scan_bytes_per_second: UNLIMITED,
+            scan_within: None,
             keys_per_second: 1 << 20,
             slice: 10_000 * MS,
         },

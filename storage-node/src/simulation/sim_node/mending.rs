@@ -48,6 +48,7 @@ const SLOW_DISKS: SlowDiskRules = SlowDiskRules {
 const SCRUBS: ScrubSettings = ScrubSettings {
     interval: Duration::from_secs(60),
     bytes_per_second: 1_000_000,
+    within: None,
 };
 
 impl SimNode {
