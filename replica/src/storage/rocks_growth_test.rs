@@ -20,11 +20,12 @@ fn comes_true(condition: impl Fn() -> bool) -> bool {
     })
 }
 
-/// Writes tables with the same key, so that they have to be merged.
+/// Writes tables with the same two keys, so that they have to be merged.
 fn write_tables(db: &DB, space: Space, key: &[u8], tables: usize) {
     let family = db.cf_handle(space.as_str()).unwrap();
     for _ in 0..tables {
         db.put_cf(family, key, b"").unwrap();
+        db.put_cf(family, b"z", b"").unwrap(); // tables of one key would only be moved
         db.flush_cf(family).unwrap();
     }
 }
@@ -47,7 +48,7 @@ fn with_long_compaction(directory: &Path) -> (DB, mpsc::Sender<()>) {
     let spaces = spaces.map(|(space, it)| ColumnFamilyDescriptor::new(space.as_str(), it));
     let db = DB::open_cf_descriptors(&options.database(), directory, spaces).unwrap();
     write_tables(&db, Space::Data, b"k", 4);
-    has_begun.recv().unwrap();
+    has_begun.recv_timeout(Duration::from_secs(60)).unwrap();
     (db, holding)
 }
 
