@@ -256,7 +256,7 @@ pub enum InMemory {
     NeedsDisk,
 }
 
-/// The engine's estimates about itself, for people and metrics. No decision may depend on them.
+/// The engine's estimates about itself, for people, metrics and the pace of work. No result may depend on them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EngineEstimates {
     /// Number of keys in [`Space::Data`].

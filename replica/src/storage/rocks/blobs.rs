@@ -28,6 +28,10 @@ const ALL: u64 = 1000;
 /// Share of the files that ordinary compactions move values out of while there is much garbage, in thousandths.
 const OLDEST: u64 = 250;
 
+/// Free space that is not to spare, in memtables (2 GiB by default). Garbage is counted only by the next compaction,
+/// and acted on at the next look.
+const HEADROOM_MEMTABLES: u64 = 32;
+
 /// How compactions treat blob files. By default they move nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Collection {
@@ -54,7 +58,7 @@ impl RocksEngine {
         self.figure(Space::Data, c"rocksdb.live-blob-file-size")
     }
 
-    /// Lets ordinary compactions move values if a quarter of the blob files, or of the free space, is garbage.
+    /// Decides anew which values compactions move.
     ///
     /// If half is garbage, or more than is free, and no writes cause compactions, it starts them: a full disk takes no
     /// writes. RocksDB keeps these figures on disk.
@@ -69,12 +73,22 @@ impl RocksEngine {
                 self.force_collection(blobs, share)?;
             }
         }
-        let ((all, garbage), free_bytes) = (self.blobs_and_garbage(), free_bytes());
-        let mut usual = Collection::default();
-        if garbage > all.min(free_bytes) / 4 {
-            usual.share = self.share_that_fits(free_bytes).min(OLDEST);
+        self.collect(blobs, self.beside_writes(free_bytes()))
+    }
+
+    /// Returns how blob files are treated until the next look.
+    ///
+    /// Values are moved if a quarter of the files, or of the space to spare, is garbage. Where room makes the steps small,
+    /// there are more of them, or garbage would grow and take yet more room.
+    fn beside_writes(&self, free_bytes: u64) -> Collection {
+        let (all, garbage) = self.blobs_and_garbage();
+        let spare = free_bytes.saturating_sub(HEADROOM_MEMTABLES * self.memtable_bytes as u64);
+        if garbage <= all.min(spare) / 4 {
+            return Collection::default();
         }
-        self.collect(blobs, usual)
+        let share = self.share_that_fits(free_bytes).min(OLDEST);
+        let is_forced = share < OLDEST;
+        Collection { share, is_forced }
     }
 
     /// Returns how blob files are treated while deleted ranges are compacted.
@@ -294,6 +308,34 @@ mod tests {
         (0..2).for_each(|_| engine.shrink(&|| 3 << 20).unwrap());
         let left = engine.blob_bytes();
         assert!(left < full * 3 / 4, "{left} of {full} bytes are left");
+    }
+
+    /// All sizes are a 64th of the usual ones: a disk of 3 GiB, and 500 MiB of writes between two looks.
+    #[test]
+    fn overwrites_do_not_fill_a_small_disk_that_is_half_in_use() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        let file_size = [("blob_file_size", "1048576")];
+        engine.set_data_options(&file_size).unwrap();
+        let (disk_bytes, keys) = (44_u64 << 20, 832);
+        let free_bytes = || disk_bytes.saturating_sub(engine.blob_bytes());
+        let mut least = disk_bytes;
+        for round in 0..120_u64 {
+            let mut batch = Batch::new();
+            for key in noise(round).chunks(2).take(30) {
+                let key = u16::from_be_bytes([key[0], key[1]]) % keys;
+                batch.put(Space::Data, key.to_be_bytes().to_vec(), noise(round));
+            }
+            engine.write(&batch, Persistence::Buffered).unwrap();
+            engine.flush().unwrap();
+            let patience = WaitForCompactOptions::default();
+            engine.db.wait_for_compact(&patience).unwrap();
+            least = least.min(free_bytes());
+            if round % 8 == 0 {
+                engine.shrink(&free_bytes).unwrap();
+            }
+        }
+        assert!(least > disk_bytes / 10, "only {least} bytes were free");
     }
 
     #[test]
