@@ -23,8 +23,10 @@ pub(super) fn reach<'a>(
     let missed = |it: &'a NodeReport| (it.id, &it.health.disconnected);
     let settled = running.clone().filter(|it| it.health.has_settled);
     let lasting = Cuts::among(ring, settled.map(missed));
+    let all = Cuts::among(ring, running.map(missed));
     Reach {
-        missing: Cuts::among(ring, running.map(missed)).in_words(),
+        missing: all.in_words(),
+        lacks_quorum: all.below_quorum(serving, &quorum) > 0,
         lasting: lasting.in_words(),
         below_quorum: lasting.below_quorum(serving, quorum),
     }

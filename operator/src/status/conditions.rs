@@ -56,7 +56,7 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
     ConditionType::ALL
         .into_iter()
         .map(|kind| {
-            let verdict = with_unknown_ring(kind, facts).unwrap_or_else(|| judge(kind, facts));
+            let verdict = with_unknown_ring(kind, facts).unwrap_or_else(|| judge(kind, facts, old));
             let since = old
                 .iter()
                 .find(|old| old.type_ == kind.as_str() && old.status == verdict.status)
@@ -99,12 +99,12 @@ fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
     }
 }
 
-fn judge(kind: ConditionType, facts: &Facts) -> Verdict {
+fn judge(kind: ConditionType, facts: &Facts, old: &[Condition]) -> Verdict {
     match kind {
         ConditionType::Ready => ready(facts),
         ConditionType::Reconciling => reconciling(facts),
         ConditionType::Stalled => stalled(facts),
-        ConditionType::Available => available(facts),
+        ConditionType::Available => available(facts, old),
         ConditionType::Progressing => progressing(facts),
         ConditionType::Degraded => degraded(facts).with(facts.unknown_disks.as_deref()),
         ConditionType::FullyReplicated => fully_replicated(facts),
@@ -208,14 +208,26 @@ fn stalled(facts: &Facts) -> Verdict {
     }
 }
 
-fn available(facts: &Facts) -> Verdict {
+fn available(facts: &Facts, old: &[Condition]) -> Verdict {
     let quorums = quorums(facts);
     match &facts.site_joining {
         Some(site) if !site.has_open_node && quorums.status != "False" => {
             verdict(false, Reason::SiteJoining, site.in_words())
         }
+        _ if quorums.status == "True" => still_connecting(facts, old).unwrap_or(quorums),
         _ => quorums,
     }
+}
+
+/// Tells that nodes which have just started reach no quorum yet; `None` if they do, or the cluster was available.
+///
+/// The time that nodes get to connect keeps a cluster available, but does not make it so.
+fn still_connecting(facts: &Facts, old: &[Condition]) -> Option<Verdict> {
+    let reach = &facts.ring.as_ref()?.reach;
+    let kind = ConditionType::Available.as_str();
+    let was_available = old.iter().any(|it| it.type_ == kind && it.status == "True");
+    (reach.lacks_quorum && !was_available)
+        .then(|| verdict(false, Reason::Connecting, listed(&reach.missing)))
 }
 
 /// Tells whether every partition has its quorum.

@@ -100,7 +100,9 @@ pub(crate) struct RingFacts {
 pub(crate) struct Reach {
     /// All of them.
     pub(crate) missing: Vec<String>,
-    /// Those between nodes of which none has just started.
+    /// Whether even the best connected member does not reach the quorum of some partition because of them.
+    pub(crate) lacks_quorum: bool,
+    /// The missing connections between nodes of which none has just started.
     pub(crate) lasting: Vec<String>,
     /// Number of partitions whose quorum even the best connected member does not reach because of these.
     pub(crate) below_quorum: usize,

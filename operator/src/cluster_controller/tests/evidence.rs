@@ -389,6 +389,35 @@ async fn a_node_that_has_just_started_is_waited_for_without_a_warning() {
 }
 
 #[tokio::test]
+async fn a_new_cluster_is_available_once_its_nodes_reach_a_quorum() {
+    let lab = Lab::new(3);
+    for _ in 0..12 {
+        let ids: Vec<_> = lab.nodes.0.lock().values().map(|node| node.id).collect();
+        lab.every_node(|node| {
+            let others = ids.iter().copied().filter(|id| *id != node.id);
+            node.health.disconnected = others.collect();
+            node.health.has_settled = false;
+        });
+        let _ = lab.run().await;
+        assert_eq!(lab.condition("Available").0, "False");
+    }
+    assert_eq!(lab.condition("Available").1, "Connecting");
+    lab.cut_off(&['2']).await;
+    assert_eq!(lab.condition("Available").0, "True", "two of three do");
+}
+
+#[tokio::test]
+async fn nodes_that_have_just_started_keep_a_cluster_available_but_do_not_make_it_so() {
+    let lab = Lab::ready(3).await;
+    for (has_settled, status) in [(false, "True"), (true, "False"), (false, "False")] {
+        lab.every_node(|node| node.health.has_settled = has_settled);
+        lab.cut_off(&['1', '2']).await;
+        assert_eq!(lab.condition("Available").0, status);
+    }
+    assert_eq!(lab.cut_off(&[]).await, "Ready");
+}
+
+#[tokio::test]
 async fn the_network_is_not_blamed_for_a_node_that_may_have_died() {
     let lab = Lab::ready(3).await;
     lab.every_node(|node| {
