@@ -45,7 +45,7 @@ pub const MAX_MESSAGE_BYTES: usize = MAX_CALL_BYTES + (1 << 20);
 /// HTTP/2 flow control window in bytes: how much may be in transit in each direction before the receiver has taken it.
 pub const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Timeout for a connection, including its greeting.
+/// Timeout for a connection, including the lookup of its name and its greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes a greeting fill two Ethernet packets; a callee reads 4 KiB at most. Over a path that silently drops full
@@ -84,7 +84,8 @@ enum SessionError {
     #[error("address {address:?}: {cause}")]
     Connect { address: String, cause: String },
     #[error(
-        "no greeting within {CONNECT_TIMEOUT:?}: it is silent, or packets are dropped, perhaps only full ones (MTU)"
+        "no greeting within {CONNECT_TIMEOUT:?}: DNS does not answer for its name, it is silent, or packets are \
+         dropped, perhaps only full ones (MTU)"
     )]
     Timeout,
     #[error("{0}")]
@@ -199,13 +200,20 @@ impl Link {
                     _ => SessionError::Timeout,
                 };
                 if attempt.failures == 0 {
-                    tracing::warn!(%peer, %error, "peer can't be reached; trying on");
+                    let address = self.address().unwrap_or_default();
+                    tracing::warn!(%peer, %address, %error, "peer can't be reached; trying on");
                 }
                 self.outbox
                     .close("it can't be reached", Reachability::Unreachable);
                 false
             }
         }
+    }
+
+    /// Returns the peer's address in the placement, which is usually a name.
+    fn address(&self) -> Option<String> {
+        let placement = self.placement.current()?;
+        Some(placement.node_by_id(self.peer)?.addresses.peer.clone())
     }
 
     /// Connects to the peer, and exchanges greetings.
@@ -449,6 +457,12 @@ mod tests {
 
     use super::super::transport::Call;
     use super::*;
+
+    #[test]
+    fn a_timeout_names_dns_as_a_cause_since_it_includes_the_lookup() {
+        let told = SessionError::Timeout.to_string();
+        assert!(told.contains("DNS"), "{told}");
+    }
 
     #[tokio::test]
     async fn who_asks_at_the_same_time_shares_a_frame() {
