@@ -56,7 +56,10 @@ pub(super) fn of_stages(
     let is_there = |place: &Place| *place == Place::at(stage);
     let waits = stages.iter().filter(|(_, place)| !is_there(place));
     let waits: Vec<&String> = waits.map(|(name, _)| *name).collect();
-    if stage == target && presumed.values().all(is_there) {
+    // A new pod may be seen before the status of its KVNode, which records what it was given.
+    let is_new =
+        |place: &Place| place.given.is_none() && place.goes_by.is_none_or(|it| it == stage);
+    if stage == target && presumed.values().all(|it| is_there(it) || is_new(it)) {
         return match target {
             0 | 1 => (
                 Reason::ConnectionsPlain,

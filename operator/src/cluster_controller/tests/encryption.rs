@@ -323,6 +323,22 @@ async fn nodes_that_are_away_or_not_there_yet_leave_a_cluster_encrypted() {
 }
 
 #[tokio::test]
+async fn a_new_pod_that_is_seen_before_the_status_of_its_node_leaves_a_cluster_encrypted() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.edit(|cluster| cluster.spec.nodes = Some(4));
+    lab.run().await.unwrap();
+    lab.unschedule("orders-default-3");
+    let mut node = lab.api.get("kvnodes", "orders-default-3").unwrap();
+    node.as_object_mut().unwrap().remove("status");
+    lab.api.put("kvnodes", node);
+    lab.run().await.unwrap();
+    let encrypted = ("True".to_owned(), "ConnectionsEncrypted".to_owned());
+    assert_eq!(lab.condition("Encrypted"), encrypted);
+}
+
+#[tokio::test]
 async fn a_node_that_went_away_before_it_refused_plain_connections_is_waited_for() {
     let lab = Lab::new(3);
     lab.encrypt(Encryption::Optional, None);
