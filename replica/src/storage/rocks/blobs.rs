@@ -5,8 +5,8 @@
 //! disk. Tables hold only references, so one compaction may meet all large values of a node. With a fixed share of
 //! files, the cost of a write would therefore grow with the data.
 //!
-//! Invariants: no value is moved before there is garbage to free; the files that one compaction may copy from are
-//! together no larger than half of the free space.
+//! Invariants: no value is moved before there is garbage to free, or small files to merge; the values that one
+//! compaction may copy fit into half of the space that was free at the last look.
 
 use rocksdb::{ErrorKind, WaitForCompactOptions};
 
@@ -28,9 +28,13 @@ const ALL: u64 = 1000;
 /// Share of the files that ordinary compactions move values out of while there is much garbage, in thousandths.
 const OLDEST: u64 = 250;
 
-/// Free space that is not to spare, in memtables (2 GiB by default). Garbage is counted only by the next compaction,
+/// Free space that is not to spare, in memtables (about 2 GiB by default). Garbage is counted only by the next compaction,
 /// and acted on at the next look.
 const HEADROOM_MEMTABLES: u64 = 32;
+
+/// Number of files that may be small, and the average size below which more of them are merged, in bytes. Each flush
+/// makes a file, even for a single large value.
+const SMALL_FILES: (u64, u64) = (64, 8 << 20);
 
 /// How compactions treat blob files. By default they move nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,6 +62,10 @@ impl RocksEngine {
         self.figure(Space::Data, c"rocksdb.live-blob-file-size")
     }
 
+    fn blob_files(&self) -> u64 {
+        self.figure(Space::Data, c"rocksdb.num-blob-files")
+    }
+
     /// Decides anew which values compactions move.
     ///
     /// If half is garbage, or more than is free, and no writes cause compactions, it starts them: a full disk takes no
@@ -78,12 +86,13 @@ impl RocksEngine {
 
     /// Returns how blob files are treated until the next look.
     ///
-    /// Values are moved if a quarter of the files, or of the space to spare, is garbage. Where room makes the steps small,
-    /// there are more of them, or garbage would grow and take yet more room.
+    /// Values are moved if a quarter of the files, or of the space to spare, is garbage, or if most files are small.
+    /// Where room makes the steps small, there are more of them, or garbage would grow and take yet more room.
     fn beside_writes(&self, free_bytes: u64) -> Collection {
         let (all, garbage) = self.blobs_and_garbage();
         let spare = free_bytes.saturating_sub(HEADROOM_MEMTABLES * self.memtable_bytes as u64);
-        if garbage <= all.min(spare) / 4 {
+        let are_small = self.blob_files() > SMALL_FILES.0 + all / SMALL_FILES.1;
+        if garbage <= all.min(spare) / 4 && !are_small {
             return Collection::default();
         }
         let share = self.share_that_fits(free_bytes).min(OLDEST);
@@ -194,6 +203,14 @@ mod tests {
 
     const PLENTY: u64 = 1 << 40;
 
+    /// Writes a batch into a table of its own, and waits for the compactions that follow.
+    fn flush(engine: &RocksEngine, batch: &Batch) {
+        engine.write(batch, Persistence::Buffered).unwrap();
+        engine.flush().unwrap();
+        let patience = WaitForCompactOptions::default();
+        engine.db.wait_for_compact(&patience).unwrap();
+    }
+
     /// Writes one blob file of 512 KiB for each round. Each has values of 16 groups: the first byte of their keys.
     fn write(engine: &RocksEngine, rounds: Range<u8>) {
         for round in rounds {
@@ -201,10 +218,7 @@ mod tests {
             for group in 0..16 {
                 batch.put(Space::Data, vec![group, round], noise(u64::from(round)));
             }
-            engine.write(&batch, Persistence::Buffered).unwrap();
-            engine.flush().unwrap();
-            let patience = WaitForCompactOptions::default();
-            engine.db.wait_for_compact(&patience).unwrap();
+            flush(engine, &batch);
             engine.shrink(&|| PLENTY).unwrap();
         }
     }
@@ -326,16 +340,30 @@ mod tests {
                 let key = u16::from_be_bytes([key[0], key[1]]) % keys;
                 batch.put(Space::Data, key.to_be_bytes().to_vec(), noise(round));
             }
-            engine.write(&batch, Persistence::Buffered).unwrap();
-            engine.flush().unwrap();
-            let patience = WaitForCompactOptions::default();
-            engine.db.wait_for_compact(&patience).unwrap();
+            flush(&engine, &batch);
             least = least.min(free_bytes());
             if round % 8 == 0 {
                 engine.shrink(&free_bytes).unwrap();
             }
         }
         assert!(least > disk_bytes / 10, "only {least} bytes were free");
+    }
+
+    #[test]
+    fn rare_large_values_do_not_keep_a_file_each() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        for round in 0..120_u8 {
+            let mut batch = Batch::new();
+            batch.put(Space::Data, vec![1, round], noise(u64::from(round)));
+            for small in [0, 2] {
+                batch.put(Space::Data, vec![small], vec![round]);
+            }
+            flush(&engine, &batch);
+            engine.shrink(&|| PLENTY).unwrap();
+        }
+        let files = engine.blob_files();
+        assert!(files < 80, "{files} files");
     }
 
     #[test]
