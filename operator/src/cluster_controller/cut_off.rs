@@ -21,7 +21,7 @@ use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 
 /// Time in seconds for which a node withholds its readiness: twice the longest pause between two runs.
 const WITHHELD_SECONDS: u32 = 120;
-/// The same for a node that has just started. It is short, because most of these are connected a moment later.
+/// Time in seconds for which a node that has just started withholds its readiness. Most are connected a moment later.
 const STARTING_SECONDS: u32 = 15;
 /// Number of nodes that are told at the same time.
 const CONCURRENT_CALLS: usize = 32;

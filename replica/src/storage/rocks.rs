@@ -53,7 +53,7 @@ pub struct RocksEngine {
     untrimmed_bytes: AtomicUsize,
     garbage: Garbage,
     compaction: Compaction,
-    /// Held while a compaction runs with options of its own.
+    /// State of the collection of blob files. The lock is held while a compaction runs with options of its own.
     compacting: Mutex<Blobs>,
     /// Whether dropped files are still on the disk. Meanwhile RocksDB deletes no files.
     has_dropped: Mutex<bool>,

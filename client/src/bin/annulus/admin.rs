@@ -29,7 +29,7 @@ const PING_AFTER: Duration = Duration::from_secs(10);
 
 /// Timeout for the answer to a ping, after which the connection is given up.
 ///
-/// It is as long as that of the nodes' own pings, because a ping may wait behind the data of a restore.
+/// A ping may wait behind the data of a restore, so the command waits as long as the nodes do for theirs.
 const PING_WITHIN: Duration = Duration::from_secs(20);
 
 /// Largest answer that is accepted, in bytes; the placement of the largest ring fits.

@@ -45,7 +45,7 @@ pub(super) struct Collection {
     is_forced: bool,
 }
 
-/// What is known about the collection of blob files in this run.
+/// Tracks the collection of blob files in this run: its options, and when it was last forced.
 #[derive(Debug, Default)]
 pub(super) struct Blobs {
     /// The options that RocksDB has.
