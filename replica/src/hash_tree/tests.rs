@@ -16,10 +16,7 @@ use crate::storage::{
     Batch, Engine, MemoryEngine, Persistence, ScanLimit, Space, SumBlock, key_encoding,
 };
 
-const ALL: ScanLimit = ScanLimit {
-    entries: usize::MAX,
-    bytes: usize::MAX,
-};
+const ALL: ScanLimit = ScanLimit::ALL;
 
 fn partitions(count: u32) -> PartitionCount {
     PartitionCount::new(count).unwrap()

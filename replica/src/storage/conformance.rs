@@ -14,10 +14,7 @@ use super::engine::{
 };
 use super::sum_block::{self, Sum, SumBlock};
 
-const ALL: ScanLimit = ScanLimit {
-    entries: usize::MAX,
-    bytes: usize::MAX,
-};
+const ALL: ScanLimit = ScanLimit::ALL;
 
 /// Runs the whole suite. `make` must return an empty engine each time.
 ///

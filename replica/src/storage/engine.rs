@@ -212,6 +212,12 @@ pub struct ScanLimit {
 }
 
 impl ScanLimit {
+    /// No limit. Only for ranges that are known to be small.
+    pub const ALL: Self = Self {
+        entries: usize::MAX,
+        bytes: usize::MAX,
+    };
+
     /// The first entry only.
     pub const ONE: Self = Self {
         entries: 1,

@@ -92,12 +92,12 @@ pub fn note_gaps(engine: &dyn Engine) -> Result<(), EngineError> {
 /// Makes a whole scrub of each vnode due; on disk when this returns.
 pub(super) fn make_scrubs_due(engine: &dyn Engine) -> Result<(), EngineError> {
     // There is one short record for each partition at most.
-    let all = ScanLimit {
-        entries: usize::MAX,
-        bytes: usize::MAX,
-    };
     let mut batch = Batch::new();
-    for record in engine.scan(Space::Meta, &KeyRange::with_prefix(SCRUBBED_PREFIX), all)? {
+    for record in engine.scan(
+        Space::Meta,
+        &KeyRange::with_prefix(SCRUBBED_PREFIX),
+        ScanLimit::ALL,
+    )? {
         batch.put(Space::Meta, record.key, 0_u64.to_le_bytes().to_vec());
     }
     engine.write(&batch, Persistence::Synced)

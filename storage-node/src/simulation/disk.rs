@@ -277,13 +277,9 @@ impl SimDisk {
     /// Returns the hints of a key that a crash now would certainly leave, with the nodes they are for.
     pub fn durable_hints(&self, stored_key: &[u8]) -> Vec<(NodeId, KeyState)> {
         let medium = self.0.medium.lock();
-        let all = ScanLimit {
-            entries: usize::MAX,
-            bytes: usize::MAX,
-        };
         let found = medium
             .durable
-            .scan(Space::Hints, &KeyRange::default(), all)
+            .scan(Space::Hints, &KeyRange::default(), ScanLimit::ALL)
             .expect("memory does not fail");
         let of_key = found.into_iter().filter_map(|entry| {
             let (target, stored) = hint_target(&entry.key)?;

@@ -23,10 +23,7 @@ use crate::types::{
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-const ALL: ScanLimit = ScanLimit {
-    entries: usize::MAX,
-    bytes: usize::MAX,
-};
+const ALL: ScanLimit = ScanLimit::ALL;
 
 fn reclaim(address: &KeyAddress, step: ReclaimStep) -> Reclaim {
     Reclaim {

@@ -10,10 +10,7 @@ use crate::storage::{
     Batch, Engine, KeyRange, Persistence, ScanLimit, Space, Sum, SumBlock, key_encoding, sum_block,
 };
 
-const ALL: ScanLimit = ScanLimit {
-    entries: usize::MAX,
-    bytes: usize::MAX,
-};
+const ALL: ScanLimit = ScanLimit::ALL;
 
 fn count() -> PartitionCount {
     PartitionCount::new(8).unwrap()
