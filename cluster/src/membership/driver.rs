@@ -3,6 +3,8 @@
 //!
 //! Leaves to others: every decision (`gossip`).
 
+mod clocks;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
@@ -32,10 +34,10 @@ use super::recognition::Verdict;
 use super::rumor::Rumor;
 use super::view::{Liveness, MembershipView};
 use super::wire;
-use crate::peer::{PeerFailure, Peers, Reachability};
+use crate::peer::{Peers, Reachability};
 use crate::placement::PlacementStore;
 
-/// First pause before nodes that did not answer are asked for the time again. It doubles with each retry.
+/// First pause before nodes are asked for the time again. It doubles with each retry.
 const FIRST_QUESTIONS_EVERY: Duration = Duration::from_millis(50);
 
 /// Most attempts at a time to reach a node on behalf of other nodes. Further requests are refused.
@@ -172,7 +174,10 @@ impl Membership {
                     self.match_placement();
                     (next_question, pause) = (parts.clock.now(), FIRST_QUESTIONS_EVERY);
                 }
-                () = sleep_until(next_question), if !parts.clock.has_heard_enough() => {
+                () = parts.clock.begins_to_disagree() => {
+                    (next_question, pause) = (parts.clock.now(), FIRST_QUESTIONS_EVERY);
+                }
+                () = sleep_until(next_question), if self.needs_time(pause) => {
                     self.ask_for_time();
                     next_question = parts.clock.now() + pause;
                     pause = (2 * pause).min(interval);
@@ -340,56 +345,6 @@ impl Membership {
         parts.view.set_unreached(missed, now);
         let lasting = i64::try_from(parts.view.cut_off_from(now).len());
         parts.metrics.unreached.set(lasting.unwrap_or(i64::MAX));
-    }
-
-    /// Asks other nodes for the time without waiting for the next round: this node can't stamp writes until enough
-    /// answered.
-    fn ask_for_time(&self) {
-        let parts = &self.0.parts;
-        let deadline = parts.clock.now() + parts.options.probe_timeout;
-        for node in parts.clock.next_to_ask() {
-            let membership = self.clone();
-            parts.tasks.spawn(async move {
-                let question = pb::Gossip {
-                    from: wire::node(membership.0.id),
-                    rumors: Vec::new(),
-                };
-                // A node that does not answer is asked again, as long as its time is needed.
-                let _ = membership.exchange(node, question, deadline).await;
-            });
-        }
-    }
-
-    /// Sends a gossip message to a node, and notes the time on the clock of the node that answers.
-    async fn exchange(
-        &self,
-        to: NodeId,
-        message: pb::Gossip,
-        deadline: Instant,
-    ) -> Result<pb::GossipReply, PeerFailure> {
-        let MembershipParts { peers, clock, .. } = &self.0.parts;
-        let asked = clock.now();
-        let reply = peers.gossip(to, message, deadline).await?;
-        clock.hear(to, reply.wall_ms, asked);
-        Ok(reply)
-    }
-
-    /// Logs when this node's clock becomes unreliable, and when it is reliable again.
-    fn report_clock(&self) {
-        if self.0.parts.placement.current().is_none() {
-            return; // there is nobody to compare it with, and nothing to write
-        }
-        let doubt = self.0.parts.clock.doubt();
-        let before = std::mem::replace(&mut *self.0.doubt.lock(), doubt);
-        let kind = |doubt: Option<ClockDoubt>| doubt.map(|doubt| std::mem::discriminant(&doubt));
-        if kind(before) == kind(doubt) {
-            return;
-        }
-        if let Some(doubt) = doubt {
-            tracing::warn!("{doubt}");
-        } else {
-            tracing::info!("this node's wall clock agrees with the others'");
-        }
     }
 
     /// Makes the nodes of the current placement the members.

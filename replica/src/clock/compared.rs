@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::metrics::report_gauge;
 use annulus_ring::NodeId;
@@ -14,6 +15,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::comparison::Comparison;
@@ -28,6 +30,9 @@ struct Inner {
     own: Arc<dyn Clock>,
     began: Instant,
     comparison: Mutex<Comparison>,
+    /// Whether the clock disagreed with the answers at the last look.
+    disagreed: AtomicBool,
+    begins_to_disagree: Notify,
 }
 
 impl ComparedClock {
@@ -37,6 +42,8 @@ impl ComparedClock {
             began: own.now(),
             own,
             comparison: Mutex::default(),
+            disagreed: AtomicBool::new(false),
+            begins_to_disagree: Notify::new(),
         }))
     }
 
@@ -65,8 +72,22 @@ impl ComparedClock {
         self.0.comparison.lock().has_heard_enough()
     }
 
-    /// Returns the nodes to ask for the time next, until enough were heard.
+    /// Returns whether this node's clock disagrees with the others' last answers.
+    pub fn disagrees(&self) -> bool {
+        self.doubt().is_some_and(ClockDoubt::rests_on_answers)
+    }
+
+    /// Waits until any reading of the clock finds that it has begun to disagree. Only one task may wait.
+    pub async fn begins_to_disagree(&self) {
+        self.0.begins_to_disagree.notified().await;
+    }
+
+    /// Returns the nodes to ask for the time next. While the clock disagrees, these are the ones that were heard: their
+    /// clocks may have been set together with this one.
     pub fn next_to_ask(&self) -> Vec<NodeId> {
+        if self.disagrees() {
+            return self.0.comparison.lock().heard();
+        }
         self.0.comparison.lock().next_to_ask()
     }
 
@@ -86,8 +107,22 @@ impl ComparedClock {
         let Inner { own, began, .. } = &*self.0;
         let comparison = self.0.comparison.lock();
         // Both clocks are read after the lock is taken, so that no waiting time lies between the two readings.
-        let (shown_ms, now) = (own.wall_ms(), own.now().saturating_duration_since(*began));
-        (shown_ms, comparison.standing(shown_ms, now))
+        let read = || {
+            let (shown_ms, now) = (own.wall_ms(), own.now().saturating_duration_since(*began));
+            (shown_ms, comparison.standing(shown_ms, now))
+        };
+        let mut seen = read();
+        if seen.1.doubt.is_some() {
+            seen = read(); // the thread may have been held up between the two readings
+        }
+        let disagrees = seen.1.doubt.is_some_and(ClockDoubt::rests_on_answers);
+        if disagrees != self.0.disagreed.load(Ordering::Relaxed) {
+            self.0.disagreed.store(disagrees, Ordering::Relaxed);
+            if disagrees {
+                self.0.begins_to_disagree.notify_one();
+            }
+        }
+        seen
     }
 }
 
@@ -130,14 +165,16 @@ impl Collector for ComparedClock {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
+    use futures::FutureExt as _;
     use uuid::Uuid;
 
     use super::*;
 
+    /// A wall clock that shows the first number. The second is by how much its next reading is out of date.
     #[derive(Debug)]
-    struct SetClock(AtomicU64);
+    struct SetClock(AtomicU64, AtomicU64);
 
     impl Clock for SetClock {
         fn now(&self) -> Instant {
@@ -145,16 +182,46 @@ mod tests {
         }
 
         fn wall_ms(&self) -> u64 {
-            self.0.load(Ordering::Relaxed)
+            self.0.load(Ordering::Relaxed) - self.1.swap(0, Ordering::Relaxed)
         }
+    }
+
+    fn unheard() -> (Arc<SetClock>, ComparedClock, [NodeId; 2]) {
+        let own = Arc::new(SetClock(AtomicU64::new(5_000_000), AtomicU64::new(0)));
+        let clock = ComparedClock::new(own.clone());
+        let others = [1, 2].map(|number| NodeId(Uuid::from_u128(number)));
+        clock.set_others(others.to_vec());
+        (own, clock, others)
+    }
+
+    fn agreeing() -> (Arc<SetClock>, ComparedClock, [NodeId; 2]) {
+        let (own, clock, others) = unheard();
+        for other in others {
+            clock.hear(other, 5_000_000, clock.now());
+        }
+        (own, clock, others)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thread_that_is_held_up_while_it_reads_the_clocks_raises_no_doubt() {
+        let (own, clock, _) = agreeing();
+        own.1.store(900, Ordering::Relaxed);
+        assert_eq!(clock.doubt(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_is_set_asks_once_for_new_answers() {
+        let (own, clock, others) = agreeing();
+        let begins = || clock.begins_to_disagree().now_or_never().is_some();
+        assert_eq!((clock.next_to_ask(), begins()), (vec![], false));
+        own.0.store(5_001_000, Ordering::Relaxed);
+        assert_eq!((clock.next_to_ask(), begins()), (others.to_vec(), true));
+        assert_eq!((clock.disagrees(), begins()), (true, false));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_known_to_be_wrong_shows_the_others_time_and_is_no_good_for_stamps() {
-        let own = Arc::new(SetClock(AtomicU64::new(5_000_000)));
-        let clock = ComparedClock::new(own.clone());
-        let others = [1, 2].map(|number| NodeId(Uuid::from_u128(number)));
-        clock.set_others(others.to_vec());
+        let (own, clock, others) = unheard();
         assert!(clock.doubt().is_some(), "nobody was heard");
         assert_eq!(clock.wall_ms(), 5_000_000);
         for other in others {

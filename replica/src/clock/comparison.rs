@@ -66,6 +66,11 @@ pub enum ClockDoubt {
 }
 
 impl ClockDoubt {
+    /// Returns whether the doubt comes from what other clocks have shown, and not from a lack of answers.
+    pub(super) fn rests_on_answers(self) -> bool {
+        !matches!(self, Self::Unheard { .. })
+    }
+
     /// Returns whether all clocks that were compared are in doubt: even the two middle ones are too far from the median.
     pub fn is_of_all(self) -> bool {
         matches!(self, Self::Disputed { apart_ms } if apart_ms / 2 > MAX_OFF_MS.unsigned_abs())
@@ -169,6 +174,11 @@ impl Comparison {
     /// Returns whether enough nodes were heard since this node started to judge its clock.
     pub(super) fn has_heard_enough(&self) -> bool {
         self.has_heard_enough
+    }
+
+    /// Returns the nodes whose answers are remembered.
+    pub(super) fn heard(&self) -> Vec<NodeId> {
+        self.heard.iter().map(|heard| heard.node).collect()
     }
 
     /// Returns some nodes that were not heard yet. Each call starts with different ones.

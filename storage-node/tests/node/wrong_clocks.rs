@@ -189,6 +189,20 @@ async fn a_machine_that_was_paused_takes_part_again_soon() {
     .await;
 }
 
+/// A leap second, a corrected time server, or the one machine of a local ring sets all clocks at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn clocks_that_are_set_together_do_not_wait_for_gossip() {
+    let clocks = Clocks::build();
+    let trio = Trio::start_with("gossip: {interval: 10s, down_after: 80s}", Some(&clocks)).await;
+    let began = std::time::Instant::now();
+    for ahead_ms in [2_000, 4_000, 6_000] {
+        (0..3).for_each(|node| trio.set_clock(node, Off::wall(ahead_ms)));
+        put_all(&trio, 3, "v").await;
+    }
+    let took = began.elapsed();
+    assert!(took < Duration::from_secs(10), "{took:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_on_which_no_majority_agrees_is_a_problem_of_the_cluster() {
     let (mut trio, _clocks) = start().await;
