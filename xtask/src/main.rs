@@ -38,6 +38,7 @@ mod up;
 mod upgrade;
 mod verify;
 mod viewers;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::cache::root;
-use crate::rocksdb;
+use crate::{rocksdb, watchdog};
 
 /// The steps of one task.
 pub(crate) struct Steps {
@@ -33,6 +33,16 @@ impl Steps {
             self.print("failed");
         }
         result.with_context(|| format!("{}: {name}", self.task))
+    }
+
+    /// Runs a step that may hang. After `limit` it fails, and all processes that the task has started are killed.
+    pub(crate) fn within(
+        &mut self,
+        limit: Duration,
+        name: &str,
+        step: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.run(name, || watchdog::within(limit, step))
     }
 
     /// Runs a command as a step.

@@ -5,6 +5,7 @@
 //! tests of whole processes; purely computing steps run at the same time.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -17,6 +18,12 @@ use crate::{console, failures, lab, redis_clients, simulate, tidy, up, verify};
 
 /// Time for which applications with Redis clients run, in seconds.
 const SECONDS_OF_CLIENTS: u64 = 20;
+
+/// Time after which a step that takes up to ten minutes on two cores is taken to hang.
+const LONG: Duration = Duration::from_secs(40 * 60);
+
+/// Time after which a step that takes up to two minutes is taken to hang.
+const SHORT: Duration = Duration::from_secs(15 * 60);
 
 /// Runs all tests; `without_cluster` leaves out the scenarios that need a cluster.
 pub(crate) fn run(without_cluster: bool) -> Result<()> {
@@ -42,22 +49,28 @@ pub(crate) fn run(without_cluster: bool) -> Result<()> {
         on_kubernetes(&mut steps, &simulations)?
     };
     let computing = Beside::start("tests that compute", &tests.computing())?;
-    let waiting = steps.run("tests of processes", || {
+    let waiting = steps.within(LONG, "tests of processes", || {
         failures::run(&mut TestPrograms::waiting())
     });
-    let computing = steps.run("tests that compute, begun beside them", || {
+    let computing = steps.within(LONG, "tests that compute, begun beside them", || {
         computing.finish()
     });
-    let units = steps.run("unit tests", || failures::run(&mut TestPrograms::units()));
-    let simulations = steps.run("simulations, begun before", || simulations.finish());
+    let units = steps.within(LONG, "unit tests", || {
+        failures::run(&mut TestPrograms::units())
+    });
+    let simulations = steps.within(LONG, "simulations, begun before", || simulations.finish());
     waiting?;
     computing?;
     units?;
     simulations?;
     // Nothing else runs at the same time, because this step expects nodes to answer within seconds.
-    steps.run("console in a browser", console::in_browser)?;
-    steps.run("queries of dashboard and alerts", console::ask_queries)?;
-    steps.run("applications with Redis clients", || {
+    steps.within(SHORT, "console in a browser", console::in_browser)?;
+    steps.within(
+        SHORT,
+        "queries of dashboard and alerts",
+        console::ask_queries,
+    )?;
+    steps.within(SHORT, "applications with Redis clients", || {
         redis_clients::run(SECONDS_OF_CLIENTS)
     })?;
     steps.command(
@@ -74,17 +87,17 @@ fn on_kubernetes(steps: &mut Steps, simulations: &Command) -> Result<Beside> {
     steps.run("earlier clusters down", up::down)?; // an interrupted run may have left them broken
     steps.run("images", lab::build_images)?;
     steps.run("image for rollouts", lab::build_next_image)?;
-    steps.run("cluster up", || prepare(Lab::FIRST))?;
-    let measured = steps.run("scenario that measures", || scenarios.measured());
+    steps.within(SHORT, "cluster up", || prepare(Lab::FIRST))?;
+    let measured = steps.within(SHORT, "scenario that measures", || scenarios.measured());
     let checks = Beside::start(
         "checks",
         Command::new(std::env::current_exe()?).arg("verify"),
     )?;
     // The checks come first: they lock cargo's directory, so no other tests can begin before they end.
     let simulations = checks.then("simulations", simulations)?;
-    let sharing = steps.run("scenarios that share it", || scenarios.sharing());
-    let alone = steps.run("scenarios on two clusters", || scenarios.alone());
-    let ended = steps.run("clusters down", up::down);
+    let sharing = steps.within(LONG, "scenarios that share it", || scenarios.sharing());
+    let alone = steps.within(LONG, "scenarios on two clusters", || scenarios.alone());
+    let ended = steps.within(SHORT, "clusters down", up::down);
     let checks = steps.run("checks, begun beside the scenarios", || checks.finish());
     measured?;
     sharing?;

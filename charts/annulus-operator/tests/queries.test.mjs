@@ -85,7 +85,7 @@ before(async () => {
   const options = [`--config.file=${file}`, `--storage.tsdb.path=${folder}/data`, `--web.listen-address=127.0.0.1:${port}`, '--log.level=error'];
   prometheus = spawn(process.env.PROMETHEUS ?? 'prometheus', options, { stdio: ['ignore', 'ignore', 'inherit'] });
   prometheus.on('error', error => console.error(error.message));
-  while (!await fetch(`${address}/-/ready`).then(({ ok }) => ok, () => false)) await pause(100);
+  while (!isOver && !await fetch(`${address}/-/ready`).then(({ ok }) => ok, () => false)) await pause(100);
   loaded = load();
   // Its end is waited for later. Until then it is no unhandled one.
   loaded.catch(() => {});
@@ -94,10 +94,14 @@ before(async () => {
 }, WITHIN);
 after(async () => {
   isOver = true;
-  await loaded;
-  prometheus?.kill('SIGKILL');
-  await ring.stop();
-  rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
+  try {
+    await loaded;
+  } finally {
+    // Node does not end while one of its children runs.
+    prometheus?.kill('SIGKILL');
+    await ring.stop();
+    rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
+  }
 }, WITHIN);
 
 test('each query of the dashboard is answered', WITHIN, async () => {

@@ -38,10 +38,7 @@ before(async () => {
   small = new MadeUp({ nodes: 5, partitions: 64 });
   url = await open(small);
 }, WITHIN);
-after(async () => {
-  await browser.close();
-  await Promise.all(rings.map(ring => ring.end()));
-}, WITHIN);
+after(() => browser.close().finally(() => Promise.all(rings.map(ring => ring.end()))), WITHIN);
 
 const axe = process.env.AXE;
 test('everybody can use all pages, whatever their colours and their width', { ...WITHIN, skip: !axe && '$AXE is not set' }, async () => {

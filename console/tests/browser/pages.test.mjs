@@ -41,10 +41,7 @@ before(async () => {
   page = await browser.open(`${ring.http(1)}/`);
   for (const hash of LIVE) live.push(await browser.open(`${ring.http(1)}/console/${hash}`));
 }, WITHIN);
-after(async () => {
-  await browser.close();
-  await ring.stop();
-}, WITHIN);
+after(() => browser.close().finally(() => ring.stop()), WITHIN);
 
 test('a healthy ring is called that within a second', WITHIN, async () => {
   await page.see('[data-verdict=healthy]');

@@ -11,6 +11,9 @@ const ANNULUS = process.env.ANNULUS ?? 'annulus';
 /** Below the ports that systems give out by themselves; each run has its own. */
 const BASE_PORT = 12_000 + (process.pid * 10) % 18_000;
 
+/** A write that may be tried again is tried so often, so many milliseconds apart: the machine's clock may have been set. */
+const TRIES = 10, TRY_EVERY = 200;
+
 export class Ring {
   #dir = mkdtempSync(join(tmpdir(), 'annulus-ring-'));
   #child; #options;
@@ -42,9 +45,13 @@ export class Ring {
   /** Writes a key at one node, with a context or as somebody who has read nothing. Answers the new context, once `w` owners have it. */
   async put(node, key, value, context, w = 'quorum') {
     const body = JSON.stringify({ value: Buffer.from(value).toString('base64'), context });
-    const answer = await fetch(`${this.http(node)}/kv/${key}?w=${w}`, { method: 'PUT', body, signal: AbortSignal.timeout(10_000) });
-    if (!answer.ok) throw new Error(`${key} was not written: ${await answer.text()}`);
-    return (await answer.json()).context;
+    for (let tries = 1; ; tries++) {
+      const answer = await fetch(`${this.http(node)}/kv/${key}?w=${w}`, { method: 'PUT', body, signal: AbortSignal.timeout(10_000) });
+      const { context: written, error } = await answer.json();
+      if (answer.ok) return written;
+      if (!error.retryable || tries === TRIES) throw new Error(`${key} was not written: ${JSON.stringify(error)}`);
+      await new Promise(done => setTimeout(done, TRY_EVERY));
+    }
   }
 
   /** What a node's client has to give back with the next write of a key, so that it replaces all that is there. */
