@@ -10,7 +10,7 @@ use annulus_replica::replica::Replica;
 
 use crate::hints::Hints;
 use crate::membership::MembershipView;
-use crate::overload::{BackgroundClass, Overload, Pacer, RateLimiter, scan_rate};
+use crate::overload::{BackgroundClass, Overload, Pacer, RateLimiter};
 use crate::peer::Peers;
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
@@ -57,15 +57,5 @@ impl NodeParts {
             overload: self.overload.clone(),
             clock: self.clock.clone(),
         }
-    }
-
-    /// Returns the bytes per second of a scan that should read all data in the time `within`; without one, `least`.
-    ///
-    /// `measured` is the size of all data, judged by the vnode that was read last. The engine's estimate alone may be
-    /// too low: it counts compressed bytes, and scans count uncompressed ones.
-    pub(crate) fn scan_rate(&self, least: u64, within: Option<Duration>, measured: u64) -> u64 {
-        within.map_or(least, |within| {
-            scan_rate(least, self.replica.estimates().bytes.max(measured), within)
-        })
     }
 }

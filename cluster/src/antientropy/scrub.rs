@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::runner::{AntiEntropy, SAVES};
 use super::schedule::Reason;
-use crate::overload::{BackgroundClass, Pacer, Throttle as _};
+use crate::overload::{BackgroundClass, Pacer, ScanRate, Throttle as _};
 use crate::parts::NodeParts;
 
 /// Time between two checks whether a scrub is due.
@@ -70,8 +70,7 @@ pub struct Scrub {
     due_ms: BTreeMap<PartitionId, u64>,
     /// The block of leaves at which each vnode's next scrub begins; 0 if there is no entry.
     positions: BTreeMap<PartitionId, u32>,
-    /// Bytes that the latest scrub of a vnode has read.
-    last_read: u64,
+    rate: ScanRate,
     pacer: Pacer,
 }
 
@@ -91,7 +90,7 @@ impl Scrub {
             metrics,
             due_ms: BTreeMap::new(),
             positions: BTreeMap::new(),
-            last_read: 0,
+            rate: ScanRate::new(settings.bytes_per_second, settings.within),
         }
     }
 
@@ -153,23 +152,15 @@ impl Scrub {
         self.due_ms.insert(partition, due_ms);
     }
 
-    /// Sets the rate for the next vnode from the amount of data, and returns it in bytes per second.
-    fn follow_data(&mut self) -> u64 {
-        let vnodes = self.due_ms.len() as u64;
-        let measured = std::mem::take(&mut self.last_read).saturating_mul(vnodes);
-        let (least, within) = (self.settings.bytes_per_second, self.settings.within);
-        let rate = self.parts.scan_rate(least, within, measured);
-        self.pacer.limiter.get_mut().set_rate(rate);
-        rate
-    }
-
     async fn scrub(
         &mut self,
         placement: &Placement,
         partition: PartitionId,
     ) -> Result<(), ReplicaError> {
-        let store_after = self.follow_data().saturating_mul(STORE_EVERY_SECONDS);
         let (replica, metrics) = (&self.parts.replica, &self.metrics);
+        let rate = self.rate.begin_vnode(replica, self.due_ms.len() as u64);
+        self.pacer.limiter.get_mut().set_rate(rate);
+        let store_after = rate.saturating_mul(STORE_EVERY_SECONDS);
         let position = self.positions.get(&partition).copied().unwrap_or(0);
         let (mut next, mut wrong, mut unstored) = (Some(position), 0, 0_u64);
         while let Some(first) = next {
@@ -181,7 +172,7 @@ impl Scrub {
             wrong += part.wrong;
             next = part.next;
             unstored += part.bytes as u64;
-            self.last_read += part.bytes as u64;
+            self.rate.count(part.bytes);
             if let Some(position) = next.filter(|_| unstored >= store_after) {
                 replica.set_scrub_position(partition, position).await?;
                 self.positions.insert(partition, position);

@@ -5,7 +5,7 @@
 //! | `usual` | the latency that is usual on this node (pure) |
 //! | `limit` | the limit on concurrent requests, chosen so that none waits in a queue for long (pure) |
 //! | `rate_limiter` | rate limits, for example in bytes per second (pure) |
-//! | `scan_rate` | the rate of a scan over all data, from the amount of that data (pure) |
+//! | `scan_rate` | the rate of a scan over all data, from the amount of that data |
 //! | `throttle` | delays background work so that it keeps to its rate |
 //! | `background` | the share of its allowance that each kind of background work may use (pure) |
 //! | `metrics` | metrics |
@@ -43,7 +43,7 @@ pub use self::limit::Bounds;
 use self::limit::ConcurrencyLimit;
 use self::metrics::OverloadMetrics;
 pub use self::rate_limiter::RateLimiter;
-pub(crate) use self::scan_rate::scan_rate;
+pub(crate) use self::scan_rate::ScanRate;
 pub use self::throttle::{Pacer, Throttle};
 use self::usual::Usual;
 

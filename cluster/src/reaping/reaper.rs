@@ -31,7 +31,7 @@ use super::turn;
 use super::unfinished::{Progress, Unfinished};
 use super::waiting::Waiting;
 use crate::coordinator::Coordinator;
-use crate::overload::{BackgroundClass, RateLimiter};
+use crate::overload::{BackgroundClass, RateLimiter, ScanRate};
 use crate::parts::NodeParts;
 use crate::peer::MAX_TOMBSTONES;
 use crate::sites::OtherSites;
@@ -91,8 +91,7 @@ pub struct Reaper {
     unfinished: Unfinished,
     /// Number of vnodes in the latest pass.
     vnodes: u64,
-    /// Bytes that the latest scan of a partition has read.
-    last_read: u64,
+    rate: ScanRate,
     scanning: RateLimiter,
     changing: RateLimiter,
 }
@@ -140,7 +139,7 @@ impl Reaper {
             rotation: 0,
             unfinished: Unfinished::default(),
             vnodes: 0,
-            last_read: 0,
+            rate: ScanRate::new(pace.scan_bytes_per_second.max(1), pace.scan_within),
             scanning: RateLimiter::new(pace.scan_bytes_per_second, SAVES, now),
             changing: RateLimiter::new(pace.keys_per_second, SAVES, now),
             parts: parts.clone(),
@@ -255,18 +254,12 @@ impl Reaper {
         self.status.looked_at(partition, tally);
     }
 
-    /// Sets the rate for the next partition from the amount of data. Returns which share of it is the configured rate.
-    fn follow_data(&mut self) -> f64 {
-        let measured = std::mem::take(&mut self.last_read).saturating_mul(self.vnodes);
-        let least = self.pace.scan_bytes_per_second.max(1);
-        let rate = self.parts.scan_rate(least, self.pace.scan_within, measured);
-        self.scanning.set_rate(rate);
-        least as f64 / rate as f64
-    }
-
     /// Scans on from the cursor, until the partition ends or its changes have taken their slice of time.
     async fn scan(&mut self, scan: &mut Scan) {
-        let configured = self.follow_data();
+        let rate = self.rate.begin_vnode(&self.parts.replica, self.vnodes);
+        self.scanning.set_rate(rate);
+        // The share of that rate which is the configured one.
+        let configured = self.pace.scan_bytes_per_second.max(1) as f64 / rate as f64;
         let mut changing = Duration::ZERO;
         loop {
             let now_ms = self.parts.clock.wall_ms();
@@ -290,7 +283,7 @@ impl Reaper {
                 ..
             } = page;
             self.metrics.scanned.inc_by(bytes as u64);
-            self.last_read += bytes as u64;
+            self.rate.count(bytes);
             let begun = self.parts.clock.now();
             for finding in findings {
                 self.look_at(scan, finding).await;
