@@ -53,13 +53,13 @@ async fn remove(
     let catalogue = Catalogue::read(store).await?;
     for manifest in catalogue.of(cluster).skip(keep) {
         let id = &manifest.id;
-        if notices::is_restored(store, id).await? {
+        if notices::is_in_use(store, id).await? {
             continue;
         }
         store.delete(&Manifest::path(id)).await?;
         removed.push(id.clone());
         // A restore that has begun just now has read the manifest, and needs only the rest.
-        if !notices::is_restored(store, id).await? {
+        if !notices::is_in_use(store, id).await? {
             remove_lists(store, id).await?;
         }
     }
@@ -77,7 +77,7 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
         );
     }
     for id in &catalogue.unfinished {
-        if notices::is_restored(store, id).await? {
+        if notices::is_in_use(store, id).await? {
             return Ok(()); // its objects are in use, though no manifest says so
         }
         let lists = store.files(&PartitionList::folder(id)).await?;

@@ -103,7 +103,7 @@ impl Reading<'_> {
 }
 
 /// Returns whether a restore or `verify` needs a backup.
-pub(crate) async fn is_restored(store: &Store, id: &str) -> anyhow::Result<bool> {
+pub(crate) async fn is_in_use(store: &Store, id: &str) -> anyhow::Result<bool> {
     let notices = current(store, RESTORES).await?;
     Ok(notices.iter().any(|name| name.starts_with(id)))
 }
@@ -251,11 +251,11 @@ mod tests {
         let long = async {
             memory.age(SETTLED);
             sleep(2 * RENEWAL).await;
-            is_restored(&store, "t1").await
+            is_in_use(&store, "t1").await
         };
         assert!(reading.keeping(long).await.unwrap());
-        assert!(!is_restored(&store, "t2").await.unwrap());
+        assert!(!is_in_use(&store, "t2").await.unwrap());
         memory.age(SETTLED);
-        assert!(!is_restored(&store, "t1").await.unwrap());
+        assert!(!is_in_use(&store, "t1").await.unwrap());
     }
 }
