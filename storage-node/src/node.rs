@@ -237,6 +237,7 @@ impl Node {
             contexts: Contexts::new(context_key),
             metrics,
             clock: clocks,
+            takes_part,
         };
         let (id, dir) = (core.data.node_id, core.data.dir.clone());
         let (replica, hints) = (core.data.replica.clone(), core.data.hints.clone());

@@ -130,6 +130,8 @@ pub(super) struct Core {
     pub(super) contexts: Contexts,
     pub(super) metrics: Metrics,
     pub(super) clock: ComparedClock,
+    /// Whether the node takes part in the ring on its disk.
+    pub(super) takes_part: bool,
 }
 
 /// The ports that are being served.
@@ -162,8 +164,7 @@ impl Edges {
         core.parts.tasks.until_stopped(lately.follow(clock));
         let (health, follower) = health(&core, phase);
         core.parts.tasks.until_stopped(follower.follow());
-        let takes_part = phase.get() != Phase::OtherRing;
-        if takes_part {
+        if core.takes_part {
             serve_peers(listeners.peer, &core, config);
         }
 
@@ -182,7 +183,7 @@ impl Edges {
             admin_stop,
         };
         let (node_id, addresses) = (core.data.node_id, edges.addresses);
-        if takes_part {
+        if core.takes_part {
             let ports = [
                 listeners.http,
                 listeners.grpc,
