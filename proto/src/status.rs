@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::kv::v1::Error as BatchError;
-use crate::model::{ErrorCode, Outcome, RequestError};
+use crate::model::{ErrorCode, FieldRefused, Outcome, RequestError};
 
 const DOMAIN: &str = "annulus.dev";
 
@@ -36,6 +36,18 @@ pub fn write_status(error: &RequestError) -> Status {
         details.set_retry_info(Some(after));
     }
     Status::with_error_details(error.code.grpc_code(), error.message.clone(), details)
+}
+
+impl From<RequestError> for Status {
+    fn from(error: RequestError) -> Self {
+        write_status(&error)
+    }
+}
+
+impl From<FieldRefused> for Status {
+    fn from(refused: FieldRefused) -> Self {
+        RequestError::from(refused).into()
+    }
 }
 
 /// Converts a status back to an error. The outcome of a status without our details (from a broken connection, or a

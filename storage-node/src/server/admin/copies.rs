@@ -24,7 +24,6 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::status::StatusSource;
-use crate::server::grpc::to_status;
 
 /// Largest message in bytes, in each direction: a key of the largest size, with some room.
 pub(super) const MAX_STATES_BYTES: usize = 64 << 20;
@@ -195,7 +194,7 @@ impl Copies for CopiesService {
         &self,
         call: Request<pb::ReadSumsRequest>,
     ) -> Result<Response<pb::ReadSumsResponse>, Status> {
-        let sums = self.sums(call.into_inner()).await.map_err(to_status)?;
+        let sums = self.sums(call.into_inner()).await?;
         let held = (0..).zip(sums).filter(|(_, sum)| *sum != Sum::ZERO);
         let slices = held.map(|(slice, sum)| pb::SliceSum {
             slice,
@@ -211,16 +210,15 @@ impl Copies for CopiesService {
         &self,
         call: Request<pb::ReadStatesRequest>,
     ) -> Result<Response<pb::ReadStatesResponse>, Status> {
-        let page = self.page(call.into_inner()).await;
-        page.map(Response::new).map_err(to_status)
+        let page = self.page(call.into_inner()).await?;
+        Ok(Response::new(page))
     }
 
     async fn merge_states(
         &self,
         call: Request<pb::MergeStatesRequest>,
     ) -> Result<Response<pb::MergeStatesResponse>, Status> {
-        let merged = self.merge_all(call.into_inner()).await;
-        let changed = merged.map_err(to_status)?;
+        let changed = self.merge_all(call.into_inner()).await?;
         Ok(Response::new(pb::MergeStatesResponse { changed }))
     }
 }

@@ -22,7 +22,6 @@ use tonic::{Request, Response, Status};
 
 use super::status::StatusSource;
 use super::withheld::Withheld;
-use crate::server::grpc::to_status;
 
 /// The service through which the operator manages this node.
 #[derive(Debug, Clone)]
@@ -52,7 +51,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::GetPlacementResponse>, Status> {
         let held = self.status.placement().current().ok_or_else(|| {
             let reason = "this node was not told its placement yet";
-            to_status(RequestError::rejected(ErrorCode::NotFound, reason))
+            RequestError::rejected(ErrorCode::NotFound, reason)
         })?;
         Ok(Response::new(pb::GetPlacementResponse {
             placement: Some((&*held).into()),
@@ -90,7 +89,7 @@ impl Admin for AdminService {
                 Err(ReplicaError::Corrupt { .. }) => Sum::default(),
                 // The node gave up this vnode after it was listed.
                 Err(ReplicaError::NotOwner { .. }) => continue,
-                Err(error) => return Err(to_status(error)),
+                Err(error) => return Err(RequestError::from(error).into()),
             };
             let own = comparisons
                 .iter()
@@ -117,7 +116,7 @@ impl Admin for AdminService {
         &self,
         call: Request<pb::ListDigestsRequest>,
     ) -> Result<Response<Self::ListDigestsStream>, Status> {
-        let partition = read_partition(call.into_inner().partition)?;
+        let partition = wire::read_partition(call.into_inner().partition)?;
         let pages = pages(self.status.replica().clone(), partition);
         Ok(Response::new(pages))
     }
@@ -127,7 +126,7 @@ impl Admin for AdminService {
         call: Request<pb::RequestComparisonRequest>,
     ) -> Result<Response<pb::RequestComparisonResponse>, Status> {
         let pb::RequestComparisonRequest { partition, node_id } = call.into_inner();
-        let partition = read_partition(partition)?;
+        let partition = wire::read_partition(partition)?;
         let peer = node_id.parse();
         let peer = peer.map_err(|_| invalid("node_id", "must be a UUID in text form"))?;
         if self
@@ -138,8 +137,7 @@ impl Admin for AdminService {
             return Ok(Response::new(pb::RequestComparisonResponse {}));
         }
         let reason = "this node and that one are not both owners of the partition";
-        let refused = RequestError::rejected(ErrorCode::NotFound, reason);
-        Err(to_status(refused))
+        Err(RequestError::rejected(ErrorCode::NotFound, reason).into())
     }
 
     async fn get_moves(
@@ -201,13 +199,10 @@ impl Admin for AdminService {
         let issue = offered.issue.clone();
         let installed = self.status.access().install(offered).await;
         installed.map_err(|error| match error {
-            AccessError::Refused(refused) => to_status(refused),
+            AccessError::Refused(refused) => RequestError::from(refused),
             AccessError::File { .. } => {
                 tracing::error!(%error, "keep who may do what");
-                to_status(RequestError::rejected(
-                    ErrorCode::Unavailable,
-                    error.to_string(),
-                ))
+                RequestError::rejected(ErrorCode::Unavailable, error.to_string())
             }
         })?;
         tracing::info!(issue, "who may do what has changed");
@@ -276,7 +271,8 @@ fn pages(
             let Some(after) = position else {
                 return Ok(None);
             };
-            let page = replica.digests(partition, after).await.map_err(to_status)?;
+            let page = replica.digests(partition, after).await;
+            let page = page.map_err(RequestError::from)?;
             let next = page.next.clone().map(Some);
             Ok(Some((write_page(page), next)))
         }
@@ -299,10 +295,6 @@ fn write_page(page: DigestPage) -> pb::ListDigestsResponse {
     }
 }
 
-fn read_partition(number: u32) -> Result<PartitionId, Status> {
-    wire::read_partition(number).map_err(to_status)
-}
-
 fn write_comparison(status: &ComparisonStatus) -> pb::Comparison {
     pb::Comparison {
         node_id: status.peer.to_string(),
@@ -312,7 +304,7 @@ fn write_comparison(status: &ComparisonStatus) -> pb::Comparison {
 }
 
 fn invalid(field: &'static str, reason: &str) -> Status {
-    to_status(FieldRefused::invalid(field, reason))
+    FieldRefused::invalid(field, reason).into()
 }
 
 /// Returns the status for a placement that was not installed: `FAILED_PRECONDITION` if the node holds a newer or
@@ -328,5 +320,5 @@ fn write_install_error(error: &InstallError) -> Status {
             ErrorCode::Unavailable
         }
     };
-    to_status(RequestError::rejected(code, error.to_string()))
+    RequestError::rejected(code, error.to_string()).into()
 }

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 
-use super::{edge_for, held, to_status};
+use super::{edge_for, held};
 use crate::server::client_edge::ClientEdge;
 use crate::server::overview::{News, Overview};
 
@@ -28,7 +28,7 @@ impl ClusterService {
     /// Returns the client edge for the caller of this call. Where clients must log in, only known users get it.
     fn edge<T>(&self, call: &Request<T>) -> Result<ClientEdge, Status> {
         let edge = edge_for(&self.edge, call);
-        edge.know().map_err(to_status)?;
+        edge.know()?;
         Ok(edge)
     }
 }
@@ -41,7 +41,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<pb::GetStateResponse>, Status> {
         let edge = self.edge(&call)?;
         let state = self.overview.edition().await.state();
-        let room = edge.room(state.encoded_len()).map_err(to_status)?;
+        let room = edge.room(state.encoded_len())?;
         let answer = pb::GetStateResponse { state: Some(state) };
         Ok(held(answer, Some(room)))
     }
@@ -53,7 +53,7 @@ impl Cluster for ClusterService {
         call: Request<pb::WatchStateRequest>,
     ) -> Result<Response<Self::WatchStateStream>, Status> {
         let edge = self.edge(&call)?;
-        let news = self.overview.watch().map_err(to_status)?;
+        let news = self.overview.watch()?;
         // The stream ends when its client is no longer a known user.
         let news = news.take_while(move |_| ready(edge.know().is_ok()));
         let told = news.map(|news| {

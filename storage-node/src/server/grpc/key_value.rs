@@ -14,7 +14,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::timeout::timeout;
-use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held, to_status};
+use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 use crate::server::request_bytes::RequestBytes;
@@ -60,9 +60,9 @@ impl KeyValue for KeyValueService {
         &self,
         call: Request<pb::GetRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
-        let answer = get(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
-        let (answer, room) = answer.map_err(to_status)?;
+        let timeout = timeout(call.metadata())?;
+        let edge = edge_for(&self.edge, &call);
+        let (answer, room) = get(&edge, call.into_inner(), timeout).await?;
         Ok(held(answer, Some(room)))
     }
 
@@ -70,29 +70,28 @@ impl KeyValue for KeyValueService {
         &self,
         call: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
-        let answer = put(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
-        answer.map(Response::new).map_err(to_status)
+        let timeout = timeout(call.metadata())?;
+        let answer = put(&edge_for(&self.edge, &call), call.into_inner(), timeout).await?;
+        Ok(Response::new(answer))
     }
 
     async fn delete(
         &self,
         call: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
-        let answer = delete(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
-        answer.map(Response::new).map_err(to_status)
+        let timeout = timeout(call.metadata())?;
+        let answer = delete(&edge_for(&self.edge, &call), call.into_inner(), timeout).await?;
+        Ok(Response::new(answer))
     }
 
     async fn list_keys(
         &self,
         call: Request<pb::ListKeysRequest>,
     ) -> Result<Response<pb::ListKeysResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
+        let timeout = timeout(call.metadata())?;
         let edge = edge_for(&self.edge, &call);
-        let answer = list(&edge, call.into_inner(), timeout).await;
-        let answer = answer.map_err(to_status)?;
-        let room = edge.room(answer.encoded_len()).map_err(to_status)?;
+        let answer = list(&edge, call.into_inner(), timeout).await?;
+        let room = edge.room(answer.encoded_len())?;
         Ok(held(answer, Some(room)))
     }
 

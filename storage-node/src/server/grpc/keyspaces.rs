@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tonic::{Request, Response, Status};
 
+use super::edge_for;
 use super::timeout::timeout;
-use super::{edge_for, to_status};
 use crate::server::client_edge::ClientEdge;
 
 /// Start of the names of managers that the operator speaks for. It does so on the admin port.
@@ -138,8 +138,8 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
-        let listed = self.list(&call.map(drop));
-        listed.map(Response::new).map_err(to_status)
+        let listed = self.list(&call.map(drop))?;
+        Ok(Response::new(listed))
     }
 
     async fn create_keyspace(
@@ -152,8 +152,7 @@ impl Keyspaces for KeyspacesService {
             rules,
             manager,
         };
-        let created = self.write(message.keyspace, &call, wanted).await;
-        let keyspace = created.map_err(to_status)?;
+        let keyspace = self.write(message.keyspace, &call, wanted).await?;
         Ok(Response::new(pb::CreateKeyspaceResponse { keyspace }))
     }
 
@@ -167,8 +166,7 @@ impl Keyspaces for KeyspacesService {
             rules,
             manager,
         };
-        let changed = self.write(message.keyspace, &call, wanted).await;
-        let keyspace = changed.map_err(to_status)?;
+        let keyspace = self.write(message.keyspace, &call, wanted).await?;
         Ok(Response::new(pb::ChangeKeyspaceResponse { keyspace }))
     }
 
@@ -176,7 +174,7 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::DeleteKeyspaceRequest>,
     ) -> Result<Response<pb::DeleteKeyspaceResponse>, Status> {
-        self.delete(call).await.map_err(to_status)?;
+        self.delete(call).await?;
         Ok(Response::new(pb::DeleteKeyspaceResponse {}))
     }
 }

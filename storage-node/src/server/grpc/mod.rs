@@ -23,8 +23,6 @@ use annulus_proto::kv::v1::key_value_server::KeyValueServer;
 use annulus_proto::kv::v1::keyspaces_server::KeyspacesServer;
 use annulus_proto::kv::v1::ring_server::RingServer;
 use annulus_proto::kv::v1::types_server::TypesServer;
-use annulus_proto::model::RequestError;
-use annulus_proto::write_status;
 use annulus_replica::keyspace::MAX_VALUE_BYTES;
 use annulus_ring::RingEpoch;
 use axum::Router;
@@ -135,9 +133,4 @@ fn held<T>(answer: T, room: Option<AnswerRoom>) -> tonic::Response<T> {
         response.extensions_mut().insert(room);
     }
     response
-}
-
-/// Converts an error to the status that the caller gets.
-pub(super) fn to_status(error: impl Into<RequestError>) -> tonic::Status {
-    write_status(&error.into())
 }

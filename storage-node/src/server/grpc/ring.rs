@@ -8,7 +8,7 @@ use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use annulus_ring::RingEpoch;
 use tonic::{Request, Response, Status};
 
-use super::{edge_for, to_status};
+use super::edge_for;
 use crate::server::client_edge::ClientEdge;
 
 /// The service that gives clients the placement. Cheap to clone.
@@ -38,12 +38,12 @@ impl Ring for RingService {
         call: Request<pb::GetRingRequest>,
     ) -> Result<Response<pb::GetRingResponse>, Status> {
         let edge = edge_for(&self.edge, &call);
-        edge.know().map_err(to_status)?;
+        edge.know()?;
         let placement = self.coordinator.placement();
         let placement = placement.filter(|placement| placement.epoch() > self.brought);
         let placement = placement.ok_or_else(|| {
             let reason = "this node was not told its placement yet; try again later";
-            to_status(RequestError::rejected(ErrorCode::Unavailable, reason))
+            RequestError::rejected(ErrorCode::Unavailable, reason)
         })?;
         let epoch = placement.epoch().0;
         let is_current = call.into_inner().known_epoch == epoch;

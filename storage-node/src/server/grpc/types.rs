@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
-use super::{edge_for, held, to_status};
+use super::{edge_for, held};
 use crate::server::answer_bytes::AnswerRoom;
 use crate::server::client_edge::{
     ClientEdge, MOST_NAMES, not_found, page_limit, update_refused, usual_expiry,
@@ -38,9 +38,9 @@ impl Types for TypesService {
         &self,
         call: Request<pb::UpdateRequest>,
     ) -> Result<Response<pb::UpdateResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
-        let answer = update(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
-        let (answer, room) = answer.map_err(to_status)?;
+        let timeout = timeout(call.metadata())?;
+        let edge = edge_for(&self.edge, &call);
+        let (answer, room) = update(&edge, call.into_inner(), timeout).await?;
         Ok(held(answer, room))
     }
 
@@ -48,9 +48,9 @@ impl Types for TypesService {
         &self,
         call: Request<pb::ReadRequest>,
     ) -> Result<Response<pb::ReadResponse>, Status> {
-        let timeout = timeout(call.metadata()).map_err(to_status)?;
-        let answer = read(&edge_for(&self.edge, &call), call.into_inner(), timeout).await;
-        let (answer, room) = answer.map_err(to_status)?;
+        let timeout = timeout(call.metadata())?;
+        let edge = edge_for(&self.edge, &call);
+        let (answer, room) = read(&edge, call.into_inner(), timeout).await?;
         Ok(held(answer, room))
     }
 }
