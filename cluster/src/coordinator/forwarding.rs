@@ -1,4 +1,4 @@
-//! Finds an owner that does what a client wants: a write that needs its dot, or a request that needs a ballot.
+//! Finds an owner that does what a client wants: a write that needs its dot, an update, or a request that needs a ballot.
 //!
 //! | what an owner says | what follows |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | the request is at fault (`invalid_argument`, `conflict`, …) | the answer |
 //! | it began, and too few others took part | the answer: `unknown` |
 //! | nothing (lost) | the next owner, under the same request id; if that fails too: `unknown` |
+//! | nothing (lost), and the request may not be repeated | the answer: `unknown` |
 //! | its placement is newer | the request starts over under that placement |
 
 use std::sync::Arc;
@@ -43,6 +44,11 @@ pub(super) trait Forwardable: Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::Answer, PeerFailure>> + Send;
 
+    /// Returns whether another owner may be asked after one that may have carried out the request.
+    fn may_repeat(&self) -> bool {
+        true
+    }
+
     /// Returns the answer, or an error if the answer means a refusal. The error takes into account what owners that
     /// were asked before may have done.
     fn judge(
@@ -64,7 +70,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn refused(&mut self, error: RequestError) {
+    fn refused(&mut self, error: RequestError) {
         self.refusal.get_or_insert(error);
     }
 
@@ -123,7 +129,8 @@ impl Coordinator {
         self.in_rounds(deadline, round).await
     }
 
-    async fn try_owners<E: Forwardable>(
+    /// Asks the owners one after the other until one carries out the request.
+    pub(super) async fn try_owners<E: Forwardable>(
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
@@ -147,9 +154,9 @@ impl Coordinator {
                 }
                 continue;
             }
-            // An owner that hangs must leave time for the next.
+            // An owner that hangs must leave time for the next, if the request may be tried there.
             let is_last = place + 1 == candidates.len();
-            let attempt = if is_last {
+            let attempt = if is_last || !request.may_repeat() {
                 deadline
             } else {
                 deadline - left / 2
@@ -214,20 +221,19 @@ impl Coordinator {
                 Ok(None)
             }
             Err(PeerFailure::Refused(error)) => Err(error.into()),
-            Err(PeerFailure::Lost(_)) => {
+            Err(PeerFailure::Lost(why)) => {
                 progress.may_have_happened = true;
+                if !request.may_repeat() {
+                    let message = format!("{why}; the update may have been made");
+                    return Err(RequestError::unknown(ErrorCode::Timeout, message).into());
+                }
                 Ok(None)
             }
             Err(PeerFailure::NotSent(_) | PeerFailure::Behind(_)) => Ok(None),
         }
     }
 
-    pub(super) fn no_owner(
-        &self,
-        owners: usize,
-        deadline: Instant,
-        progress: &mut Progress,
-    ) -> RequestError {
+    fn no_owner(&self, owners: usize, deadline: Instant, progress: &mut Progress) -> RequestError {
         if let Some(refusal) = progress.refusal.take() {
             return refusal;
         }
@@ -246,7 +252,7 @@ impl Coordinator {
 
 /// Puts an owner's name in front of its error message, in which the owner calls itself "this node". The message about
 /// a failed quorum names the nodes it is about, and stays as it is.
-pub(super) fn named(owner: &Node, error: RequestError) -> RequestError {
+fn named(owner: &Node, error: RequestError) -> RequestError {
     if error.code == ErrorCode::QuorumUnavailable {
         return error;
     }
@@ -257,7 +263,7 @@ pub(super) fn named(owner: &Node, error: RequestError) -> RequestError {
 }
 
 /// Returns whether the request had no effect, for a reason that may not apply to another owner.
-pub(super) fn worth_trying_next_owner(error: &RequestError) -> bool {
+fn worth_trying_next_owner(error: &RequestError) -> bool {
     error.outcome == Outcome::Rejected
         && matches!(
             error.code,

@@ -11,10 +11,10 @@ use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, PlacedStep};
 use annulus_replica::types::{Change, Kind, Step, Update, Updated, check, member_named};
-use annulus_ring::Placement;
+use annulus_ring::{NodeId, Placement, RingEpoch};
 use tokio::time::Instant;
 
-use super::forwarding::{Progress, named, worth_trying_next_owner};
+use super::forwarding::{Forwardable, Progress};
 use super::hot_keys::Use;
 use super::own_write::OwnWrite;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
@@ -46,6 +46,52 @@ impl Placed {
     }
 }
 
+/// An update as it is offered to the owners under one placement.
+struct Offer<'a> {
+    update: &'a Update,
+    placed: &'a Placed,
+}
+
+impl Forwardable for Offer<'_> {
+    type Answer = Updated;
+
+    async fn here(
+        &self,
+        coordinator: &Coordinator,
+        (placement, _): (&Arc<Placement>, &KeyAddress),
+        _is_again: bool,
+        _deadline: Instant,
+    ) -> Result<Updated, RoundError> {
+        coordinator.update_as_owner(placement, self.placed).await
+    }
+
+    async fn there(
+        &self,
+        coordinator: &Coordinator,
+        (node, epoch): (NodeId, RingEpoch),
+        _is_again: bool,
+        deadline: Instant,
+    ) -> Result<Updated, PeerFailure> {
+        let question = (self.update, self.placed.write_quorum);
+        let peers = &coordinator.0.peers;
+        peers.update(node, epoch, question, deadline).await
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.update.may_repeat() || mistake::is_made(Mistake::AddsAreRepeated)
+    }
+
+    fn judge(&self, answer: Updated, progress: &Progress) -> Result<Updated, RequestError> {
+        let is_refused = matches!(answer, Updated::Refused { .. });
+        if is_refused && progress.may_have_happened && !self.update.only_looks() {
+            let message = "an owner's answer was lost, and the next owner refused the update; the first \
+                           may have made it: read the keys, and decide again";
+            return Err(RequestError::unknown(ErrorCode::Conflict, message));
+        }
+        Ok(answer)
+    }
+}
+
 impl Coordinator {
     /// Makes an update: all of its steps or none.
     pub async fn update(&self, update: Update) -> Result<Updated, RequestError> {
@@ -63,20 +109,18 @@ impl Coordinator {
             let placement = placement.map_err(|error| progress.end(error))?;
             let placed = self.place(&placement, &keyspace, &update);
             let placed = placed.map_err(|error| progress.end(error))?;
+            let offer = Offer {
+                update: &update,
+                placed: &placed,
+            };
+            let (address, deadline) = (placed.address(), update.deadline);
             match self
-                .offer(&placement, &placed, &update, &mut progress)
+                .try_owners(&placement, address, &offer, deadline, &mut progress)
                 .await
             {
-                Ok(Updated::Refused { .. })
-                    if progress.may_have_happened && !update.only_looks() =>
-                {
-                    let message = "an owner's answer was lost, and the next owner refused the update; the first \
-                                   may have made it: read the keys, and decide again";
-                    return Err(RequestError::unknown(ErrorCode::Conflict, message));
-                }
-                Ok(updated) => return Ok(updated),
+                Ok(updated) => return offer.judge(updated, &progress),
                 Err(RoundError::Failed(error)) => return Err(progress.end(error)),
-                Err(RoundError::Stale(epoch)) => self.await_placement(epoch, update.deadline).await,
+                Err(RoundError::Stale(epoch)) => self.await_placement(epoch, deadline).await,
             }
         }
         Err(progress.end(placement_keeps_changing()))
@@ -91,65 +135,6 @@ impl Coordinator {
             async move { self.update_as_owner(&placement, &placed?).await }
         };
         self.in_rounds(update.deadline, round).await
-    }
-
-    /// Asks the owners one after the other until one makes the update.
-    async fn offer(
-        &self,
-        placement: &Arc<Placement>,
-        placed: &Placed,
-        update: &Update,
-        progress: &mut Progress,
-    ) -> Result<Updated, RoundError> {
-        let may_repeat = update.may_repeat() || mistake::is_made(Mistake::AddsAreRepeated);
-        let order = self.minting_order(placement, placed.address());
-        let candidates = self.up(placement, order);
-        for (place, owner) in candidates.iter().enumerate() {
-            let left = update
-                .deadline
-                .saturating_duration_since(self.0.clock.now());
-            if left.is_zero() {
-                break;
-            }
-            if self.is_self(placement, *owner) {
-                match self.update_as_owner(placement, placed).await {
-                    Err(RoundError::Failed(error)) if worth_trying_next_owner(&error) => {
-                        progress.refused(error);
-                    }
-                    ended => return ended,
-                }
-                continue;
-            }
-            // An owner that hangs must leave time for the next one, if the update may be tried there.
-            let is_last = place + 1 == candidates.len();
-            let attempt = if is_last || !may_repeat {
-                update.deadline
-            } else {
-                update.deadline - left / 2
-            };
-            self.0.metrics.forwarded_writes.inc();
-            let (node, epoch) = (placement.node(*owner), placement.epoch());
-            let question = (update, placed.write_quorum);
-            let answer = self.0.peers.update(node.id, epoch, question, attempt);
-            match answer.await {
-                Ok(updated) => return Ok(updated),
-                Err(PeerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
-                Err(PeerFailure::Refused(error)) if worth_trying_next_owner(&error) => {
-                    progress.refused(named(node, error));
-                }
-                Err(PeerFailure::Refused(error)) => return Err(error.into()),
-                Err(PeerFailure::Lost(why)) => {
-                    progress.may_have_happened = true;
-                    if !may_repeat {
-                        let message = format!("{why}; the update may have been made");
-                        return Err(RequestError::unknown(ErrorCode::Timeout, message).into());
-                    }
-                }
-                Err(PeerFailure::NotSent(_) | PeerFailure::Behind(_)) => {}
-            }
-        }
-        let owners = placement.owners(placed.address().partition()).len();
-        Err(self.no_owner(owners, update.deadline, progress).into())
     }
 
     fn place(
