@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::VersionVector;
+use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, Outcome, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::KeyAddress;
@@ -196,7 +197,7 @@ fn unmet(version: Option<u64>, is_over: bool) -> RequestError {
             "an earlier try of the request, which was not answered, may still find that it does";
         (Outcome::Unknown, effect)
     };
-    let message = format!("if: the condition does not hold: {held}; {effect}");
+    let message = format!("{OF_CONDITION}the condition does not hold: {held}; {effect}");
     RequestError {
         current: version,
         outcome,

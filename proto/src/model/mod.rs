@@ -7,6 +7,7 @@ mod duration;
 mod error_code;
 mod key;
 mod keyspace_name;
+pub mod phrases;
 mod refused;
 mod request_error;
 mod time_to_live;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use annulus_proto::model::phrases::{DOES_NOT_EXIST, HAVE_TYPES, OF_KEYSPACE};
 use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use arc_swap::ArcSwap;
 
@@ -119,7 +120,7 @@ impl Keyspaces {
             return Ok(keyspace);
         }
         let message = format!(
-            "keyspace: the values of {name} have types; use /v1/keyspaces/{name}/types, or Types of gRPC"
+            "{OF_KEYSPACE}the values of {name} {HAVE_TYPES}; use /v1/keyspaces/{name}/types, or Types of gRPC"
         );
         Err(RequestError::rejected(ErrorCode::InvalidArgument, message))
     }
@@ -256,7 +257,7 @@ impl Known {
         }
         // The message does not say whether other users have such a keyspace.
         let message = format!(
-            "keyspace: {name} does not exist; `annulus keyspace list` names those that you may use"
+            "{OF_KEYSPACE}{name} {DOES_NOT_EXIST}; `annulus keyspace list` names those that you may use"
         );
         RequestError::rejected(ErrorCode::InvalidArgument, message)
     }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use annulus_client::{ClientError, ErrorCode, Key, KeyspaceName, Outcome};
+use annulus_proto::model::phrases::{DOES_NOT_EXIST, HAVE_TYPES, OF_CONDITION, OF_KEYSPACE};
 
 use crate::output::say;
 
@@ -118,17 +119,17 @@ fn code(error: &ClientError) -> Exit {
 
 /// Returns whether the error means that a condition did not hold; nodes report these as the field `if`.
 pub(crate) fn is_unmet(error: &ClientError) -> bool {
-    error.message.starts_with("if: ")
+    error.message.starts_with(OF_CONDITION)
 }
 
 /// Returns whether the error means that the keyspace's values have types, which need calls of their own.
 pub(crate) fn has_types(error: &ClientError) -> bool {
-    error.message.starts_with("keyspace: ") && error.message.contains(" have types")
+    error.message.starts_with(OF_KEYSPACE) && error.message.contains(HAVE_TYPES)
 }
 
 /// Returns whether the error means that there is no such keyspace; nodes report this as the field `keyspace`.
 fn lacks_keyspace(error: &ClientError) -> bool {
-    error.message.starts_with("keyspace: ") && error.message.contains(" does not exist")
+    error.message.starts_with(OF_KEYSPACE) && error.message.contains(DOES_NOT_EXIST)
 }
 
 /// Text in the errors of the TLS client when it does not trust a node's certificate.
