@@ -1,6 +1,11 @@
 //! The CronJob for backups: it exists if the spec asks for backups, and is deleted otherwise.
+//!
+//! Its status tells whether backups fail. Leaves to the alert `AnnulusBackupMissing`: a schedule for which Kubernetes
+//! makes no Job at all.
 
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
+use kube::ResourceExt as _;
 use kube::api::Api;
 use kube::runtime::reflector::ObjectRef;
 
@@ -12,13 +17,17 @@ use crate::cluster_controller::stuck_jobs::delete_stuck_jobs;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
+use crate::crd::KVCluster;
 use crate::names;
 use crate::status::Reason;
+
+/// Time after which a backup counts as missing although its Job has not ended. The alert waits as long.
+const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(12);
 
 /// Creates, updates or deletes the CronJob for backups. Returns the events.
 pub(super) async fn apply_backups<N>(
     cluster: &ValidCluster,
-    world: &ObservedCluster,
+    world: &mut ObservedCluster,
     context: &Context<N>,
     errors: &mut Vec<WriteError>,
 ) -> Vec<(Reason, String)> {
@@ -26,8 +35,9 @@ pub(super) async fn apply_backups<N>(
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
         let to = Applier::new(cluster, context);
-        return match to.apply(seen, &desired, errors).await {
-            Some(live) => delete_stuck_jobs(&live, &context.client, world.seen).await,
+        world.backups = to.apply(seen, &desired, errors).await;
+        return match &world.backups {
+            Some(live) => delete_stuck_jobs(live, &context.client, world.seen).await,
             None => Vec::new(),
         };
     }
@@ -38,4 +48,72 @@ pub(super) async fn apply_backups<N>(
         errors.extend(delete(&jobs, &*live).await.err());
     }
     Vec::new()
+}
+
+/// What a CronJob says of its Jobs.
+struct Jobs {
+    /// Time for which the last one was scheduled.
+    scheduled: Option<Timestamp>,
+    /// Time when one last ended well.
+    succeeded: Option<Timestamp>,
+    /// Whether a scheduled one has not ended yet.
+    is_active: bool,
+}
+
+impl Jobs {
+    fn of(schedule: &CronJob) -> Self {
+        let status = schedule.status.clone().unwrap_or_default();
+        Self {
+            scheduled: status.last_schedule_time.map(|time| time.0),
+            succeeded: status.last_successful_time.map(|time| time.0),
+            is_active: status.active.is_some_and(|jobs| !jobs.is_empty()),
+        }
+    }
+}
+
+/// Returns since when a backup has been due, and none has ended well; `None` if none is due.
+///
+/// The cluster's status remembers that time, because the CronJob forgets a failed Job when it makes the next one.
+pub(super) fn backup_due_since(cluster: &KVCluster, world: &ObservedCluster) -> Option<Timestamp> {
+    let status = cluster.status.as_ref();
+    let noted = status.and_then(|status| Some(status.backup_due_since.as_ref()?.0));
+    let Some(jobs) = world.backups.as_deref().map(Jobs::of) else {
+        return noted.filter(|_| cluster.spec.backup.is_some());
+    };
+    let latest = if jobs.is_active {
+        // A Job begins later than scheduled if it has to wait for the one before.
+        jobs.scheduled.max(jobs.succeeded)
+    } else {
+        jobs.scheduled.filter(|due| Some(*due) > jobs.succeeded)
+    };
+    noted.filter(|due| Some(*due) >= jobs.succeeded).or(latest)
+}
+
+/// Returns whether a backup is missing, as a reason with a message; `None` if the CronJob was not seen.
+pub(super) fn state_of_backups(
+    cluster: &KVCluster,
+    world: &ObservedCluster,
+) -> Option<(Reason, String)> {
+    let Some(schedule) = world.backups.as_deref() else {
+        let unasked = (Reason::AsDesired, "the spec asks for no backups".to_owned());
+        return cluster.spec.backup.is_none().then_some(unasked);
+    };
+    let jobs = Jobs::of(schedule);
+    let is_missing = |due: &Timestamp| {
+        // Jobs don't overlap, so the one that was due is over if a later one has begun.
+        let is_over = !jobs.is_active || jobs.scheduled > Some(*due);
+        is_over || world.seen.duration_since(*due) >= ENDS_WITHIN
+    };
+    if let Some(due) = backup_due_since(cluster, world).filter(is_missing) {
+        let name = schedule.name_any();
+        let text = format!(
+            "a backup was due at {due}, and none has ended well since: see the Jobs of the CronJob {name}"
+        );
+        return Some((Reason::BackupMissing, text));
+    }
+    let text = match jobs.succeeded {
+        Some(time) => format!("a backup last ended well at {time}"),
+        None => "no backup has ended yet".to_owned(),
+    };
+    Some((Reason::AsDesired, text))
 }

@@ -9,6 +9,7 @@ use annulus_tls::{Dialer, Target};
 use futures::StreamExt;
 use futures::stream;
 use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::Api;
 use kube::runtime::reflector::Store;
@@ -58,6 +59,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) authorities: AuthoritiesView,
     /// Certificates that the nodes are to be given, if any. Set before the apply step.
     pub(crate) issuing: Option<Issuing>,
+    /// The CronJob for backups, if they are asked for and it exists. Set by the apply step.
+    pub(crate) backups: Option<Arc<CronJob>>,
 }
 
 impl ObservedCluster {
@@ -378,6 +381,7 @@ pub(crate) async fn dereference<N: NodeClient>(
         seen: (context.now)(),
         authorities,
         issuing: None,
+        backups: None,
     })
 }
 

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::cluster_controller::ailments::ailments;
 use crate::cluster_controller::apply::seats;
+use crate::cluster_controller::backups::{backup_due_since, state_of_backups};
 use crate::cluster_controller::build::{granted, is_pending};
 use crate::cluster_controller::certify::Certified;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
@@ -123,6 +124,8 @@ pub(crate) fn gather_facts(
         rollout_paused,
         growing: growth.under_way,
         encryption: round.certified.progress.clone(),
+        backups: state_of_backups(cluster, world),
+        backup_due_since: backup_due_since(cluster, world),
         events: round.events(),
         accepted: round.accepted.clone(),
         site_joining: valid.and_then(|valid| site_joining(cluster, valid, world)),

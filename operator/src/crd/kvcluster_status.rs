@@ -44,6 +44,9 @@ pub struct KVClusterStatus {
     /// The operation in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
+    /// Since when a scheduled backup has been due, and none has ended well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_due_since: Option<Time>,
     /// What the pools have. Those without a disk are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]

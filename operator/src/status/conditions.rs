@@ -86,7 +86,8 @@ fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
         | ConditionType::Reconciling
         | ConditionType::Stalled
         | ConditionType::DisruptionAllowed
-        | ConditionType::Encrypted => None,
+        | ConditionType::Encrypted
+        | ConditionType::BackupsFailing => None,
         ConditionType::Degraded if !facts.disks.is_empty() => None,
         ConditionType::Degraded if facts.ready.is_empty() => {
             let (reason, message) = facts.not_serving();
@@ -113,6 +114,7 @@ fn judge(kind: ConditionType, facts: &Facts, old: &[Condition]) -> Verdict {
         ConditionType::CopiesCompared => compared(facts),
         ConditionType::DisruptionAllowed => disruption_allowed(facts),
         ConditionType::Encrypted => encrypted(facts),
+        ConditionType::BackupsFailing => backups_failing(facts),
     }
 }
 
@@ -466,6 +468,13 @@ fn encrypted(facts: &Facts) -> Verdict {
             }
         }
         None => unknown(Reason::NotReconciled, "nobody could look"),
+    }
+}
+
+fn backups_failing(facts: &Facts) -> Verdict {
+    match &facts.backups {
+        Some((reason, text)) => verdict(*reason == Reason::BackupMissing, *reason, text.clone()),
+        None => unknown(Reason::NotReconciled, "there is no CronJob to look at"),
     }
 }
 

@@ -52,6 +52,10 @@ pub(crate) struct Facts {
     pub(crate) growing: Vec<String>,
     /// Progress of the nodes towards encrypted connections; `None` if it was not determined.
     pub(crate) encryption: Option<(Reason, String)>,
+    /// State of the scheduled backups; `None` if it was not determined.
+    pub(crate) backups: Option<(Reason, String)>,
+    /// Time since when a scheduled backup has been due, and none has ended well.
+    pub(crate) backup_due_since: Option<Timestamp>,
     /// Problems of running nodes.
     pub(crate) ailments: Ailments,
     /// Nodes that have not answered the operator for a while though their pods are ready, each with the time since

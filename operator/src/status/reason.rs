@@ -29,10 +29,12 @@ pub(crate) enum ConditionType {
     DisruptionAllowed,
     /// Nodes accept only encrypted connections.
     Encrypted,
+    /// Scheduled backups fail, or do not end.
+    BackupsFailing,
 }
 
 impl ConditionType {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Ready,
         Self::Reconciling,
         Self::Stalled,
@@ -45,6 +47,7 @@ impl ConditionType {
         Self::CopiesCompared,
         Self::DisruptionAllowed,
         Self::Encrypted,
+        Self::BackupsFailing,
     ];
 
     /// Returns the name of the type as it is written in a status.
@@ -62,6 +65,7 @@ impl ConditionType {
             Self::CopiesCompared => "CopiesCompared",
             Self::DisruptionAllowed => "DisruptionAllowed",
             Self::Encrypted => "Encrypted",
+            Self::BackupsFailing => "BackupsFailing",
         }
     }
 
@@ -96,6 +100,9 @@ impl ConditionType {
             }
             Self::Encrypted => {
                 "Nodes and the operator know each other by certificates, and refuse whoever has none. Clients are treated as spec.tls.clients says."
+            }
+            Self::BackupsFailing => {
+                "A scheduled backup has failed or is twelve hours late, and none has ended well since. The cluster may be ready all the same."
             }
         }
     }
@@ -227,6 +234,7 @@ reasons! {
     RingLost, Warning, "A ring was founded, but neither the KVRing nor any node has it any more: all disks are empty.", "If the data is really gone, delete the KVCluster and create it anew.";
     RingUnreadable, Warning, "The KVRing cannot be read.", "Delete the KVRing: it is rebuilt from what the nodes hold.";
     DuplicateIdentity, Warning, "Two nodes have the same identity: one disk is a copy of another.", "Delete the claim of the copy.";
+    BackupMissing, Warning, "The Job of a scheduled backup has failed, or has not ended twelve hours after it was due. No backup has ended well since.", "[Find out why](alerts.md#annulusbackupmissing). Then wait for the next backup, or [start one](backups.md#on-kubernetes).";
     BackupJobDeleted, Warning, "A scheduled Job of backups would never have ended, and kept the next one from beginning. The operator has deleted it.", "See with `annulus backup list` whether its backup is there. The next one [begins by itself](backups.md#on-kubernetes).";
     ObjectRefused, Warning, "An object of the cluster is refused. It stays as it is; healing, moves and all other objects go on.", "The message says who refuses it and why: a quota, an admission policy, an invalid value, a storage class that cannot grow, or an object of the same name that belongs to somebody else. Mend that, or set the spec back.";
     Retrying, Silent, "Something failed for the moment and is being tried again.", "Wait; if it lasts, see the message.";

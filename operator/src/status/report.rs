@@ -33,6 +33,7 @@ pub(crate) fn report(
         // The status must always show that there was a ring, because that forbids founding a second one.
         ring_epoch: ring_epoch.or(old.ring_epoch),
         operation: operation(facts, old.operation.as_ref(), now),
+        backup_due_since: facts.backup_due_since.map(Time),
         pools: pools(facts),
         accepted_spec: facts.accepted.clone().or_else(|| old.accepted_spec.clone()),
     }

@@ -246,3 +246,68 @@ async fn a_job_that_a_finalizer_keeps_is_not_deleted_again() {
     ask(&lab, &json!({"to": "claim://archive"}));
     assert!(job_stays(&lab, 3600).await);
 }
+
+const HOUR: i64 = 3600;
+
+/// Returns a cluster with scheduled backups, of which none has been due yet.
+async fn with_schedule() -> Lab {
+    let lab = Lab::ready(3).await;
+    ask(&lab, &json!({"to": "s3://backups/orders"}));
+    lab.run().await.unwrap();
+    lab
+}
+
+/// Runs the operator at an hour after the epoch. Returns the status of the condition `BackupsFailing`.
+///
+/// The CronJob says at which hours its last Job was scheduled and one last ended well, and whether one runs.
+async fn failing_at(
+    lab: &Lab,
+    hour: i64,
+    (scheduled, succeeded, runs): (i64, Option<i64>, bool),
+) -> String {
+    let time = |hour: i64| Timestamp::from_second(hour * HOUR).unwrap().to_string();
+    let active = runs.then(|| json!([{"name": "night"}]));
+    let mut schedule = lab.api.get("cronjobs", "orders-backup").unwrap();
+    schedule["status"] = json!({
+        "lastScheduleTime": time(scheduled), "lastSuccessfulTime": succeeded.map(time), "active": active
+    });
+    lab.api.put("cronjobs", schedule);
+    pass(hour * HOUR - CLOCK.get().as_second());
+    lab.run().await.unwrap();
+    lab.condition("BackupsFailing").0
+}
+
+#[tokio::test]
+async fn a_failed_backup_is_told_once_and_shown_until_one_ends_well() {
+    let lab = with_schedule().await;
+    assert_eq!(failing_at(&lab, 2, (2, None, true)).await, "False");
+    assert_eq!(failing_at(&lab, 3, (2, None, false)).await, "True");
+    assert_eq!(failing_at(&lab, 26, (26, None, true)).await, "True");
+    let message = lab.message("BackupsFailing");
+    assert!(message.contains("1970-01-01T02:00:00Z"), "{message}");
+    assert_eq!(lab.cluster().status.unwrap().summary, "Ready");
+    assert_eq!(failing_at(&lab, 27, (26, Some(27), false)).await, "False");
+    assert_eq!(failing_at(&lab, 50, (50, Some(27), true)).await, "False");
+    let mut told = lab.api.take_events();
+    told.retain(|it| it.starts_with("BackupMissing"));
+    assert_eq!(told.len(), 1, "{told:?}");
+}
+
+#[tokio::test]
+async fn a_failed_backup_is_shown_although_the_next_one_follows_at_once() {
+    let lab = with_schedule().await;
+    assert_eq!(failing_at(&lab, 2, (2, Some(1), true)).await, "False");
+    assert_eq!(failing_at(&lab, 3, (3, Some(1), true)).await, "True");
+    ask(&lab, &Value::Null);
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("BackupsFailing").0, "False");
+}
+
+#[tokio::test]
+async fn a_backup_that_does_not_end_is_shown_after_twelve_hours() {
+    let lab = with_schedule().await;
+    // It began late, because the one before had not ended.
+    for (hour, status) in [(3, "False"), (14, "False"), (15, "True")] {
+        assert_eq!(failing_at(&lab, hour, (2, Some(3), true)).await, status);
+    }
+}

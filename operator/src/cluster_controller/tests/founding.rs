@@ -16,7 +16,7 @@ async fn a_cluster_comes_up_from_its_manifest() {
         status.selector,
         "annulus.dev/cluster=orders,app.kubernetes.io/component=node"
     );
-    assert_eq!(status.conditions.len(), 12);
+    assert_eq!(status.conditions.len(), 13);
     for kind in [
         "Available",
         "FullyReplicated",
