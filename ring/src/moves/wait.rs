@@ -84,21 +84,46 @@ impl fmt::Display for WaitReason {
                 sources,
                 needed,
             } => {
-                let sources = sources.join(", ");
-                write!(f, "{node} copies: {needed} more of {sources} needed")
+                let sources = some_of(sources, *needed);
+                write!(f, "{node} has yet to copy from {sources}")
             }
             Self::Verify {
                 node,
                 sources,
                 needed,
             } => {
-                let sources = sources.join(", ");
-                write!(f, "{node} compares: {needed} more of {sources} needed")
+                let sources = some_of(sources, *needed);
+                write!(f, "{node} has yet to compare with {sources}")
             }
             Self::Drain { node, to } => {
                 write!(f, "{node} drains: {} may lack something", to.join(", "))
             }
             Self::Clean { node } => write!(f, "{node} has not deleted its copy"),
         }
+    }
+}
+
+/// Names the sources, and says how many of them are needed unless all are.
+fn some_of(sources: &[String], needed: usize) -> String {
+    if needed < sources.len() {
+        format!("{needed} of these nodes: {}", sources.join(", "))
+    } else {
+        sources.join(" and ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_choice_of_sources_says_how_many_are_needed() {
+        let reason = WaitReason::Stream {
+            node: "node-3".to_owned(),
+            sources: vec!["node-1".to_owned(), "node-2".to_owned()],
+            needed: 1,
+        };
+        let words = "node-3 has yet to copy from 1 of these nodes: node-1, node-2";
+        assert_eq!(reason.to_string(), words);
     }
 }

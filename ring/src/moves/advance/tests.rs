@@ -171,12 +171,12 @@ fn each_stage_waits_for_what_it_says_and_names_it() {
     it.waits("e6-p0 DUAL: barrier: node-3 has not acknowledged epoch 7");
     it.ack(&[D]);
     it.enters(Stage::Stream);
-    it.waits("e6-p0 STREAM: node-3 copies: 1 more of node-0 needed");
+    it.waits("e6-p0 STREAM: node-3 has yet to copy from node-0");
     it.report(D).streamed.from = it.nodes(&[B, C]);
-    it.waits("e6-p0 STREAM: node-3 copies: 1 more of node-0 needed");
+    it.waits("e6-p0 STREAM: node-3 has yet to copy from node-0");
     it.report(D).streamed.from = it.nodes(&[A]);
     it.enters(Stage::Verify);
-    it.waits("e6-p0 VERIFY: node-3 compares: 1 more of node-0 needed");
+    it.waits("e6-p0 VERIFY: node-3 has yet to compare with node-0");
     it.report(D).verified = it.nodes(&[A]);
     it.enters(Stage::ReadNew);
     assert_eq!(it.placement.owners(P), [3, 1, 2].map(NodeIndex));
@@ -269,7 +269,7 @@ fn a_leaver_that_dies_early_makes_it_a_replacement() {
             it.report(D).streamed.from = it.nodes(&[A, B]);
             let words = it.decide().unwrap_err();
             assert!(
-                words.ends_with("node-3 copies: 1 more of node-2 needed"),
+                words.ends_with("node-3 has yet to copy from node-2"),
                 "{words}"
             );
             it.report(D).streamed.from = it.nodes(&[B, C]);
@@ -296,7 +296,7 @@ fn a_leaver_that_dies_late_is_replaced_by_a_comparison() {
             it.ack(&[B, C, D]);
             it.decide().unwrap();
         }
-        it.waits("e6-p0 CLEANUP: node-3 compares: 2 more of node-1, node-2 needed");
+        it.waits("e6-p0 CLEANUP: node-3 has yet to compare with node-1 and node-2");
         it.report(D).verified = it.nodes(&[B, C]);
         it.ends_with(&[D, B, C]);
     }
@@ -337,7 +337,7 @@ fn a_source_whose_disk_is_lost_is_not_waited_for() {
     it.decide().unwrap();
     it.stands(B, Standing::Fenced);
     it.report(D).streamed.from = it.nodes(&[C]);
-    it.waits("e6-p0 STREAM: node-3 copies: 1 more of node-1 needed");
+    it.waits("e6-p0 STREAM: node-3 has yet to copy from node-1");
     it.stands(B, Standing::Destroyed);
     it.enters(Stage::Verify);
 }
@@ -398,7 +398,7 @@ fn adding_and_removing_alone_skip_what_they_do_not_need() {
     it.ack(&[A]);
     it.enters(Stage::Verify);
     it.report(B).verified = it.nodes(&[A]);
-    it.waits("e6-p0 VERIFY: node-2 compares: 1 more of node-0 needed");
+    it.waits("e6-p0 VERIFY: node-2 has yet to compare with node-0");
     it.report(C).verified = it.nodes(&[A]);
     it.enters(Stage::ReadNew);
     it.do_all();
