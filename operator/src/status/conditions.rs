@@ -57,6 +57,8 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
         .into_iter()
         .map(|kind| {
             let verdict = with_unknown_ring(kind, facts).unwrap_or_else(|| judge(kind, facts, old));
+            let is_disconnected = verdict.reason == Reason::NodesDisconnected;
+            let verdict = verdict.with(is_disconnected.then_some(WHY_DISCONNECTED));
             let since = old
                 .iter()
                 .find(|old| old.type_ == kind.as_str() && old.status == verdict.status)
@@ -72,6 +74,9 @@ pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Co
         })
         .collect()
 }
+
+/// What to look at when nodes do not reach each other.
+const WHY_DISCONNECTED: &str = "Does DNS resolve the nodes' names, and do NetworkPolicies and the network let them reach port 9602?";
 
 /// Why nothing can be said of a ring that was founded.
 const RING_UNKNOWN: &str = "the KVRing is missing or cannot be read";

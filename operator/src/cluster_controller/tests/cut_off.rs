@@ -40,6 +40,7 @@ async fn a_cut_off_node_that_is_not_ready_gives_the_cut_as_the_reason_and_keeps_
     lab.run_without_victim().await;
     let reasons = ["Ready", "Degraded"].map(|kind| lab.condition(kind).1);
     assert_eq!(reasons, ["NodesDisconnected"; 2]);
+    assert!(lab.message("Degraded").contains("DNS"));
     assert_eq!(lab.condition("Available").0, "True");
     assert_eq!(lab.condition("DisruptionAllowed").1, "NoCopyToSpare");
 }

@@ -377,6 +377,9 @@ async fn nodes_that_do_not_reach_each_other_are_no_ready_cluster() {
 
     assert_eq!(lab.cut_off(&['1', '2']).await, "Unavailable");
     assert_eq!(lab.condition("Available"), disconnected);
+    for kind in ["Ready", "Available", "Degraded"] {
+        assert!(lab.message(kind).contains("DNS"), "{kind}");
+    }
     assert_eq!(lab.cut_off(&[]).await, "Ready");
 }
 
