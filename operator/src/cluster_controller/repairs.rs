@@ -6,9 +6,12 @@ use annulus_ring::NodeId;
 use jiff::SignedDuration;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::crd::KVNodeStatus;
 
-/// Longest time that a node which is back counts as lacking writes. What is not repaired by then, because its disk is
-/// full or it is always too slow, must not block drains for ever. The condition `CopiesCompared` goes on reporting it.
+/// Longest time that a node which is back counts as lacking writes while its repair makes no progress.
+///
+/// What is not repaired, because the node's disk is full or it is always too slow, must not block drains for ever. The
+/// condition `CopiesCompared` goes on reporting it.
 const MENDED_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
 
 /// Returns how many comparisons of partitions a node's repair still needs, as the nodes report that have to make them.
@@ -18,8 +21,16 @@ pub(crate) fn repairs_needed(node: NodeId, world: &ObservedCluster) -> u64 {
     needed.map(|needed| u64::from(*needed)).sum()
 }
 
-/// Returns how many comparisons a node's repair still needs; 0 once it has served in that need for so long that it is
-/// relied on in any case. A node that is away counts: when it comes back, the budget has already taken it into account.
+/// Returns whether a repair that still needs this many comparisons has made progress since the node's last status.
+///
+/// Only a new low counts. A node that misses writes as fast as it is repaired would otherwise block drains for ever.
+pub(crate) fn is_progress(needed: i64, old: &KVNodeStatus) -> bool {
+    needed < old.repairs_fewest.unwrap_or(old.repairs_needed)
+}
+
+/// Returns how many comparisons a node's repair still needs; 0 once it has served for too long without progress.
+///
+/// A node that is away counts: when it comes back, the budget has already taken it into account.
 pub(crate) fn repairs_awaited(
     node: NodeId,
     view: Option<&NodeView>,

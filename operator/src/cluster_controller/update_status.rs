@@ -15,7 +15,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::OUT_OF_MEMORY;
-use crate::cluster_controller::repairs::repairs_needed;
+use crate::cluster_controller::repairs::{is_progress, repairs_needed};
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase, int64};
@@ -194,7 +194,11 @@ async fn update_nodes<N>(
         // The node that knows of the need may be restarting.
         let needs_repairs =
             new.repairs_needed > 0 || (old.repairs_since.is_some() && is_any_unheard);
-        new.repairs_since = lasts(needs_repairs, old.repairs_since.as_ref());
+        let gets_on = !is_any_unheard && is_progress(new.repairs_needed, &old);
+        let stands_since = old.repairs_since.as_ref().filter(|_| !gets_on);
+        new.repairs_since = lasts(needs_repairs, stands_since);
+        let fewest = gets_on.then_some(new.repairs_needed).or(old.repairs_fewest);
+        new.repairs_fewest = fewest.filter(|_| needs_repairs && view.serves());
         // The status remembers that a kill has had its event.
         let is_kill_noted = tells_kill(new.problem.as_ref()) == tells_kill(old.problem.as_ref());
         let can_wait = !figures_are_due
@@ -303,6 +307,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         problem: None,
         repairs_needed: 0,
         repairs_since: None,
+        repairs_fewest: None,
         certificates: None,
         certificates_used: None,
     }

@@ -134,9 +134,12 @@ pub struct KVNodeStatus {
     /// Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
     #[serde(default)]
     pub repairs_needed: i64,
-    /// Since when it has needed such comparisons.
+    /// Since when it has needed such comparisons, or since when their number has not fallen to a new low.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repairs_since: Option<Time>,
+    /// The lowest that their number has fallen to; absent until it falls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repairs_fewest: Option<i64>,
     /// What is wrong with it, in words. Absent where nothing is known to be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -97,6 +97,34 @@ async fn what_nobody_kept_for_a_node_counts_although_it_stayed_ready_but_not_for
 }
 
 #[tokio::test]
+async fn a_repair_is_waited_for_as_long_as_it_gets_on() {
+    let lab = Lab::ready(3).await;
+    let nodes: Vec<FakeNode> = lab.nodes.0.lock().values().cloned().collect();
+    let late = nodes.iter().find(|it| it.name.ends_with("-2")).unwrap().id;
+    for (minutes, partitions, may_go) in [
+        (0, 1, "False"),
+        (1, 8, "False"),
+        (40, 6, "False"),
+        (40, 4, "False"),
+        // What is repaired from now on had been repaired before.
+        (10, 8, "False"),
+        (10, 5, "False"),
+        (40, 4, "True"),
+    ] {
+        let mut pod = lab.api.get("pods", "orders-default-2").unwrap();
+        pod["status"]["conditions"][0]["lastTransitionTime"] = json!("1970-01-01T00:00:00Z");
+        lab.api.put("pods", pod);
+        lab.every_node(|node| {
+            if node.id != late {
+                node.health.repairs = BTreeMap::from([(late, partitions)]);
+            }
+        });
+        pass(minutes * 60);
+        assert_eq!(lab.disruption().await.0, may_go, "{minutes}, {partitions}");
+    }
+}
+
+#[tokio::test]
 async fn nobody_may_go_while_members_do_not_reach_each_other() {
     let lab = Lab::ready(3).await;
     lab.every_node(|node| node.is_cut_off = node.name.ends_with("-2"));
