@@ -49,7 +49,7 @@ impl ComparedClock {
 
     /// Returns the uncorrected time of the node's own wall clock, which is what other nodes are told.
     pub fn shown_ms(&self) -> u64 {
-        self.0.own.wall_ms()
+        self.look().0 // a node that is asked notices, too, that its clock was set
     }
 
     /// Sets the other nodes of the ring, in the order in which they should be asked first.
