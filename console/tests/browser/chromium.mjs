@@ -125,10 +125,10 @@ export class Page {
 
   /** The text of the first element that a selector finds; waits for it, and fails with what is there instead. */
   async see(selector, seconds = 10) {
-    for (const end = Date.now() + 1000 * seconds; ; await pause(POLL_EVERY)) {
+    for (const end = performance.now() + 1000 * seconds; ; await pause(POLL_EVERY)) {
       const text = await this.evaluate(`document.querySelector(${JSON.stringify(selector)})?.textContent`);
       if (text !== undefined) return text;
-      if (Date.now() > end) throw new Error(`no ${selector} within ${seconds} s; the page says: ${await this.evaluate('document.body.innerText')}`);
+      if (performance.now() > end) throw new Error(`no ${selector} within ${seconds} s; the page says: ${await this.evaluate('document.body.innerText')}`);
     }
   }
 

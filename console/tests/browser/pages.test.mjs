@@ -47,9 +47,9 @@ test('a healthy ring is called that within a second', WITHIN, async () => {
   await page.see('[data-verdict=healthy]');
   const took = [];
   for (let time = 0; time < TIMES; time++) {
-    const began = Date.now(), another = await browser.open(`${ring.http(2)}/`);
+    const began = performance.now(), another = await browser.open(`${ring.http(2)}/`);
     await another.see('[data-verdict=healthy]');
-    took.push(Date.now() - began);
+    took.push(performance.now() - began);
     assert.deepEqual(another.complaints, []);
     await another.close();
   }
@@ -122,7 +122,7 @@ test('a node that hangs is down, and alive again once it goes on; then it gets w
 
 test('all pages know a killed node as a suspect within 5 s, and as down within 15 s', WITHIN, async () => {
   ring.kill(3);
-  const killed = Date.now(), left = seconds => seconds - (Date.now() - killed) / 1000;
+  const killed = performance.now(), left = seconds => seconds - (performance.now() - killed) / 1000;
   await allSee(3, ':not([data-liveness=alive])', left(5));
   await allSee(3, '[data-liveness=down]', left(15));
   assert.match(await page.see('[data-verdict=degraded] [data-problem=AnnulusDegraded] h1'), /^Serving\. node-3 is down/);

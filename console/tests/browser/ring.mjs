@@ -72,10 +72,10 @@ export class Ring {
 
   /** Asks a node to end. Resolves to how many milliseconds that took. */
   async end(node) {
-    const pid = this.#pid(node), began = Date.now();
+    const pid = this.#pid(node), began = performance.now();
     process.kill(pid, 'SIGTERM');
     for (;;) {
-      try { process.kill(pid, 0); } catch { return Date.now() - began; }
+      try { process.kill(pid, 0); } catch { return performance.now() - began; }
       await new Promise(done => setTimeout(done, 20));
     }
   }
