@@ -809,6 +809,11 @@ spec:
                   before, and named in the condition `Stalled`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              backupDueSince:
+                description: Since when a scheduled backup has been due, and none has ended well.
+                format: date-time
+                nullable: true
+                type: string
               conditions:
                 default: []
                 description: One condition of each type, in a fixed order.

@@ -162,13 +162,18 @@ spec:
                 description: What is wrong with it, in words. Absent where nothing is known to be.
                 nullable: true
                 type: string
+              repairsFewest:
+                description: The lowest that their number has fallen to; absent until it falls.
+                format: int64
+                nullable: true
+                type: integer
               repairsNeeded:
                 default: 0
                 description: Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
                 format: int64
                 type: integer
               repairsSince:
-                description: Since when it has needed such comparisons.
+                description: Since when it has needed such comparisons, or since when their number has not fallen to a new low.
                 format: date-time
                 nullable: true
                 type: string
