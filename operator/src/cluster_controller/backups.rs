@@ -24,6 +24,9 @@ use crate::status::Reason;
 /// Time after which a backup counts as missing although its Job has not ended. The alert waits as long.
 const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(12);
 
+/// Longest time that a Job is taken to have run when it is first seen. It leaves room for clocks that differ.
+const SEEN_WITHIN: SignedDuration = SignedDuration::from_hours(1);
+
 /// Creates, updates or deletes the CronJob for backups. Returns the events.
 pub(super) async fn apply_backups<N>(
     cluster: &ValidCluster,
@@ -81,8 +84,9 @@ pub(super) fn backup_due_since(cluster: &KVCluster, world: &ObservedCluster) -> 
         return noted.filter(|_| cluster.spec.backup.is_some());
     };
     let latest = if jobs.is_active {
-        // A Job begins later than scheduled if it has to wait for the one before.
-        jobs.scheduled.max(jobs.succeeded)
+        // A Job begins later than scheduled if it has to wait for the one before, or for a suspension to end.
+        let begun = world.seen.checked_sub(SEEN_WITHIN).ok();
+        jobs.scheduled.max(jobs.succeeded).max(begun)
     } else {
         jobs.scheduled.filter(|due| Some(*due) > jobs.succeeded)
     };

@@ -311,3 +311,13 @@ async fn a_backup_that_does_not_end_is_shown_after_twelve_hours() {
         assert_eq!(failing_at(&lab, hour, (2, Some(3), true)).await, status);
     }
 }
+
+#[tokio::test]
+async fn a_backup_that_begins_when_its_schedule_is_resumed_has_time_to_end() {
+    let lab = with_schedule().await;
+    // Kubernetes makes up for the last Job that it has left out, and gives it that one's time.
+    for (hour, status) in [(16, "False"), (26, "False"), (28, "True")] {
+        let failing = failing_at(&lab, hour, (2, None, true)).await;
+        assert_eq!(failing, status, "{hour}");
+    }
+}
