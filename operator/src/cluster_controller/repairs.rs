@@ -21,6 +21,15 @@ pub(crate) fn repairs_needed(node: NodeId, world: &ObservedCluster) -> u64 {
     needed.map(|needed| u64::from(*needed)).sum()
 }
 
+/// Returns whether a node that may know of repairs does not answer. One that is no member of the ring knows of none.
+pub(crate) fn is_any_member_unheard(world: &ObservedCluster) -> bool {
+    let ring = world.ring.placement();
+    let is_member =
+        |name: &String| ring.is_none_or(|ring| ring.nodes().iter().any(|it| it.name == *name));
+    let mut nodes = world.nodes.iter();
+    nodes.any(|(name, view)| view.report.is_none() && is_member(name))
+}
+
 /// Returns whether a repair that still needs this many comparisons has made progress since the node's last status.
 ///
 /// Only a new low counts. A node that misses writes as fast as it is repaired would otherwise block drains for ever.

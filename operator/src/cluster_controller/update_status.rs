@@ -15,7 +15,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::OUT_OF_MEMORY;
-use crate::cluster_controller::repairs::{is_progress, repairs_needed};
+use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, repairs_needed};
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase, int64};
@@ -166,7 +166,7 @@ async fn update_nodes<N>(
     let (cluster, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let now = Time((context.now)());
     let earliest = context.watching.set_forward().unwrap_or(Timestamp::MIN);
-    let is_any_unheard = world.nodes.values().any(|view| view.report.is_none());
+    let is_any_unheard = is_any_member_unheard(world);
     let mut news = Vec::new();
     for (name, view) in &world.nodes {
         let Some(node) = view.node.as_deref() else {

@@ -21,6 +21,17 @@ impl Lab {
         (found.status.clone(), found.message.clone())
     }
 
+    /// Makes each of the other nodes report that `orders-default-2` needs so many comparisons with it.
+    fn needs_repairs(&self, partitions: u32) {
+        let nodes: Vec<FakeNode> = self.nodes.0.lock().values().cloned().collect();
+        let late = nodes.iter().find(|it| it.name.ends_with("-2")).unwrap().id;
+        self.every_node(|node| {
+            if node.id != late {
+                node.health.repairs = BTreeMap::from([(late, partitions)]);
+            }
+        });
+    }
+
     pub(super) fn every_node(&self, change: impl Fn(&mut FakeNode)) {
         self.nodes.0.lock().values_mut().for_each(change);
     }
@@ -121,6 +132,22 @@ async fn a_repair_is_waited_for_as_long_as_it_gets_on() {
         });
         pass(minutes * 60);
         assert_eq!(lab.disruption().await.0, may_go, "{minutes}, {partitions}");
+    }
+}
+
+#[tokio::test]
+async fn a_repair_gets_on_although_a_new_node_has_no_pod() {
+    let lab = Lab::ready(3).await;
+    lab.api.refuse("pods", 403);
+    lab.edit(|cluster| cluster.spec.nodes = Some(4));
+    for partitions in [8, 7, 6, 5, 4] {
+        let mut pod = lab.api.get("pods", "orders-default-2").unwrap();
+        pod["status"]["conditions"][0]["lastTransitionTime"] = json!("1970-01-01T00:00:00Z");
+        lab.api.put("pods", pod);
+        lab.needs_repairs(partitions);
+        pass(40 * 60);
+        let _ = lab.run().await;
+        assert_eq!(lab.budget().1, 3, "{partitions}");
     }
 }
 
