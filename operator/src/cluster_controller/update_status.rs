@@ -194,7 +194,7 @@ async fn update_nodes<N>(
         // The node that knows of the need may be restarting.
         let needs_repairs =
             new.repairs_needed > 0 || (old.repairs_since.is_some() && is_any_unheard);
-        let gets_on = !is_any_unheard && is_progress(new.repairs_needed, &old);
+        let gets_on = figures_are_due && !is_any_unheard && is_progress(new.repairs_needed, &old);
         let stands_since = old.repairs_since.as_ref().filter(|_| !gets_on);
         new.repairs_since = lasts(needs_repairs, stands_since);
         let fewest = gets_on.then_some(new.repairs_needed).or(old.repairs_fewest);

@@ -152,6 +152,22 @@ async fn a_repair_gets_on_although_a_new_node_has_no_pod() {
 }
 
 #[tokio::test]
+async fn the_progress_of_a_repair_is_written_once_a_minute() {
+    let lab = Lab::ready(3).await;
+    lab.needs_repairs(13);
+    lab.run().await.unwrap();
+    lab.api.take_log();
+    for partitions in (1..=12).rev() {
+        lab.needs_repairs(partitions);
+        pass(5);
+        lab.run().await.unwrap();
+    }
+    let mut writes = lab.api.take_log();
+    writes.retain(|it| it.contains("kvnodes/orders-default-2"));
+    assert_eq!(writes.len(), 1, "{writes:?}");
+}
+
+#[tokio::test]
 async fn nobody_may_go_while_members_do_not_reach_each_other() {
     let lab = Lab::ready(3).await;
     lab.every_node(|node| node.is_cut_off = node.name.ends_with("-2"));
