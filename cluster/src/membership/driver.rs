@@ -175,7 +175,9 @@ impl Membership {
                     (next_question, pause) = (parts.clock.now(), FIRST_QUESTIONS_EVERY);
                 }
                 () = parts.clock.begins_to_disagree() => {
-                    (next_question, pause) = (parts.clock.now(), FIRST_QUESTIONS_EVERY);
+                    // A clock that is just at the limit begins to disagree in every millisecond.
+                    pause = FIRST_QUESTIONS_EVERY;
+                    next_question = next_question.min(parts.clock.now() + pause);
                 }
                 () = sleep_until(next_question), if self.needs_time(pause) => {
                     self.ask_for_time();

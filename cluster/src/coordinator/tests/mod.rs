@@ -72,6 +72,8 @@ mod strong;
 #[cfg(test)]
 mod together;
 #[cfg(test)]
+mod wavering_clocks;
+#[cfg(test)]
 mod writes;
 
 pub use ask::Ask;

@@ -68,6 +68,8 @@ pub struct TestNode {
     pub parts: NodeParts,
     pub coordinator: Coordinator,
     clock: Arc<SetClock>,
+    /// The clock that gossip compares with the others'.
+    pub compared: ComparedClock,
     pub placement: PlacementStore,
     /// The components. Only rebuilding runs by itself; tests start the other jobs that they need.
     pub components: Components,
@@ -156,9 +158,10 @@ impl TestNode {
             clock: set_clock.clone(),
             randomness: Arc::new(SeededRandomness::new(seed)),
         };
+        let compared = ComparedClock::new(clock);
         let inputs = Inputs {
             own: own_state(hints.clone(), keyspaces.clone()),
-            clock: ComparedClock::new(clock),
+            clock: compared.clone(),
             disks: disks.clone(),
             agreement: None,
             other_sites: OtherSites::default(),
@@ -170,6 +173,7 @@ impl TestNode {
             parts,
             coordinator: components.coordinator.clone(),
             clock: set_clock,
+            compared,
             placement,
             components,
             replica,
