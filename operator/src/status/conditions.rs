@@ -479,7 +479,7 @@ fn encrypted(facts: &Facts) -> Verdict {
 fn backups_failing(facts: &Facts) -> Verdict {
     match &facts.backups {
         Some((reason, text)) => verdict(*reason == Reason::BackupMissing, *reason, text.clone()),
-        None => unknown(Reason::NotReconciled, "there is no CronJob to look at"),
+        None => unknown(Reason::Retrying, "there is no CronJob to look at"),
     }
 }
 
