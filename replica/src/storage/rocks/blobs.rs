@@ -6,7 +6,8 @@
 //! files, the cost of a write would therefore grow with the data.
 //!
 //! Invariants: no value is moved before there is garbage to free, or small files to merge; the values that one
-//! compaction may copy fit into half of the space that was free at the last look.
+//! compaction may copy fit into half of the space that was free at the last look, less what writes will take until the
+//! next one.
 
 use rocksdb::{ErrorKind, WaitForCompactOptions};
 
@@ -31,6 +32,9 @@ const OLDEST: u64 = 250;
 /// Free space that is not to spare, in memtables (about 2 GiB by default). Garbage is counted only by the next compaction,
 /// and acted on at the next look.
 const HEADROOM_MEMTABLES: u64 = 32;
+
+/// Share of garbage that is worth no copies while ten times as much is free, in thousandths.
+const NEGLIGIBLE: u64 = 10;
 
 /// Number of files that may be small, and the average size below which more of them are merged, in bytes. Each flush
 /// makes a file, even for a single large value.
@@ -73,29 +77,34 @@ impl RocksEngine {
     pub(super) fn shrink_blobs(&self, free_bytes: &dyn Fn() -> u64) -> Result<(), EngineError> {
         let blobs = &mut *self.compacting.lock();
         let (all, garbage) = self.blobs_and_garbage();
-        let is_still = std::mem::replace(&mut blobs.seen_bytes, all) == all;
-        if is_still && garbage >= LEAST_BYTES.max(free_bytes().min(all / 2)) {
+        let before = std::mem::replace(&mut blobs.seen_bytes, all);
+        if before == all && garbage >= LEAST_BYTES.max(free_bytes().min(all / 2)) {
             let share = self.share_that_fits(free_bytes());
             if share > 0 && (all != blobs.tried.0 || share > blobs.tried.1) {
                 blobs.tried = (all, share);
                 self.force_collection(blobs, share)?;
             }
         }
-        self.collect(blobs, self.beside_writes(free_bytes()))
+        self.collect(
+            blobs,
+            self.beside_writes(free_bytes(), all.saturating_sub(before)),
+        )
     }
 
-    /// Returns how blob files are treated until the next look.
+    /// Returns how blob files are treated until the next look. They have grown by `grown_bytes` since the last one.
     ///
     /// Values are moved if a quarter of the files, or of the space to spare, is garbage, or if most files are small.
     /// Where room makes the steps small, there are more of them, or garbage would grow and take yet more room.
-    fn beside_writes(&self, free_bytes: u64) -> Collection {
+    fn beside_writes(&self, free_bytes: u64, grown_bytes: u64) -> Collection {
         let (all, garbage) = self.blobs_and_garbage();
         let spare = free_bytes.saturating_sub(HEADROOM_MEMTABLES * self.memtable_bytes as u64);
         let are_small = self.blob_files() > SMALL_FILES.0 + all / SMALL_FILES.1;
-        if garbage <= all.min(spare) / 4 && !are_small {
+        let negligible = (all * NEGLIGIBLE / ALL).min(free_bytes / 10);
+        if garbage <= negligible.max(all.min(spare) / 4) && !are_small {
             return Collection::default();
         }
-        let share = self.share_that_fits(free_bytes).min(OLDEST);
+        let room = free_bytes.saturating_sub(grown_bytes);
+        let share = self.share_that_fits(room).min(OLDEST);
         let is_forced = share < OLDEST;
         Collection { share, is_forced }
     }
@@ -247,6 +256,41 @@ mod tests {
         let first = files(&engine);
         write(&engine, 3..20);
         assert!(first.iter().all(|file| file.exists()));
+    }
+
+    /// Returns the share of the files that compactions copy after a look at a disk with so much free space.
+    fn share_after_look(engine: &RocksEngine, free_bytes: u64) -> u64 {
+        engine.shrink_blobs(&|| free_bytes).unwrap();
+        engine.compacting.lock().set.share
+    }
+
+    #[test]
+    fn one_deleted_value_causes_no_copies_on_a_small_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..20);
+        let mut batch = Batch::new();
+        batch.delete(Space::Data, vec![0, 0]);
+        flush(&engine, &batch);
+        engine.compact_range(Space::Data, &KeyRange::default());
+        assert_ne!(engine.blobs_and_garbage().1, 0);
+        assert_eq!(share_after_look(&engine, 4 << 20), 0);
+    }
+
+    #[test]
+    fn copies_leave_the_room_that_writes_take_until_the_next_look() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        write(&engine, 0..20);
+        engine.compact_range(Space::Data, &delete_groups(&engine, 2));
+        let free_bytes = 4 << 20;
+        engine.compacting.lock().seen_bytes -= free_bytes;
+        assert_eq!(share_after_look(&engine, free_bytes), 0);
+        assert_ne!(
+            share_after_look(&engine, free_bytes),
+            0,
+            "writes have ended"
+        );
     }
 
     #[test]
