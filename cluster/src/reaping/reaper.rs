@@ -5,6 +5,7 @@
 mod own_copy;
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use annulus_replica::keyspace::Keyspace;
 use annulus_replica::metrics::gauged;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{
-    Amount, Finding, KeyAddress, ReclaimStep, ScanPage, TombstoneFound,
+    Amount, Finding, KeyAddress, ReclaimStep, Replica, ScanPage, TombstoneFound,
 };
 use annulus_replica::storage::ScanLimit;
+use annulus_replica::storage::free_space::Room;
 use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::{NodeId, PartitionId, Placement};
 use bytes::Bytes;
@@ -55,10 +57,13 @@ const PASSES_OF_PATIENCE: u32 = 2;
 /// Time for which an unused rate may accumulate.
 const SAVES: Duration = Duration::from_secs(1);
 
+/// How many times shorter the pause between two passes is while the disk is short of room, and its least length then.
+const SHORT_OF_ROOM: (u32, Duration) = (60, Duration::from_secs(1));
+
 /// Settings for the speed of reaping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Pause between two passes over all data.
+    /// Pause between two passes over all data, while the disk has plenty of room.
     pub interval: Duration,
     /// Time between the two phases. No request takes longer than this.
     pub settle: Duration,
@@ -99,6 +104,17 @@ pub struct Reaper {
 impl fmt::Debug for Reaper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reaper").finish_non_exhaustive()
+    }
+}
+
+/// Waits for a short pause, and until the disk is short of room: expired values may be what fills it.
+async fn needs_room(replica: Replica, interval: Duration) {
+    let (times, least) = SHORT_OF_ROOM;
+    loop {
+        sleep(least.max(interval / times)).await;
+        if replica.room() > Room::Plenty {
+            return;
+        }
     }
 }
 
@@ -175,6 +191,7 @@ impl Reaper {
         loop {
             self.pass().await;
             let next_pass = self.parts.clock.now() + self.pace.interval;
+            let mut needs_room = pin!(needs_room(self.parts.replica.clone(), self.pace.interval));
             loop {
                 let is_finished = self.unfinished.first().is_none();
                 let due = if is_finished {
@@ -192,6 +209,7 @@ impl Reaper {
                         break;
                     }
                     () = sleep_until(due.unwrap_or(next_pass)) => {}
+                    () = &mut needs_room, if is_finished => break,
                 }
                 if due.is_none() {
                     break;

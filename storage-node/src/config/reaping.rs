@@ -37,7 +37,7 @@ pub struct Reaping {
     /// long. Default 10m.
     #[serde(deserialize_with = "fields::duration")]
     pub max_clock_skew: Duration,
-    /// Pause between two scans of all this node's data. Default 1h.
+    /// Pause between two scans of all this node's data; a sixtieth of it while the disk is short of room. Default 1h.
     #[serde(deserialize_with = "fields::duration")]
     pub interval: Duration,
     /// Bytes per second that the scan reads. Default: what reads all data in a day, from 8 MiB to 64 MB.

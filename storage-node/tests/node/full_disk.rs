@@ -181,6 +181,28 @@ async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
     assert!(matches!(answer, Some((200, _))), "{answer:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_values_on_a_full_disk_do_not_wait_for_the_next_scan() {
+    let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let config = format!("{CONFIG}\nreaping: {{interval: 2m, max_clock_skew: 1s}}");
+    let node = Process::start_on(disk.file("data"), &config).await;
+    node.found().await;
+    let http = reqwest::Client::new();
+    let body = json!({"value": value(0), "ttl": 1}).to_string();
+    let written = http.put(node.data("k")).body(body).send().await.unwrap();
+    assert_eq!(written.status(), 200);
+    fill(&disk.file("filler"), DISK_BYTES * 2 / 3);
+    let url = format!("http://{}/metrics", node.addresses().admin);
+    until(async || {
+        let metrics = http.get(&url).send().await.unwrap().text().await.unwrap();
+        metrics.contains("expired_values_dropped_total 1\n")
+    })
+    .await;
+}
+
 #[test]
 fn a_store_opens_with_less_space_than_its_first_log_asks_for() {
     let Some(disk) = SmallDisk::mount_ext4(DISK_BYTES) else {
