@@ -45,8 +45,8 @@ const SMALL_FILES: (u64, u64) = (64, 8 << 20);
 pub(super) struct Collection {
     /// Share of the files out of which values are moved, oldest first, in thousandths.
     share: u64,
-    /// Whether RocksDB starts compactions of its own until these files have [`LITTLE`] garbage.
-    is_forced: bool,
+    /// Share of garbage in these files from which RocksDB starts compactions of its own, in thousandths.
+    forced_from: Option<u64>,
 }
 
 /// Tracks the collection of blob files in this run: its options, and when it was last forced.
@@ -105,8 +105,8 @@ impl RocksEngine {
         }
         let room = free_bytes.saturating_sub(grown_bytes);
         let share = self.share_that_fits(room).min(OLDEST);
-        let is_forced = share < OLDEST;
-        Collection { share, is_forced }
+        let forced_from = (share < OLDEST).then_some(LITTLE);
+        Collection { share, forced_from }
     }
 
     /// Returns how blob files are treated while deleted ranges are compacted.
@@ -122,6 +122,8 @@ impl RocksEngine {
     }
 
     /// Moves values out of blob files until little garbage is left. Each step takes `share` thousandths of the files.
+    ///
+    /// Steps always take the oldest files. If these have little garbage, they are copied all the same, to get at the rest.
     pub(super) fn force_collection(
         &self,
         blobs: &mut Blobs,
@@ -133,15 +135,18 @@ impl RocksEngine {
         };
         let mut a_second = WaitForCompactOptions::default();
         a_second.set_timeout(1_000_000);
-        let (is_forced, mut waited) = (true, Ok(()));
+        let (mut forced_from, mut waited) = (Some(LITTLE), Ok(()));
         // Under load, compactions may never pause, and each would copy values.
         for _ in (0..FORCED_SECONDS).take_while(|_| !is_done()) {
-            self.collect(blobs, Collection { share, is_forced })?;
+            self.collect(blobs, Collection { share, forced_from })?;
             match self.db.wait_for_compact(&a_second) {
-                Err(error) if error.kind() == ErrorKind::TimedOut => continue,
-                ended => waited = ended,
+                Err(error) if error.kind() == ErrorKind::TimedOut => {}
+                Ok(()) if forced_from != Some(0) => forced_from = Some(0),
+                ended => {
+                    waited = ended;
+                    break;
+                }
             }
-            break;
         }
         self.collect(blobs, Collection::default())?;
         waited.map_err(|error| failed("collect blobs", &error))
@@ -151,7 +156,7 @@ impl RocksEngine {
     pub(super) fn collect(&self, blobs: &mut Blobs, how: Collection) -> Result<(), EngineError> {
         if blobs.set != how {
             let fraction = |share: u64| format!("{}.{:03}", share / ALL, share % ALL);
-            let garbage = if how.is_forced { LITTLE } else { ALL };
+            let garbage = how.forced_from.unwrap_or(ALL);
             let set = self.set_data_options(&[
                 ("blob_garbage_collection_age_cutoff", &fraction(how.share)),
                 (
@@ -364,6 +369,25 @@ mod tests {
         let less_than_half = delete_groups(&engine, 7);
         engine.compact_range(Space::Data, &less_than_half);
         (0..2).for_each(|_| engine.shrink(&|| 3 << 20).unwrap());
+        let left = engine.blob_bytes();
+        assert!(left < full * 3 / 4, "{left} of {full} bytes are left");
+    }
+
+    #[test]
+    fn old_files_without_garbage_do_not_keep_that_of_newer_ones_on_a_full_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &small()).unwrap();
+        for round in 0..8 {
+            let mut batch = Batch::new();
+            for key in 0..16 {
+                batch.put(Space::Data, vec![16, round, key], noise(u64::from(round)));
+            }
+            flush(&engine, &batch);
+        }
+        write(&engine, 0..40);
+        let full = engine.blob_bytes();
+        engine.compact_range(Space::Data, &delete_groups(&engine, 8));
+        (0..2).for_each(|_| engine.shrink_blobs(&|| 3 << 20).unwrap());
         let left = engine.blob_bytes();
         assert!(left < full * 3 / 4, "{left} of {full} bytes are left");
     }
