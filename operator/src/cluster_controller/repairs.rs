@@ -10,7 +10,7 @@ use crate::crd::KVNodeStatus;
 
 /// Longest time that a node which is back counts as lacking writes while its repair makes no progress.
 ///
-/// What is not repaired, because the node's disk is full or it is always too slow, must not block drains for ever. The
+/// A repair must not block drains for ever if it can't end, as on a full disk or a node that is always too slow. The
 /// condition `CopiesCompared` goes on reporting it.
 const MENDED_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
 
