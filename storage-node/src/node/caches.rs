@@ -6,23 +6,22 @@ use std::time::Duration;
 
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::Replica;
-use annulus_replica::storage::free_space::{DiskSpace, disk_space};
+use annulus_replica::storage::free_space::{DiskSpace, FreeSpaceSteps, disk_space};
 use tokio::time::sleep;
 
 /// Interval at which the free disk space is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Factor, as a fraction, by which caches leave more free disk space than the limit below which background work stops:
-/// `(3, 2)` is half as much again.
-const LEAVE: (u64, u64) = (3, 2);
+/// Factor, as a fraction, by which caches leave more free disk space than the limit below which a disk counts as low
+/// and takes no further partitions: `(5, 4)` is a quarter more.
+const LEAVE: (u64, u64) = (5, 4);
 
 /// Keeps the data of cache keyspaces within its bounds on disk.
 pub(super) struct Bounds {
     pub(super) keyspaces: Arc<Keyspaces>,
     pub(super) replica: Replica,
     pub(super) data_dir: PathBuf,
-    /// Percentage of free disk space below which background work stops.
-    pub(super) background_percent: u64,
+    pub(super) steps: FreeSpaceSteps,
 }
 
 impl Bounds {
@@ -34,7 +33,7 @@ impl Bounds {
             if let Some(wanted) = self.keyspaces.cache_bytes() {
                 let used = self.replica.estimates().cache_bytes;
                 let disk = disk_space(&self.data_dir).ok();
-                let bytes = allowed(wanted, used, disk, self.background_percent);
+                let bytes = allowed(wanted, used, disk, self.steps);
                 if let Err(error) = self.replica.bound_caches(bytes).await {
                     tracing::warn!(%error, bytes, "caches keep the bound that they have");
                 }
@@ -50,17 +49,19 @@ impl Bounds {
 
 /// Returns how many bytes caches may hold, if their rules allow `wanted` and they hold `used` now. When the disk fills
 /// up, caches shrink before any other work is limited.
-fn allowed(wanted: u64, used: u64, disk: Option<DiskSpace>, background_percent: u64) -> u64 {
+fn allowed(wanted: u64, used: u64, disk: Option<DiskSpace>, steps: FreeSpaceSteps) -> u64 {
     let Some(disk) = disk else {
         return wanted;
     };
-    let percent = background_percent * LEAVE.0 / LEAVE.1;
+    let percent = steps.warn_percent * LEAVE.0 / LEAVE.1;
     let left_free = disk.total_bytes / 100 * percent;
     wanted.min((used + disk.free_bytes).saturating_sub(left_free))
 }
 
 #[cfg(test)]
 mod tests {
+    use annulus_replica::storage::free_space::Room;
+
     use super::*;
 
     #[test]
@@ -71,10 +72,27 @@ mod tests {
                 total_bytes: 1000,
             })
         };
-        assert_eq!(allowed(100, 50, disk(800), 10), 100);
-        assert_eq!(allowed(u64::MAX, 50, disk(800), 10), 700);
-        assert_eq!(allowed(100, 100, disk(130), 10), 80, "150 stay free");
-        assert_eq!(allowed(100, 20, disk(50), 10), 0);
-        assert_eq!(allowed(100, 20, None, 10), 100);
+        let steps = FreeSpaceSteps::default();
+        assert_eq!(allowed(100, 50, disk(800), steps), 100);
+        assert_eq!(allowed(u64::MAX, 50, disk(800), steps), 600);
+        assert_eq!(allowed(100, 100, disk(230), steps), 80, "250 stay free");
+        assert_eq!(allowed(100, 20, disk(50), steps), 0);
+        assert_eq!(allowed(100, 20, None, steps), 100);
+    }
+
+    #[test]
+    fn a_full_cache_without_a_bound_leaves_room_for_further_partitions() {
+        let empty = DiskSpace {
+            free_bytes: 100,
+            total_bytes: 100,
+        };
+        for warn_percent in [11, 20, 60] {
+            let steps = FreeSpaceSteps {
+                warn_percent,
+                ..FreeSpaceSteps::default()
+            };
+            let free_percent = 100 - allowed(u64::MAX, 0, Some(empty), steps);
+            assert_eq!(steps.room(free_percent), Room::Plenty, "{warn_percent} %");
+        }
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts)
         keyspaces: parts.keyspaces.clone(),
         replica: replica.clone(),
         data_dir: dir.path().to_owned(),
-        background_percent: config.storage.free_space.background_percent,
+        steps: config.storage.free_space,
     };
     tasks.until_stopped(bounds.keep());
 }
