@@ -1,6 +1,6 @@
 //! TLS connections to nodes, and the certificate authorities that they trust.
 
-use annulus_tls::{Credentials, Dialer, Pem, Target};
+use annulus_tls::{Credentials, Dialer, Pem, Target, read_pem};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::ClientError;
@@ -14,9 +14,6 @@ const KEY: &str = "ANNULUS_CERTIFICATE_KEY";
 
 /// Environment variable with the name that the certificates of nodes must have, if not that of their address.
 const HOST: &str = "ANNULUS_TLS_HOST";
-
-/// Beginning of PEM text; tells it from a file's path.
-const PEM: &str = "-----BEGIN ";
 
 /// TLS configuration of all connections to nodes, with the trusted certificate authorities. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -71,7 +68,8 @@ impl Tls {
     ) -> Result<Option<Self>, ClientError> {
         let [authorities, certificate, key] = [AUTHORITIES, CERTIFICATE, KEY].map(|name| {
             let given = get(name).filter(|given| !given.is_empty());
-            given.map(|given| read_pem(name, given)).transpose()
+            let pem = given.map(read_pem).transpose();
+            pem.map_err(|error| ClientError::invalid(format!("{name}: {error}")))
         });
         let tls = match (authorities?, certificate?, key?) {
             (None, None, None) => return Ok(None),
@@ -105,15 +103,6 @@ impl Tls {
         };
         self.dialer.connect_lazy(endpoint, target)
     }
-}
-
-/// Returns the PEM that the variable `name` has, or that is in the file that it names.
-fn read_pem(name: &str, given: String) -> Result<Vec<u8>, ClientError> {
-    if given.contains(PEM) {
-        return Ok(given.into_bytes());
-    }
-    let file = std::fs::read(&given);
-    file.map_err(|error| ClientError::invalid(format!("{name}: read {given:?}: {error}")))
 }
 
 #[cfg(test)]

@@ -329,6 +329,15 @@ pub(crate) fn authorities(pem: &[u8]) -> Result<RootCertStore, CertificateError>
     Ok(authorities)
 }
 
+/// Returns the PEM that is given as text, or that is in the file at the given path.
+pub fn read_pem(given: String) -> Result<Vec<u8>, CertificateError> {
+    if given.contains("-----BEGIN ") {
+        return Ok(given.into_bytes());
+    }
+    let path = PathBuf::from(given);
+    std::fs::read(&path).map_err(|source| CertificateError::Read { path, source })
+}
+
 /// Returns whether a text has the certificates of one or more authorities, as PEM.
 pub fn are_authorities(pem: &str) -> bool {
     authorities(pem.as_bytes()).is_ok()

@@ -33,7 +33,7 @@ pub use certificates::{
     BetweenSites, Certificates, ClientCertificate, Held, Shown, SiteCertificates,
 };
 pub use credentials::{
-    Accepted, Acceptor, Caller, CertificateError, Credentials, Pem, are_authorities,
+    Accepted, Acceptor, Caller, CertificateError, Credentials, Pem, are_authorities, read_pem,
 };
 pub use dialer::{Dialer, Target};
 pub use followed::{Files, Followed, InFiles};

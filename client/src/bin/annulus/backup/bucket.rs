@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use annulus_backup::{Files, Found};
+use annulus_tls::read_pem;
 use anyhow::anyhow;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -161,11 +162,7 @@ fn trusting() -> Result<ClientOptions, String> {
     let Some(given) = variable(AUTHORITIES) else {
         return Ok(options);
     };
-    let pem = if given.contains("-----BEGIN ") {
-        given.into_bytes()
-    } else {
-        std::fs::read(&given).map_err(|error| format!("{AUTHORITIES}: read {given}: {error}"))?
-    };
+    let pem = read_pem(given).map_err(|error| format!("{AUTHORITIES}: {error}"))?;
     let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
     if found.is_empty() {
         return Err(format!("{AUTHORITIES} has no certificates in PEM"));
