@@ -33,13 +33,7 @@ impl Replica {
         partition: PartitionId,
         operation: impl Fn(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
     ) -> Result<T, ReplicaError> {
-        loop {
-            match self.in_turn(partition, &operation).await {
-                // paced: the queue is full, of work that is worked off
-                Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
-                done => return done,
-            }
-        }
+        patiently(|| self.in_turn(partition, &operation)).await
     }
 
     /// Runs work like [`Self::on_disk`], but waits while too many reads do.
@@ -47,14 +41,20 @@ impl Replica {
         &self,
         work: impl FnOnce() -> T + Clone + Send + 'static,
     ) -> Result<T, ReplicaError> {
-        loop {
-            let attempt = work.clone();
-            match self.on_disk(attempt).await {
-                Err(ReplicaError::Overloaded { .. }) => {}
-                done => return done,
-            }
+        patiently(move || self.on_disk(work.clone())).await
+    }
+}
+
+/// Repeats an attempt for as long as it finds a queue full.
+async fn patiently<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, ReplicaError>
+where
+    F: Future<Output = Result<T, ReplicaError>>,
+{
+    loop {
+        match attempt().await {
             // paced: the queue is full, of work that is worked off
-            sleep(QUEUE_PAUSE).await;
+            Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
+            done => return done,
         }
     }
 }
