@@ -73,34 +73,26 @@ pub(super) fn too_late() -> RequestError {
 
 impl RequestBytes {
     pub(crate) fn new(limits: &Limits, metrics: &RequestMetrics) -> Self {
-        Self(Arc::new(Parts {
-            free: Arc::new(Semaphore::new(limits.max_request_bytes)),
-            limit: limits.max_request_bytes,
-            read_timeout: limits.body_read_timeout,
-            retry_after: limits.overload_retry_after,
-            metrics: Some(metrics.clone()),
-        }))
+        Self::of(limits, limits.max_request_bytes, Some(metrics.clone()))
     }
 
     /// Returns a limit of this many bytes for requests that are no work for clients. No metric counts its refusals.
     pub(super) fn unreported(limits: &Limits, bytes: usize) -> Self {
+        Self::of(limits, bytes, None)
+    }
+
+    /// Returns a separate limit of this many bytes, whose refusals are counted with those of this one.
+    pub(super) fn apart(&self, limits: &Limits, bytes: usize) -> Self {
+        Self::of(limits, bytes, self.0.metrics.clone())
+    }
+
+    fn of(limits: &Limits, bytes: usize, metrics: Option<RequestMetrics>) -> Self {
         Self(Arc::new(Parts {
             free: Arc::new(Semaphore::new(bytes)),
             limit: bytes,
             read_timeout: limits.body_read_timeout,
             retry_after: limits.overload_retry_after,
-            metrics: None,
-        }))
-    }
-
-    /// Returns a separate limit for other requests: this many bytes, with the same timeouts.
-    pub(super) fn apart(&self, bytes: usize) -> Self {
-        Self(Arc::new(Parts {
-            free: Arc::new(Semaphore::new(bytes)),
-            limit: bytes,
-            read_timeout: self.0.read_timeout,
-            retry_after: self.0.retry_after,
-            metrics: self.0.metrics.clone(),
+            metrics,
         }))
     }
 

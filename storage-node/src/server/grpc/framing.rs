@@ -195,7 +195,8 @@ mod tests {
     /// Returns a limit with room for one message of 1 MiB.
     fn unfinished() -> RequestBytes {
         let metrics = Metrics::complete(Metrics::registry(), ".".as_ref()).requests;
-        RequestBytes::new(&Limits::default(), &metrics).apart(1 << 20)
+        let limits = Limits::default();
+        RequestBytes::new(&limits, &metrics).apart(&limits, 1 << 20)
     }
 
     fn read(sent: &[u8], piece: usize) -> Vec<Result<Bytes, Code>> {

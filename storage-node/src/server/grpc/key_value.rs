@@ -31,7 +31,7 @@ pub(crate) struct KeyValueService {
 impl KeyValueService {
     pub(super) fn new(edge: ClientEdge, drain: CancellationToken) -> Self {
         let bytes = edge.limits().max_request_bytes / 2;
-        let unfinished = edge.request_bytes().apart(bytes);
+        let unfinished = edge.request_bytes().apart(edge.limits(), bytes);
         Self {
             edge,
             drain,
