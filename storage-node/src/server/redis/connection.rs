@@ -1,14 +1,13 @@
 //! One client's connection: reads its commands, runs them, and sends the answers in order.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::access::Login;
 use annulus_cluster::net::Connection;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -19,6 +18,7 @@ use super::Door;
 use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal};
 use super::failure::{Answered, Failure};
 use super::next::Next;
+use super::output::{Output, UNTAKEN_BYTES};
 use super::reply::Reply;
 use super::running::{Answer, Done, Get, Gets, carry_out, read_together};
 use super::session::Session;
@@ -26,7 +26,6 @@ use super::table::Run;
 use super::transactions;
 use super::turns::Turns;
 use super::waits::{Wait, Waits};
-use crate::server::answer_bytes::AnswerRoom;
 use crate::server::listener::{self, Entry};
 use crate::server::request_bytes::Room;
 
@@ -35,9 +34,6 @@ const READ_BYTES: usize = 16 << 10;
 
 /// Bytes that are read behind a blocking command. The end of the connection comes behind them.
 const BEHIND_BLOCKING_BYTES: usize = 1 << 20;
-
-/// Bytes of answers that a client has not taken yet from which it gets no further ones.
-const UNTAKEN_BYTES: usize = 64 << 10;
 
 /// Bytes that a client's commands may take before they count towards the limit for all clients: one read, and what is
 /// read behind it.
@@ -107,15 +103,18 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
         let inbox = talk.session.ears.inbox();
         let listens = talk.listens();
         let reads = talk.reads();
-        let is_stalled = !reads && talk.out.len() >= UNTAKEN_BYTES;
+        let is_stalled = !reads && talk.out.is_full();
         if reads {
             talk.read.reserve(READ_BYTES);
         }
         tokio::select! {
             biased;
             Some(done) = talk.running.next(), if !talk.running.is_empty() => talk.finish(done),
-            taken = write_on(&mut writer, &mut talk.out), if !talk.is_all_taken() => match taken {
-                Ok(bytes) => talk.give(bytes),
+            sent = talk.out.send(&mut writer), if !talk.out.is_all_taken() => match sent {
+                Ok(()) => {
+                    talk.has_moved = true;
+                    talk.write_answers();
+                }
                 Err(_) => break true,
             },
             came = reader.read_buf(&mut talk.read), if reads => match came {
@@ -150,7 +149,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
                 if !talk.session.may_listen() {
                     break true;
                 }
-                talk.text = talk.session.pass_on(&message, &mut talk.out);
+                talk.out.write_message(&message, &talk.session);
                 talk.write_answers();
             }
         }
@@ -165,19 +164,6 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
 pub(super) async fn refuse(stream: Connection, why: &str) {
     let (reader, writer) = tokio::io::split(stream);
     take_leave(reader, writer, &format!("-ERR {why}\r\n")).await;
-}
-
-/// Writes the next bytes of the answers and returns their number. If nothing is left, flushes the stream and returns 0.
-/// May be cancelled without losing data.
-async fn write_on(writer: &mut (impl AsyncWrite + Unpin), out: &mut BytesMut) -> io::Result<usize> {
-    if out.is_empty() {
-        // Encryption buffers data, so it must be flushed.
-        return writer.flush().await.map(|()| 0);
-    }
-    match writer.write_buf(out).await? {
-        0 => Err(io::ErrorKind::WriteZero.into()),
-        bytes => Ok(bytes),
-    }
 }
 
 /// Closes a connection, and gives its client time to read the last answer. If bytes from a client are left unread, the
@@ -224,18 +210,7 @@ struct Talk {
     /// Bytes that running commands take.
     held: usize,
     room: Option<Room>,
-    /// Bytes of answers that are still to be written.
-    out: BytesMut,
-    /// Bytes in `out` of a large answer that has reserved no memory. It repeats its command, so it counts as a request.
-    repeated: usize,
-    /// Rest of the text of the message that `out` ends with. While there is one, `out` is full.
-    text: Option<Bytes>,
-    /// Whether some of the written bytes may still be in a buffer.
-    is_unsent: bool,
-    /// Total bytes of answers written so far.
-    given: usize,
-    /// Memory reserved for answers that are being written, each with the value of `given` at which it is released.
-    rooms: VecDeque<(usize, Vec<AnswerRoom>)>,
+    out: Output,
 }
 
 impl Talk {
@@ -258,12 +233,7 @@ impl Talk {
             first: 0,
             held: 0,
             room: None,
-            out: BytesMut::new(),
-            repeated: 0,
-            text: None,
-            is_unsent: false,
-            given: 0,
-            rooms: VecDeque::new(),
+            out: Output::default(),
         }
     }
 
@@ -317,7 +287,7 @@ impl Talk {
     fn has_place(&self) -> bool {
         let most = self.session.door.edge.limits().max_batch_requests_in_flight;
         let goes_on = !self.session.is_over && self.blocking.is_empty();
-        goes_on && self.answers.len() < most && self.out.len() < UNTAKEN_BYTES
+        goes_on && self.answers.len() < most && !self.out.is_full()
     }
 
     /// Parses the next command; `None` if it is not complete yet.
@@ -449,66 +419,13 @@ impl Talk {
     /// Writes the answers whose predecessors are written, as far as the client takes them. Writing copies a value, which
     /// many answers may share until then.
     fn write_answers(&mut self) {
-        self.write_text();
-        while self.out.len() < UNTAKEN_BYTES
+        while !self.out.is_full()
             && let Some(answer) = self.answers.front_mut().and_then(Option::take)
         {
             self.answers.pop_front();
             self.first += 1;
-            let reserved: usize = answer.rooms.iter().map(AnswerRoom::bytes).sum();
-            let covered = self.out.len() + reserved;
-            self.session.write(&answer.reply, &mut self.out);
-            let beyond = self.out.len().saturating_sub(covered);
-            // The memory of `GET`s that were read together is with the last of their answers.
-            if beyond > UNTAKEN_BYTES && !matches!(answer.reply, Reply::Bytes(_)) {
-                self.repeated = self.repeated.max(beyond);
-            }
-            if !answer.rooms.is_empty() {
-                let end = self.given + self.out.len();
-                self.rooms.push_back((end, answer.rooms));
-            }
+            self.out.write_answer(answer, &mut self.session);
         }
-    }
-
-    /// Writes a message's text as far as the client takes it. Copies of all of it would take memory for each listener.
-    fn write_text(&mut self) {
-        let Some(mut text) = self.text.take() else {
-            return;
-        };
-        let bytes = UNTAKEN_BYTES.saturating_sub(self.out.len()).min(text.len());
-        self.out.extend_from_slice(&text.split_to(bytes));
-        if text.is_empty() {
-            self.out.extend_from_slice(b"\r\n");
-        } else {
-            self.text = Some(text);
-        }
-    }
-
-    /// Records that this many bytes of answers were written; 0 means that everything was flushed.
-    fn give(&mut self, bytes: usize) {
-        self.has_moved = true;
-        self.is_unsent = bytes > 0;
-        self.given += bytes;
-        while self
-            .rooms
-            .front()
-            .is_some_and(|(end, _)| *end <= self.given)
-        {
-            self.rooms.pop_front();
-        }
-        if self.out.is_empty() {
-            self.repeated = 0;
-        }
-        // `capacity` would leave out the bytes that were taken from the buffer.
-        if self.out.is_empty() && self.out.try_reclaim(UNTAKEN_BYTES + 1) {
-            self.out = BytesMut::new();
-        }
-        self.write_answers();
-    }
-
-    /// Whether all answers so far are written and flushed.
-    fn is_all_taken(&self) -> bool {
-        self.out.is_empty() && !self.is_unsent
     }
 
     /// Whether to read more from the client: not while there is no room for its commands. While they wait for others,
@@ -519,7 +436,7 @@ impl Talk {
         }
         let waits = self.next.is_some() || !self.has_place();
         // Many clients take no answer before they have sent their whole pipeline.
-        let is_untaken = self.out.len() >= UNTAKEN_BYTES;
+        let is_untaken = self.out.is_full();
         let requests = self.session.door.edge.request_bytes();
         let most = if is_untaken && requests.is_half_free() {
             MAX_COMMAND_BYTES
@@ -532,7 +449,7 @@ impl Talk {
             return false;
         }
         let next = self.next.as_ref().map_or(0, |next| next.bytes);
-        let kept = self.held + self.session.queue.bytes() + self.repeated;
+        let kept = self.held + self.session.queue.bytes() + self.out.repeated();
         let bytes = self.read.len() + self.decoder.held() + next + kept;
         // Whoever has to log in takes no memory of others before.
         let is_stranger = bytes > FREE_BYTES && !self.session.edge.is_known();
@@ -557,12 +474,12 @@ impl Talk {
     /// take.
     fn listens(&self) -> bool {
         let is_there = !self.has_ended && !self.session.is_over;
-        is_there && self.session.ears.are_open() && self.out.len() < UNTAKEN_BYTES
+        is_there && self.session.ears.are_open() && !self.out.is_full()
     }
 
     /// Returns the time by which the client must do something; `None` while the node is working.
     fn deadline(&mut self, now: Instant) -> Option<Instant> {
-        let wait = if !self.is_all_taken() {
+        let wait = if !self.out.is_all_taken() {
             Wait::Taking
         } else if !self.running.is_empty() {
             Wait::Node
@@ -584,6 +501,6 @@ impl Talk {
     /// Whether the connection is finished: no more commands are accepted, and all answers are written.
     fn is_over(&self) -> bool {
         let takes_no_more = self.has_ended || self.session.is_over;
-        takes_no_more && self.next.is_none() && self.answers.is_empty() && self.is_all_taken()
+        takes_no_more && self.next.is_none() && self.answers.is_empty() && self.out.is_all_taken()
     }
 }

@@ -7,6 +7,7 @@
 //! | `arguments`, `failure` | the words of a command; errors in Redis's form |
 //! | `numbers`, `glob`, `cursor` | numbers, patterns and cursors of scans, in Redis's forms (no I/O) |
 //! | `connection`, `waits`, `turns` | one client: concurrent commands, memory, timeouts |
+//! | `output` | the bytes that a client has still to take |
 //! | `session`, `clients`, `settings`, `info` | the client's settings, and information on the server |
 //! | `cluster` | hash slots, and the nodes that clients are redirected to |
 //! | `next` | the checks that a request passes before it may run |
@@ -42,6 +43,7 @@ mod inline;
 mod joint;
 mod next;
 mod numbers;
+mod output;
 mod reply;
 mod running;
 mod scripts;
