@@ -1,6 +1,7 @@
 //! Tests of what a script finds of a key after its own changes, and of what is written of it.
 
 use annulus_proto::model::Key;
+use annulus_replica::types::{Answer, Change, End, MemberChange, MemberWrite, Only, Refusal};
 
 use super::*;
 
