@@ -237,35 +237,25 @@ fn controller<K>(
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
+    // All other watches go on when one fails. By default kube pauses them all for up to a minute at each error: after a
+    // restart of the API server, a dozen watches would take a quarter of an hour to come back.
+    let no_pause = NeverReset(std::iter::repeat(Duration::ZERO));
     Controller::for_stream(changes, store)
         .with_config(ControllerConfig::default().concurrency(CONCURRENT_CLUSTERS))
-        .trigger_backoff(NoPause)
-}
-
-/// Keeps all other watches going when one fails. By default kube pauses them all for up to a minute at each error:
-/// after a restart of the API server, a dozen watches would take a quarter of an hour to come back.
-struct NoPause;
-
-impl Iterator for NoPause {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        Some(Duration::ZERO)
-    }
-}
-
-impl Backoff for NoPause {
-    fn reset(&mut self) {}
+        .trigger_backoff(no_pause)
 }
 
 /// Pauses one watch for longer after each error, and starts anew only after two minutes without one.
 ///
 /// By default kube starts anew at each event, also at the one that announces a list. So it would repeat a list that
 /// fails every second, for ever.
-#[derive(Default)]
-struct GrowingPause(watcher::DefaultBackoff);
+type GrowingPause = NeverReset<watcher::DefaultBackoff>;
 
-impl Iterator for GrowingPause {
+/// A series of pauses that kube can't start anew.
+#[derive(Default)]
+struct NeverReset<P>(P);
+
+impl<P: Iterator<Item = Duration>> Iterator for NeverReset<P> {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -273,7 +263,7 @@ impl Iterator for GrowingPause {
     }
 }
 
-impl Backoff for GrowingPause {
+impl<P: Iterator<Item = Duration> + Send + Sync + Unpin> Backoff for NeverReset<P> {
     fn reset(&mut self) {}
 }
 
