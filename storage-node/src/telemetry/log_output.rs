@@ -10,6 +10,7 @@ use std::os::fd::AsFd as _;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use prometheus_client::metrics::counter::Counter;
 
@@ -39,8 +40,8 @@ impl LogOutput {
         let wait_ms = if is_stalled { 0 } else { PATIENCE_MS };
         let stderr = io::stderr();
         let mut wanted = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
-        // Errors are left to the write.
-        let has_room = poll(&mut wanted, wait_ms) != Ok(0);
+        // A signal interrupts only a wait that has found no room. Other errors are left to the write.
+        let has_room = !matches!(poll(&mut wanted, wait_ms), Ok(0) | Err(Errno::EINTR));
         IS_STALLED.store(!has_room, Ordering::Relaxed);
         has_room
     }
