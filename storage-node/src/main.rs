@@ -88,10 +88,12 @@ fn run(config: Config, follow_parent: bool) -> anyhow::Result<()> {
 }
 
 /// Returns how many open files the node needs: all client connections, the storage's files, and a reserve for
-/// connections between nodes and the rest.
+/// connections between nodes and the rest. A third comes on top, because clients get no file of the last quarter.
 fn wanted_open_files(config: &Config) -> u64 {
     const STORAGE_AND_REST: u64 = 8_192;
-    u64::try_from(2 * config.limits.max_connections).unwrap_or(u64::MAX) + STORAGE_AND_REST
+    let of_clients = u64::try_from(2 * config.limits.max_connections).unwrap_or(u64::MAX);
+    let files = of_clients + STORAGE_AND_REST;
+    files + files.div_ceil(3)
 }
 
 async fn serve(config: Config, follow_parent: bool) -> anyhow::Result<()> {
