@@ -1,11 +1,10 @@
 //! Stores the document of keyspaces and this node's vote on disk: `keyspaces.json` in the data directory, replaced as a
 //! whole.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use annulus_replica::storage::{DataDir, mirrored_file};
+use annulus_replica::storage::{DataDir, FileError, mirrored_file};
 use serde::{Deserialize, Serialize};
 
 use super::vote::Record;
@@ -22,15 +21,8 @@ const FORMAT_VERSION: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum VoteStorageError {
     /// The file system reported an error.
-    #[error("{what} {}: {error}", path.display())]
-    Io {
-        /// The operation that failed, for the message.
-        what: &'static str,
-        /// Path of the file.
-        path: PathBuf,
-        /// The error of the file system.
-        error: io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] FileError),
     /// The file is damaged. After its removal, the node gets the document from another node, but its vote is lost.
     #[error(
         "{} can't be read: {reason}; if the ring has other nodes that run, remove it: this node is then told the keyspaces",
@@ -99,7 +91,7 @@ fn read(directory: &Path) -> Result<Record, VoteStorageError> {
         path: path.clone(),
         reason: error.to_string(),
     };
-    let record = mirrored_file::load(&path, io_error("read", &path), damaged, |text| {
+    let record = mirrored_file::load(&path, damaged, |text| {
         let content: Content = serde_json::from_slice(text).map_err(damaged)?;
         match content.format_version {
             FORMAT_VERSION => Ok(content.record),
@@ -119,12 +111,8 @@ fn write(directory: &Path, record: Record) -> Result<(), VoteStorageError> {
         record,
     };
     let text = serde_json::to_vec(&content).expect("names and plain fields become JSON");
-    mirrored_file::replace(&path, &text).map_err(io_error("write", &path))
-}
-
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VoteStorageError {
-    let path = path.to_owned();
-    move |error| VoteStorageError::Io { what, path, error }
+    mirrored_file::replace(&path, &text).map_err(FileError::of("write", &path))?;
+    Ok(())
 }
 
 #[cfg(test)]

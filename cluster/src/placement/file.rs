@@ -1,9 +1,8 @@
 //! Stores the placement on disk: `placement.json` in the data directory, replaced as a whole.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
-use annulus_replica::storage::mirrored_file;
+use annulus_replica::storage::{FileError, mirrored_file};
 use annulus_ring::{FINGERPRINT_FORMAT, Placement, PlacementDocument, PlacementError};
 use serde::{Deserialize, Serialize};
 
@@ -16,15 +15,8 @@ const FORMAT_VERSION: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum PlacementFileError {
     /// The file system reported an error.
-    #[error("{what} {}: {error}", path.display())]
-    Io {
-        /// The operation that failed, for the message.
-        what: &'static str,
-        /// Path of the file.
-        path: PathBuf,
-        /// The error of the file system.
-        error: io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] FileError),
     /// It is not a placement file. Once it is removed, the operator sends the node its placement again.
     #[error("{} is damaged: {reason}; remove it, the node is then told its placement", path.display())]
     Damaged {
@@ -96,7 +88,7 @@ pub fn read(directory: &Path) -> Result<Option<Placement>, PlacementFileError> {
         path: path.clone(),
         reason: error.to_string(),
     };
-    mirrored_file::load(&path, io_error("read", &path), damaged, |bytes| {
+    mirrored_file::load(&path, damaged, |bytes| {
         let path = path.clone();
         let Header { format_version } = serde_json::from_slice(bytes).map_err(damaged)?;
         if format_version != FORMAT_VERSION {
@@ -125,12 +117,8 @@ pub fn write(directory: &Path, placement: &Placement) -> Result<(), PlacementFil
         placement: placement.into(),
     };
     let bytes = serde_json::to_vec(&content).expect("plain fields become JSON");
-    mirrored_file::replace(&path, &bytes).map_err(io_error("write", &path))
-}
-
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PlacementFileError {
-    let path = path.to_owned();
-    move |error| PlacementFileError::Io { what, path, error }
+    mirrored_file::replace(&path, &bytes).map_err(FileError::of("write", &path))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,6 +7,26 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+/// An error of the operating system, with what was to be done to which file or directory.
+#[derive(Debug, thiserror::Error)]
+#[error("{what} {}: {error}", path.display())]
+pub struct FileError {
+    what: &'static str,
+    path: PathBuf,
+    error: io::Error,
+}
+
+impl FileError {
+    /// Returns a function that adds the operation and the path to an error.
+    pub fn of(what: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |error| Self {
+            what,
+            path: path.to_owned(),
+            error,
+        }
+    }
+}
+
 /// Replaces the content of `path`. Only one writer at a time may replace a path. After an error the file has either
 /// the old or the new content, never a mixture.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {

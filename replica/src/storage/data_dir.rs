@@ -15,8 +15,8 @@ use annulus_ring::{NodeId, RingEpoch};
 use serde::{Deserialize, Serialize};
 use uuid::{Builder, Uuid};
 
-use super::mirrored_file;
 use super::reserve::write_with_reserve;
+use super::{FileError, mirrored_file};
 use crate::entropy::Randomness;
 use crate::versions;
 
@@ -24,15 +24,8 @@ use crate::versions;
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// A file operation failed.
-    #[error("{what} {}: {error}", path.display())]
-    Io {
-        /// The operation.
-        what: &'static str,
-        /// The file or directory.
-        path: PathBuf,
-        /// The error of the operating system.
-        error: io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] FileError),
     /// Another process uses the directory.
     #[error("data directory {} is in use by another process; stop that one first", .0.display())]
     InUse(PathBuf),
@@ -145,7 +138,7 @@ impl DataDir {
     /// Opens a directory, or creates one for a new node. It then records that this program has opened it, so that an
     /// older program, which may not be able to read newer data, refuses it.
     pub fn open(path: &Path, randomness: &dyn Randomness) -> Result<Self, DataDirError> {
-        fs::create_dir_all(path).map_err(io_error("create data directory", path))?;
+        fs::create_dir_all(path).map_err(FileError::of("create data directory", path))?;
         let lock = lock(path)?;
         let identity = match read_identity(path)? {
             Some(found) => {
@@ -256,11 +249,11 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
         .truncate(false)
         .write(true)
         .open(&file);
-    let opened = opened.map_err(io_error("open", &file))?;
+    let opened = opened.map_err(FileError::of("open", &file))?;
     match opened.try_lock() {
         Ok(()) => Ok(opened),
         Err(TryLockError::WouldBlock) => Err(DataDirError::InUse(path.to_owned())),
-        Err(TryLockError::Error(error)) => Err(io_error("lock", &file)(error)),
+        Err(TryLockError::Error(error)) => Err(FileError::of("lock", &file)(error).into()),
     }
 }
 
@@ -270,7 +263,7 @@ fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
         path: file.clone(),
         reason: error.to_string(),
     };
-    mirrored_file::load(&file, io_error("read", &file), damaged, |text| {
+    mirrored_file::load(&file, damaged, |text| {
         // The format is checked first, because a newer program may have changed the other fields.
         let header: Header = serde_json::from_slice(text).map_err(damaged)?;
         if header.format_version > versions::own().data {
@@ -308,12 +301,8 @@ fn write_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> 
     let text = serde_json::to_vec_pretty(identity).expect("plain fields become JSON");
     // This comes before anything else that could free space on a full disk.
     write_with_reserve(path, || mirrored_file::replace(&file, &text))
-        .map_err(io_error("write", &file))
-}
-
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
-    let path = path.to_owned();
-    move |error| DataDirError::Io { what, path, error }
+        .map_err(FileError::of("write", &file))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::atomic_file;
+use super::atomic_file::{self, FileError};
 
 /// Longest time by which the mark is behind the log.
 pub const INTERVAL: Duration = Duration::from_millis(100);
@@ -27,6 +27,9 @@ const RECORD_BYTES: usize = 12;
 /// Value of the mark if the log was damaged, so that any of its changes may be missing. No change has such a high
 /// number.
 const LOG_DAMAGED: u64 = u64::MAX;
+
+/// What has failed if the file can't be used; its path follows.
+const KEEP: &str = "keep the high-water mark in";
 
 /// What to do about lost writes. Only a node with the only copy refuses to start, so its data must not be given up.
 const WAY_OUT: &str = "the rest is kept. Other owners bring the writes back by themselves; if there are none, keep \
@@ -50,13 +53,8 @@ pub enum HighWaterError {
     #[error("the log was damaged: what could not be read of it is left out; {WAY_OUT}")]
     LogDamaged,
     /// A file operation failed.
-    #[error("keep the high-water mark in {}: {error}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The error of the operating system.
-        error: std::io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] FileError),
 }
 
 /// Writes the mark, on its own thread. When dropped, it writes a last mark and stops.
@@ -99,28 +97,19 @@ impl HighWater {
             Ok(record) => Ok(record.and_then(|record| decode(&record))),
             // A bad sector says as little as wrong bytes. If the whole disk fails, so does the write of the new mark.
             Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => Ok(None),
-            Err(error) => Err(HighWaterError::Io {
-                path: path.to_owned(),
-                error,
-            }),
+            Err(error) => Err(FileError::of(KEEP, path)(error).into()),
         }
     }
 
     /// Records that the log was damaged. Every later [`Self::open`] reports it, until the mark is started again.
     pub(super) fn note_damage(path: &Path) -> Result<(), HighWaterError> {
         let noted = atomic_file::replace(path, &encode(LOG_DAMAGED));
-        noted.map_err(|error| HighWaterError::Io {
-            path: path.to_owned(),
-            error,
-        })
+        Ok(noted.map_err(FileError::of(KEEP, path))?)
     }
 
     /// Starts the mark again, whatever it was before.
     pub(super) fn begin(path: &Path, found: u64) -> Result<Self, HighWaterError> {
-        let io = |error| HighWaterError::Io {
-            path: path.to_owned(),
-            error,
-        };
+        let io = FileError::of(KEEP, path);
         // The file is first written as a whole, so that later marks can overwrite it in place.
         atomic_file::replace(path, &encode(found)).map_err(io)?;
         let file = OpenOptions::new().write(true).open(path).map_err(io)?;

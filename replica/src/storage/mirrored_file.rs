@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use super::atomic_file;
+use super::atomic_file::{self, FileError};
 
 /// The beginning of each copy, which the CRC-32C of the object follows in hexadecimal.
 const OPENING: &str = r#"{"checksum":""#;
@@ -30,16 +30,15 @@ pub fn replace(path: &Path, object: &[u8]) -> io::Result<()> {
 }
 
 /// Returns what `parse` makes of the object, or `None` if there is no such file. The file is mended only if `parse`
-/// accepts it. `failed` gets the errors of the file system, and `damaged` is told if no copy is sound.
-pub fn load<T, E>(
+/// accepts it. `damaged` is told if no copy is sound.
+pub fn load<T, E: From<FileError>>(
     path: &Path,
-    failed: impl FnOnce(io::Error) -> E,
     damaged: impl FnOnce(serde_json::Error) -> E,
     parse: impl FnOnce(&[u8]) -> Result<T, E>,
 ) -> Result<Option<T>, E> {
     let object = read(path).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => damaged(serde::de::Error::custom(error)),
-        _ => failed(error),
+        _ => E::from(FileError::of("read", path)(error)),
     })?;
     let parsed = object.map(|object| parse(&object).inspect(|_| mend(path, &object)));
     parsed.transpose()

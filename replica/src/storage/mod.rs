@@ -56,6 +56,7 @@ pub mod sum_block;
 #[cfg(any(test, feature = "simulation"))]
 pub mod test_engine;
 
+pub use atomic_file::FileError;
 pub(crate) use cursor::Cursor;
 pub use data_dir::{DataDir, DataDirError};
 pub use engine::{
