@@ -9,7 +9,7 @@ use annulus_replica::replica::{Proposal, ProposalStep};
 use annulus_ring::{Placement, RingEpoch};
 use tokio::time::Instant;
 
-use super::{MAX_FORWARDED_WRITES, RETRY_AFTER, Responder};
+use super::Responder;
 use crate::peer::ballot_calls::{read_ballot, read_wanted, write_agreed, write_vote};
 
 impl Responder {
@@ -40,11 +40,7 @@ impl Responder {
         propose: Propose,
         deadline: Instant,
     ) -> Result<reply::Body, RequestError> {
-        let Ok(_permit) = self.0.forwarded_writes.try_acquire() else {
-            let message =
-                format!("{MAX_FORWARDED_WRITES} writes of other nodes are under way here");
-            return Err(RequestError::overloaded(message, RETRY_AFTER));
-        };
+        let _permit = self.forwarding_permit()?;
         let now = self.0.clock.now();
         let left = deadline.saturating_duration_since(now);
         let wanted = read_wanted(propose, now, left)?;

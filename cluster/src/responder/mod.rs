@@ -34,7 +34,7 @@ use annulus_replica::replica::{KeyAddress, Merge as ReplicaMerge, Merged, Replic
 use annulus_replica::versions;
 use annulus_ring::{Placement, PlacementError, RingEpoch};
 use futures::future::try_join_all;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use crate::agreement::Agreement;
@@ -363,17 +363,21 @@ impl Responder {
         }
     }
 
+    fn forwarding_permit(&self) -> Result<SemaphorePermit<'_>, RequestError> {
+        self.0.forwarded_writes.try_acquire().map_err(|_| {
+            let message =
+                format!("{MAX_FORWARDED_WRITES} writes of other nodes are under way here");
+            RequestError::overloaded(message, RETRY_AFTER)
+        })
+    }
+
     async fn write(
         &self,
         write: Write,
         placement: &Arc<Placement>,
         deadline: Instant,
     ) -> Result<reply::Body, RequestError> {
-        let Ok(_permit) = self.0.forwarded_writes.try_acquire() else {
-            let message =
-                format!("{MAX_FORWARDED_WRITES} writes of other nodes are under way here");
-            return Err(RequestError::overloaded(message, RETRY_AFTER));
-        };
+        let _permit = self.forwarding_permit()?;
         let owners = usize::from(placement.replication_factor().get());
         let (keyspace, key, member) = wire::read_key_ref(write.key)?;
         if member.is_some() {

@@ -12,7 +12,7 @@ use annulus_ring::{PartitionId, Placement};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{MAX_FORWARDED_WRITES, RETRY_AFTER, Responder, in_time};
+use super::{Responder, in_time};
 use crate::peer::types_calls::{
     read_cut, read_members_wanted, write_crowd, write_page, write_updated,
 };
@@ -42,11 +42,7 @@ impl Responder {
         forwarded: ForwardedUpdate,
         deadline: Instant,
     ) -> Result<types_reply::Answer, RequestError> {
-        let Ok(_permit) = self.0.forwarded_writes.try_acquire() else {
-            let message =
-                format!("{MAX_FORWARDED_WRITES} writes of other nodes are under way here");
-            return Err(RequestError::overloaded(message, RETRY_AFTER));
-        };
+        let _permit = self.forwarding_permit()?;
         let update = forwarded.update;
         let update = update.ok_or_else(|| FieldRefused::invalid("update", "is missing"))?;
         let keyspace = KeyspaceName::from_stored(&update.keyspace)?;
