@@ -231,7 +231,8 @@ impl Link {
             address: address.clone(),
             cause: innermost(&error),
         };
-        let endpoint = endpoint(address).map_err(failed)?;
+        let pings = (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT);
+        let endpoint = endpoint(address, CONNECT_TIMEOUT, pings).map_err(failed)?;
         let channel = tokio::select! {
             biased;
             channel = self.network.connect(&endpoint, node, attempt) => channel,
@@ -378,12 +379,17 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     cause.to_string()
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
+/// Returns the settings of a connection to another node, of this site or of another one.
+pub(crate) fn endpoint(
+    address: &str,
+    connect_within: Duration,
+    (ping_every, ping_within): (Duration, Duration),
+) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .tcp_nodelay(true)
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .connect_timeout(connect_within)
+        .http2_keep_alive_interval(ping_every)
+        .keep_alive_timeout(ping_within)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES))

@@ -41,6 +41,7 @@ pub mod wire;
 
 pub use cluster_name::ClusterName;
 pub use hint_calls::{DeliveredHint, Grant, HintReceipt};
+pub(crate) use link::endpoint;
 pub use link::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
 pub use peers::{PeerFailure, Peers};
 pub use quorum::Quorum;

@@ -22,14 +22,14 @@ use annulus_tls::{BetweenSites, SiteCertificates};
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::codec::CompressionEncoding;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::time::HeardTime;
 use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
 use crate::backoff::Backoff;
 use crate::net::Network;
-use crate::peer::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
+use crate::peer::{MAX_MESSAGE_BYTES, endpoint};
 use crate::placement::PlacementStore;
 use crate::site_notes::{STATE_LIFETIME, SiteLacks};
 
@@ -377,7 +377,7 @@ impl Way {
         let address = self.addresses.get(place).cloned().unwrap_or_default();
         let certificates = self.certificates.as_ref();
         let connecting = async {
-            let endpoint = endpoint(&address)?;
+            let endpoint = endpoint(&address, CONNECT_TIMEOUT, (KEEP_ALIVE, KEEP_ALIVE))?;
             let connecting = self
                 .network
                 .connect_to_site(&endpoint, &address, certificates);
@@ -436,17 +436,6 @@ fn told(error: &tonic::transport::Error) -> String {
         source = cause.source();
     }
     told
-}
-
-fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
-    Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .tcp_nodelay(true)
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES))
 }
 
 /// Returns how long the site may work on a call.
