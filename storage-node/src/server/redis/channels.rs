@@ -207,13 +207,21 @@ impl Inbox {
     }
 
     /// Waits for the next message. May be cancelled without losing one.
-    pub(super) async fn next(&self) -> Result<Reply, TooSlow> {
+    async fn next(&self) -> Result<Reply, TooSlow> {
         loop {
             if let Some(message) = self.take() {
                 return message;
             }
             self.came.notified().await;
         }
+    }
+
+    /// Waits like [`Self::next`] if the client can take a message, and otherwise until it is too slow.
+    pub(super) async fn next_if(&self, can_take: bool) -> Result<Reply, TooSlow> {
+        while !can_take && !self.waiting.lock().is_over {
+            self.came.notified().await;
+        }
+        self.next().await
     }
 }
 

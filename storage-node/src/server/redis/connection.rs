@@ -141,7 +141,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
                 later => look.as_mut().reset(later.unwrap_or(now + LOOK_EVERY)),
             },
             () = async { sleep(ROOM_EVERY).await }, if is_stalled => {}
-            message = inbox.next(), if listens => {
+            message = inbox.next_if(listens), if talk.session.ears.are_open() => {
                 let Ok(message) = message else {
                     tracing::debug!("a connection is cut that takes less than it listens to");
                     break true;

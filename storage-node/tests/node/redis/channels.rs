@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::client::{Redis, command};
 use super::{client, ring};
-use crate::cluster::{Cluster, SOON};
+use crate::cluster::{Cluster, SOON, until};
 use crate::process::Process;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,6 +102,23 @@ async fn a_large_message_is_not_copied_for_each_who_listens() {
     listeners[0].write_all(b"ping\r\n").await.unwrap();
     receive(&mut listeners[0], rest).await;
     receive(&mut listeners[0], &command(&["pong", ""])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_is_too_far_behind_is_cut_off_in_the_middle_of_a_message() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.answer_timeout = 2 * SOON;
+    })
+    .await;
+    let (mut stalled, mut redis) = (client(&ring, 0).await, client(&ring, 0).await);
+    assert_eq!(stalled.ask("subscribe c").await, "[subscribe c 1]");
+    // More than may wait at the node and in the sockets together.
+    let publish = command(&["publish", "c", &"x".repeat(1_000_000)]);
+    for _ in 0..32 {
+        redis.write(&publish).await;
+        redis.read().await;
+    }
+    until(async || redis.ask("pubsub numsub c").await == "[c 0]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
