@@ -5,6 +5,7 @@ use futures::future::join_all;
 
 use super::client::{Redis, command};
 use super::{client, ring};
+use crate::anti_entropy::metrics;
 use crate::cluster::{Cluster, until};
 use crate::process::Process;
 
@@ -33,6 +34,25 @@ async fn a_value_that_is_named_many_times_counts_each_time() {
     redis.ask(&format!("mget{}", " big".repeat(200))).await;
     let answer = redis.ask("exec").await;
     assert!(answer.contains("read part by part"), "{answer:.200}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_of_many_strings_ends_once_its_answer_has_no_room() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    with_large_value(&mut redis, &["set", "big"]).await;
+    let answer = redis.ask(&format!("mget{}", " big".repeat(2_000))).await;
+    assert!(answer.starts_with('!'), "{answer:.200}");
+    let metrics = metrics(&ring, 0).await;
+    let requests: u64 = metrics
+        .lines()
+        .filter(|line| line.starts_with("annulus_node_request_duration_seconds_count"))
+        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+        .sum();
+    assert!((2..1_000).contains(&requests), "{requests}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

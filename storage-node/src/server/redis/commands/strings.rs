@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use annulus_proto::model::Key;
 use bytes::{Bytes, BytesMut};
+use futures::stream::StreamExt as _;
 
 use super::expiry::{Unit, take_expiry, time_to_live};
 use crate::server::redis::call::Call;
@@ -228,13 +229,16 @@ async fn set_for(call: &Call, unit: Unit, command: &str) -> Answered {
 /// Values of other types count as missing.
 pub(crate) async fn mget(call: &Call) -> Answered {
     let keys = call.words.keys(1)?;
-    let texts = call.store.texts(&keys).await.into_iter();
-    let replies = texts.map(|text| match text {
-        Ok(text) => Ok(Reply::found(text)),
-        Err(failure) if failure == Failure::WRONG_TYPE => Ok(Reply::Null),
-        Err(failure) => Err(failure),
-    });
-    Ok(Reply::List(replies.collect::<Result<_, _>>()?))
+    let (mut parts, mut replies) = (call.store.texts_in_parts(&keys), Vec::new());
+    while let Some(part) = parts.next().await {
+        for text in part {
+            replies.push(match text {
+                Err(failure) if failure == Failure::WRONG_TYPE => Reply::Null,
+                text => Reply::found(text?),
+            });
+        }
+    }
+    Ok(Reply::List(replies))
 }
 
 /// Returns one step per key; if a key is given several times, its last value counts.

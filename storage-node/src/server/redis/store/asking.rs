@@ -12,7 +12,7 @@ use annulus_proto::model::{Consistency, Key, RequestError};
 use annulus_replica::types::{Content, CountMembers, Counted, Head, ReadMembers, ReadValue};
 use bytes::Bytes;
 use futures::future::join_all;
-use futures::stream::{self, StreamExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::Instant;
 
 use super::{Kind, Member, Precision, Start, Store};
@@ -91,12 +91,19 @@ impl Store {
         if let [key] = keys {
             return vec![self.text(key).await.map(|text| text.map(|text| text.bytes))];
         }
+        self.texts_in_parts(keys).concat().await
+    }
+
+    /// Reads like [`Self::texts`], part by part. Only a few parts are read ahead of the caller.
+    pub(in crate::server::redis) fn texts_in_parts<'a>(
+        &'a self,
+        keys: &'a [Key],
+    ) -> BoxStream<'a, Vec<Result<Option<Bytes>, Failure>>> {
         let mut parts = Vec::new();
         for keys in keys.chunks(MOST_TOGETHER) {
             parts.push(self.some_texts(keys));
         }
-        let parts = stream::iter(parts).buffered(PARTS_AT_ONCE);
-        parts.concat().await
+        stream::iter(parts).buffered(PARTS_AT_ONCE).boxed()
     }
 
     async fn some_texts(&self, keys: &[Key]) -> Vec<Result<Option<Bytes>, Failure>> {
