@@ -286,7 +286,12 @@ async fn attempt(
             break; // the script is told so
         }
         let words = Arguments::new(words);
-        let answered = match carry_out(call, words, (draft, only_reads), &mut first).await {
+        let answered = carry_out(call, words, (draft, only_reads), &mut first);
+        let Ok(answered) = timeout_at(ends_at, answered).await else {
+            // The draft may have a part of the command, so the script must not get to catch this.
+            return Ok(Err(lua::took_too_long()));
+        };
+        let answered = match answered {
             // The script could not do better.
             Err(failure) if failure.ends_all() => return Err(failure),
             answered => answered.unwrap_or_else(Reply::from),
