@@ -26,7 +26,7 @@ use crate::cluster_controller::pod_state::{
     OUT_OF_MEMORY, is_late, is_over, is_refused, not_started, problem, ran_out_of_memory,
 };
 use crate::cluster_controller::ring_facts::ring_facts;
-use crate::cluster_controller::silence::silent;
+use crate::cluster_controller::silence::{is_down, silent};
 use crate::cluster_controller::site_joining::site_joining;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
@@ -91,10 +91,9 @@ pub(crate) fn gather_facts(
     let nodes = node_names(valid, world);
     let ring = world.ring.placement();
     let serves = |name: &String| {
-        world
-            .nodes
-            .get(name)
-            .is_some_and(|view| view.serves() && is_member(ring, name, view))
+        world.nodes.get(name).is_some_and(|view| {
+            view.serves() && is_member(ring, name, view) && !is_down(name, world)
+        })
     };
     let ready: Vec<String> = nodes.iter().filter(|name| serves(name)).cloned().collect();
     let outdated = world.nodes.iter().filter(|(_, view)| view.outdated);

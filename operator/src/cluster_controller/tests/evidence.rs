@@ -432,6 +432,21 @@ async fn the_network_is_not_blamed_for_a_node_that_may_have_died() {
 }
 
 #[tokio::test]
+async fn a_silent_node_that_most_members_miss_does_not_serve_though_its_pod_is_ready() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.is_silent = node.name.ends_with('2'));
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("DisruptionAllowed").1, "NoCopyToSpare");
+    assert_eq!(lab.cut_off(&['2']).await, "Degraded");
+    assert_eq!(lab.condition("FullyReplicated").1, "CopiesMissing");
+
+    lab.every_node(|node| node.is_silent = !node.name.ends_with('2'));
+    lab.cut_off(&['2']).await;
+    let available = lab.condition("Available").0;
+    assert_ne!(available, "False", "the two others may reach each other");
+}
+
+#[tokio::test]
 async fn a_partition_is_judged_by_the_owners_that_it_has_while_it_is_to_get_more() {
     let lab = Lab::new(3);
     lab.edit(|cluster| cluster.spec.replication_factor = 1);
