@@ -23,7 +23,7 @@ use crate::cluster_controller::growth::{Growth, growth};
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
 use crate::cluster_controller::pod_state::{
-    OUT_OF_MEMORY, is_late, is_over, is_refused, not_started, problem, ran_out_of_memory,
+    OUT_OF_MEMORY, is_late, is_over, is_refused, not_ended, not_started, problem, ran_out_of_memory,
 };
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::{is_down, silent};
@@ -223,7 +223,10 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
             problem + &disk.unwrap_or_default() + if is_hidden { hidden } else { "" }
         });
         let own = || ailments.get(name).map(|ailments| in_words(ailments));
-        let silence = || view.silence.clone();
+        let silence = || {
+            let why = view.silence.clone()?;
+            not_ended(view.pod.as_deref()?, world.seen).or(Some(why))
+        };
         let foreign = view.foreign.map(|it| it.in_words(world));
         let stuck = || not_started(view.pod.as_deref()?, world.seen);
         let known = foreign.or(of_pod).or_else(own);

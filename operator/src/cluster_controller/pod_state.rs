@@ -17,6 +17,8 @@ const REPLACED_AFTER: SignedDuration = SignedDuration::from_secs(30);
 const READY_WITHIN: SignedDuration = SignedDuration::from_secs(600);
 /// Time in which a machine usually has a pod's volumes mounted and its image pulled.
 const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(90);
+/// Time after a deleted pod's grace period in which a machine that works reports its end.
+const ENDS_WITHIN: SignedDuration = SignedDuration::from_secs(60);
 /// Most characters that are quoted from a message of Kubernetes or of a node. A node's errors end with what to do, so
 /// they must fit.
 const LONGEST_QUOTE: usize = 600;
@@ -93,6 +95,21 @@ pub(crate) fn not_started(pod: &Pod, now: Timestamp) -> Option<String> {
         format!(
             "its pod waits for a disk, a Secret or its image: see `kubectl describe pod {}`",
             pod.name_any()
+        )
+    })
+}
+
+/// Returns what to do if the pod's machine has not ended it long after it was deleted.
+///
+/// Kubernetes keeps the pod of a dead machine as long as the machine's Node object, and no other pod can take its name.
+pub(crate) fn not_ended(pod: &Pod, now: Timestamp) -> Option<String> {
+    let due = pod.metadata.deletion_timestamp.as_ref()?;
+    let machine = pod.spec.as_ref()?.node_name.as_deref()?;
+    let runs = pod.status.as_ref()?.phase.as_deref() == Some("Running");
+    (runs && now.duration_since(due.0) >= ENDS_WITHIN).then(|| {
+        format!(
+            "the machine {machine} does not end its pod, and may be down: bring the machine back, or, if it is gone \
+             for good, run `kubectl delete node {machine}`"
         )
     })
 }

@@ -166,6 +166,23 @@ async fn a_node_that_is_down_says_nothing_of_its_comparisons() {
 }
 
 #[tokio::test]
+async fn a_pod_that_does_not_end_is_told_with_the_machine_to_delete() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.is_silent = node.name.ends_with("-1"));
+    let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
+    pod["metadata"]["deletionTimestamp"] = json!(CLOCK.get().to_string());
+    let machine = pod["spec"]["nodeName"].as_str().unwrap();
+    let advice = format!("`kubectl delete node {machine}`");
+    lab.api.put("pods", pod);
+    for (seconds, is_told) in [(0, false), (120, true)] {
+        pass(seconds);
+        lab.run().await.unwrap();
+        let message = lab.message("Degraded");
+        assert_eq!(message.contains(&advice), is_told, "{message}");
+    }
+}
+
+#[tokio::test]
 async fn full_disks_are_told_and_writes_that_they_refuse() {
     let lab = Lab::ready(3).await;
     let fill = |node: &mut FakeNode| node.health.room = Room::Full;
