@@ -292,7 +292,10 @@ fn why_not_yet(
     }
     let is_confirmed = observed.written_off(member.id).is_some();
     match brake.filter(|_| !is_confirmed) {
-        Some(why) => not_replaced(name, why),
+        Some(why) => {
+            let (held, id) = (not_replaced(name, why), member.id);
+            format!("{held}. If the disk is lost for good, name {id} as destroyed")
+        }
         None => {
             format!("{name} lost its disk; it is replaced after the one that is being replaced")
         }

@@ -181,6 +181,20 @@ fn two_lost_disks_are_replaced_one_after_the_other_when_a_person_says_so() {
 }
 
 #[test]
+fn a_disk_that_the_brake_holds_back_is_told_with_the_way_out() {
+    let mut world = World::new(6, 3);
+    let lost = world.disk(0).id;
+    world.wipe(0);
+    world.wipe(1);
+    world.wait(REPLACE_AFTER * 2);
+    world.rounds(5);
+    let observed = world.observed(&BTreeSet::new());
+    let waits = losses(&world.ring, &observed, &world.desired).waits;
+    let advice = format!("name {lost} as destroyed");
+    assert!(waits[&lost].ends_with(&advice), "{waits:?}");
+}
+
+#[test]
 fn with_quorums_of_one_a_lost_disk_has_to_be_named() {
     let mut world = World::new(4, 1);
     world.desired.rules.read_min = 1;
