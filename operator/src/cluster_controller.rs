@@ -86,6 +86,7 @@ pub(crate) use crate::cluster_controller::admitted::Admitted;
 use crate::cluster_controller::amend::end_approval;
 use crate::cluster_controller::apply::apply;
 use crate::cluster_controller::auto_grow::grown;
+use crate::cluster_controller::backups::explain_missing_backup;
 use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
@@ -223,7 +224,8 @@ async fn run<N: NodeClient>(
         round.errors.extend(unwritten);
     }
     withhold_readiness(&world, context).await;
-    let facts = gather_facts(cluster, valid.as_ref(), &world, &round);
+    let mut facts = gather_facts(cluster, valid.as_ref(), &world, &round);
+    explain_missing_backup(&mut facts, cluster, &context.client).await;
     if let Some(valid) = valid.as_ref().filter(|_| facts.steady()) {
         end_approval(cluster, valid.approval, context).await;
     }

@@ -123,7 +123,16 @@ pub(crate) fn pod_selector(cluster: &str) -> BTreeMap<String, String> {
 
 /// Returns [`pod_selector`] as text, which is the form that the `scale` subresource needs.
 pub(crate) fn pod_selector_text(cluster: &str) -> String {
-    let pairs: Vec<String> = pod_selector(cluster)
+    as_selector(&pod_selector(cluster))
+}
+
+/// Returns the selector of the pods that have the [`backup_labels`].
+pub(crate) fn backup_selector_text(cluster: &str) -> String {
+    as_selector(&backup_labels(cluster))
+}
+
+fn as_selector(labels: &BTreeMap<String, String>) -> String {
+    let pairs: Vec<String> = labels
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
         .collect();

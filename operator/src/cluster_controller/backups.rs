@@ -5,13 +5,15 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
-use kube::ResourceExt as _;
-use kube::api::Api;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, ListParams};
 use kube::runtime::reflector::ObjectRef;
+use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::{Applier, delete, refuse_foreign};
 use crate::cluster_controller::build::backups;
 use crate::cluster_controller::dereference::ObservedCluster;
+use crate::cluster_controller::pod_state::failed_end;
 use crate::cluster_controller::revisions::usual_image;
 use crate::cluster_controller::stuck_jobs::delete_stuck_jobs;
 use crate::cluster_controller::validate::ValidCluster;
@@ -19,7 +21,7 @@ use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
 use crate::crd::KVCluster;
 use crate::names;
-use crate::status::Reason;
+use crate::status::{Facts, Reason};
 
 /// Time after which a backup counts as missing although its Job has not ended. The alert waits as long.
 const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(12);
@@ -123,4 +125,31 @@ pub(super) fn state_of_backups(
         None => "no backup has ended yet".to_owned(),
     };
     Some((Reason::AsDesired, text))
+}
+
+/// Adds to the text of a missing backup how the last pod failed, if Kubernetes still has that pod.
+pub(super) async fn explain_missing_backup(
+    facts: &mut Facts,
+    cluster: &KVCluster,
+    client: &Client,
+) {
+    let Some((Reason::BackupMissing, text)) = &mut facts.backups else {
+        return;
+    };
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let labelled = ListParams::default().labels(&names::backup_selector_text(&name));
+    let api: Api<Pod> = Api::namespaced(client.clone(), &namespace);
+    let Ok(pods) = api.list(&labelled).await else {
+        return; // the text says where to look
+    };
+    // Jobs that people have made, such as restores, may have the same labels.
+    let scheduled = format!("{}-", names::backups(&name));
+    let pods = pods
+        .items
+        .iter()
+        .filter(|pod| pod.name_any().starts_with(&scheduled));
+    let last = pods.filter_map(failed_end).max();
+    if let Some((_, how)) = last.filter(|(at, _)| Some(*at) >= facts.backup_due_since) {
+        *text = format!("{text}. The pod {how}");
+    }
 }

@@ -244,13 +244,26 @@ fn last_end(last: Option<&ContainerStateTerminated>) -> String {
     let Some(last) = last else {
         return text.to_owned();
     };
+    format!("{text} {}", how_ended(last))
+}
+
+/// Returns when a process in the pod has failed, and a text that says how; `None` if none has.
+pub(crate) fn failed_end(pod: &Pod) -> Option<(Timestamp, String)> {
+    let containers = pod.status.iter().flat_map(containers);
+    let mut ends = containers.filter_map(|it| end_in(it.state.as_ref()));
+    let end = ends.find(|end| end.exit_code != 0)?;
+    let text = format!("{} ended {}", pod.name_any(), how_ended(end));
+    Some((end.finished_at.as_ref()?.0, text))
+}
+
+fn how_ended(last: &ContainerStateTerminated) -> String {
     let code = last.exit_code;
     let reason = last.reason.as_deref().filter(|reason| *reason != "Error");
     let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
     let mut lines = last.message.as_deref().unwrap_or_default().lines().rev();
-    let said = lines.find(|line| !line.trim().is_empty());
+    let said = lines.find(|line| !line.trim().is_empty() && !line.starts_with("hint: "));
     with_words(
-        format!("{text} with exit code {code}{reason}"),
+        format!("with exit code {code}{reason}"),
         said.unwrap_or("see its log"),
     )
 }

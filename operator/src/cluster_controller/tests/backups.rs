@@ -307,6 +307,35 @@ async fn a_failed_backup_is_told_once_and_shown_until_one_ends_well() {
 }
 
 #[tokio::test]
+async fn a_failed_backup_is_told_with_the_last_words_of_its_latest_pod() {
+    let lab = with_schedule().await;
+    for (name, minute, words) in [
+        (
+            "orders-backup-a",
+            130,
+            "copying\nthe bucket is full\nhint: wait\n",
+        ),
+        ("orders-backup-b", 125, "of an earlier try"),
+        ("restore", 140, "of another Job"),
+    ] {
+        let at = Timestamp::from_second(minute * 60).unwrap().to_string();
+        let container = json!({
+            "name": "backup", "image": "node:1", "imageID": "", "ready": false, "restartCount": 0,
+            "state": {"terminated": {"exitCode": 1, "message": words, "finishedAt": at}},
+        });
+        let status = json!({"phase": "Failed", "containerStatuses": [container]});
+        let metadata = json!({"name": name});
+        let pod =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status});
+        lab.api.put("pods", pod);
+    }
+    assert_eq!(failing_at(&lab, 3, (2, None, false)).await, "True");
+    let message = lab.message("BackupsFailing");
+    let cause = "orders-backup-a ended with exit code 1: the bucket is full";
+    assert!(message.ends_with(cause), "{message}");
+}
+
+#[tokio::test]
 async fn a_failed_backup_is_shown_although_the_next_one_follows_at_once() {
     let lab = with_schedule().await;
     assert_eq!(failing_at(&lab, 2, (2, Some(1), true)).await, "False");
