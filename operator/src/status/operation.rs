@@ -100,13 +100,19 @@ fn changing(moving: &Moving, old: Option<&Operation>, now: &Time) -> Operation {
         plan: Some(plan(moving, old)),
         updated: old.and_then(|old| old.updated.clone()),
     };
-    if old != Some(&operation) {
+    if old.is_none_or(|old| gets_further(old, &operation)) {
         operation.eta = eta(&operation, now);
-        if still_waits.is_none() {
-            operation.updated = Some(now.clone());
-        }
+    }
+    if old != Some(&operation) && still_waits.is_none() {
+        operation.updated = Some(now.clone());
     }
     operation
+}
+
+fn gets_further(old: &Operation, new: &Operation) -> bool {
+    new.phase != old.phase
+        || new.partitions_done > old.partitions_done
+        || new.bytes_done > old.bytes_done
 }
 
 fn awaits_approval(operation: &Operation) -> bool {
@@ -328,13 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn while_nothing_gets_further_the_end_is_estimated_anew_when_it_has_not_come() {
+    fn while_nothing_gets_further_no_other_end_is_promised() {
         let first = operation(&facts("a", 40, 0), None, &at(0)).unwrap();
         let later = operation(&facts("a", 30, 0), Some(&first), &at(30)).unwrap();
         assert_eq!(later.eta, Some(at(120)));
         let still = |now| operation(&facts("a", 30, 0), Some(&later), &at(now)).unwrap();
         assert_eq!(still(60), later);
-        assert_eq!(still(120).eta, Some(at(480)));
+        assert_eq!(still(120).eta, None);
+        let mut waits = facts("a", 30, 0);
+        waits.moving.as_mut().unwrap().waits.clear();
+        let in_other_words = operation(&waits, Some(&later), &at(60)).unwrap();
+        assert_eq!(in_other_words.eta, later.eta);
+        let goes_on = operation(&facts("a", 20, 0), Some(&still(120)), &at(200)).unwrap();
+        assert_eq!(goes_on.eta, Some(at(400)));
     }
 
     #[test]
