@@ -56,6 +56,13 @@ pub fn fits<M: Weighed>(bytes: &[u8], allowed: usize) -> bool {
     weigh(bytes, M::SHAPE, &mut left, MOST_DEPTH).is_some()
 }
 
+/// Returns the memory that decoding the bytes takes in addition to the bytes themselves, up to [`MOST_PARTS_BYTES`].
+pub fn parts_bytes<M: Weighed>(bytes: &[u8]) -> usize {
+    let mut left = MOST_PARTS_BYTES;
+    let weighed = weigh(bytes, M::SHAPE, &mut left, MOST_DEPTH);
+    MOST_PARTS_BYTES - weighed.map_or(0, |()| left)
+}
+
 /// Subtracts the memory for a message's parts from `left`; `None` if that is too little.
 fn weigh(mut bytes: &[u8], shape: usize, left: &mut usize, depth: usize) -> Option<()> {
     const FIXED_64: u64 = 1;

@@ -13,7 +13,7 @@ use tower::ServiceExt as _;
 
 use super::answer_bytes::AnswerPlaces;
 use super::client_edge::ClientEdge;
-use super::grpc::KeyValueCalls;
+use super::grpc::{KeyValueCalls, parts};
 use super::headers::Marks;
 use super::request_bytes::RequestBytes;
 
@@ -142,12 +142,29 @@ impl Served {
         let mut response = match judged {
             Ok(bytes) => {
                 let (request, _held) = bytes.count(request);
-                self.route(request).await
+                let weigh = parts::of(request.uri().path());
+                match weigh.filter(|_| callers.is_some()) {
+                    Some(weigh) => Box::pin(self.route_weighed(request, weigh, bytes)).await,
+                    None => self.route(request).await,
+                }
             }
             Err(refused) => write_status(&refused).into_http(),
         };
         clients.marks.put_on(&mut response);
         response
+    }
+
+    /// Answers a call if there is memory for the parts of its message.
+    async fn route_weighed(
+        self,
+        request: Request,
+        weigh: parts::Weigh,
+        bytes: &RequestBytes,
+    ) -> Response {
+        match parts::count(request, weigh, bytes).await {
+            Ok((request, _room)) => self.route(request).await,
+            Err(refused) => write_status(&refused).into_http(),
+        }
     }
 
     async fn route(self, request: Request) -> Response {

@@ -234,6 +234,37 @@ async fn bodies_that_fill_the_memory_are_told_to_come_back() {
     assert_eq!(ring.get(0, "/kv/x").await.status, 404);
 }
 
+/// An empty step takes two bytes on the wire, and more than a hundred in memory until its call ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn short_calls_with_many_parts_hold_only_so_many_bytes() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_request_bytes = 64 << 20;
+    })
+    .await;
+    let request = pb::UpdateRequest {
+        steps: vec![pb::Step::default(); (15 << 20) / size_of::<pb::Step>()],
+        ..Default::default()
+    };
+    let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
+    let message = [&[0][..], &length, &request.encode_to_vec()].concat();
+    let address = ring.addresses(0).grpc;
+    let url = format!("http://{address}/annulus.kv.v1.Types/Update");
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .build_http::<Body>();
+    let calls = (0..5).map(|_| {
+        let sent = futures::stream::iter([std::io::Result::Ok(message.clone())]);
+        let endless = futures::StreamExt::chain(sent, futures::stream::pending());
+        let call = http::Request::post(&url).header("content-type", "application/grpc");
+        client.request(call.body(Body::from_stream(endless)).unwrap())
+    });
+    let (first, ..) = futures::future::select_all(calls).await;
+    let status = tonic::Status::from_header_map(first.unwrap().headers()).unwrap();
+    let refused = annulus_proto::read_status(&status);
+    assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
+    assert_eq!(refused.outcome, Outcome::Rejected);
+}
+
 /// A node keeps answers in memory while their client does not read them.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_take_no_answers_hold_only_so_many_bytes() {

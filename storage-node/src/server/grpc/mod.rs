@@ -13,6 +13,7 @@ pub(super) mod framing;
 mod health;
 mod key_value;
 mod keyspaces;
+pub(super) mod parts;
 mod ring;
 mod timeout;
 mod types;
