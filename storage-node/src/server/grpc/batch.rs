@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::framing::Arrived;
 use super::key_value::{delete, get, put};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::ClientEdge;
@@ -36,7 +37,7 @@ const YOUNG: Duration = Duration::from_millis(1500);
 /// ends once the requests already read are answered. The memory of each answer goes to `rooms`.
 pub(super) fn answers(
     edge: ClientEdge,
-    requests: impl Stream<Item = Result<pb::BatchRequest, Status>> + Send + 'static,
+    requests: impl Stream<Item = Result<Arrived<pb::BatchRequest>, Status>> + Send + 'static,
     drain: CancellationToken,
     rooms: StreamRooms,
 ) -> BoxStream<'static, Result<pb::BatchResponse, Status>> {
@@ -61,15 +62,20 @@ type Taken = (pb::BatchRequest, Result<Option<Room>, RequestError>);
 /// Reserves room for a request's bytes. The stream is not read further while this waits.
 async fn find_room(
     bytes: RequestBytes,
-    request: Result<pb::BatchRequest, Status>,
+    request: Result<Arrived<pb::BatchRequest>, Status>,
 ) -> Result<Taken, Status> {
-    let request = request?;
+    let Arrived {
+        message: request,
+        length,
+        room: arriving,
+    } = request?;
     let room = if request.timeout_ms == 0 {
-        Ok(bytes.wait_for(request.encoded_len()).await)
+        Ok(bytes.wait_for(length).await)
     } else {
-        let taken = bytes.take(request.encoded_len());
+        let taken = bytes.take(length);
         taken.map(Some).map_err(|body| body.refused)
     };
+    drop(arriving);
     Ok((request, room))
 }
 
@@ -145,8 +151,51 @@ mod tests {
     use annulus_causality::context::MAX_CONTEXT_ACTORS;
     use annulus_causality::{Actor, Context, ContextKey, KeyEpoch, VersionVector, VnodeId};
     use annulus_causality::{KEY_BYTES_MAX, SIBLINGS_MAX};
+    use axum::body::Body;
+    use futures::stream;
+    use prost::encoding;
+    use tokio::time::timeout;
 
     use super::*;
+    use crate::config::Limits;
+    use crate::server::grpc::framing::messages;
+
+    /// Size of the limits in these tests, in bytes.
+    const LIMIT: usize = 1 << 20;
+
+    fn limit() -> RequestBytes {
+        RequestBytes::unreported(&Limits::default(), LIMIT)
+    }
+
+    /// Reads a request that has nothing but a large unknown field, and finds room for it.
+    async fn take_padded(bytes: &RequestBytes, unfinished: &RequestBytes) -> Taken {
+        let mut message = Vec::new();
+        encoding::bytes::encode(1_000, &vec![0_u8; LIMIT / 2], &mut message);
+        let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+        let frames = [vec![0], length.to_vec(), vec![message.remove(0)], message];
+        let body = Body::from_stream(stream::iter(frames.map(std::io::Result::Ok)));
+        let mut requests = Box::pin(messages(body, LIMIT, unfinished.clone()));
+        let request = requests.next().await.unwrap();
+        find_room(bytes.clone(), request).await.unwrap()
+    }
+
+    /// The key of a request keeps its whole message in memory.
+    #[tokio::test]
+    async fn a_request_counts_with_all_that_was_sent() {
+        let (bytes, unfinished) = (limit(), limit());
+        let _taken = take_padded(&bytes, &unfinished).await;
+        assert!(!bytes.is_half_free());
+        assert!(unfinished.take(LIMIT).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_waits_for_room_still_counts_as_arriving() {
+        let (bytes, unfinished) = (limit(), limit());
+        let _all = bytes.take(LIMIT).unwrap();
+        let mut taking = Box::pin(take_padded(&bytes, &unfinished));
+        assert!(timeout(Duration::from_secs(1), &mut taking).await.is_err());
+        assert!(!unfinished.is_half_free());
+    }
 
     /// The longest opaque context with this many actors.
     fn context(actors: u64) -> bytes::Bytes {

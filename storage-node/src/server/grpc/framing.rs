@@ -21,7 +21,7 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::server::request_bytes::{RequestBytes, too_late};
+use crate::server::request_bytes::{RequestBytes, Room, too_late};
 
 /// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
 pub(in crate::server) const PREFIX_BYTES: usize = 5;
@@ -37,13 +37,22 @@ pub(in crate::server) fn read_prefix(mut prefix: &[u8]) -> (bool, usize) {
     (prefix.get_u8() != 0, prefix.get_u32() as usize)
 }
 
+/// A message that has been read.
+pub(super) struct Arrived<M> {
+    pub(super) message: M,
+    /// Length on the wire in bytes. Any field of the message may keep all of them in memory, unknown fields included.
+    pub(super) length: usize,
+    /// Memory that was reserved while it arrived. It must be kept until the message is counted elsewhere.
+    pub(super) room: Option<Room>,
+}
+
 /// Returns the messages in the body of a request. An error is the last item; so is a message above `most_bytes`.
 /// Messages count towards `unfinished` while they arrive.
 pub(super) fn messages<M: Message + Default>(
     body: Body,
     most_bytes: usize,
     unfinished: RequestBytes,
-) -> impl Stream<Item = Result<M, Status>> {
+) -> impl Stream<Item = Result<Arrived<M>, Status>> {
     let reader = Reader {
         frames: body.into_data_stream(),
         rest: Bytes::new(),
@@ -66,11 +75,14 @@ struct Reader {
 }
 
 impl Reader {
-    async fn message<M: Message + Default>(&mut self, most: usize) -> Result<Option<M>, Status> {
+    async fn message<M: Message + Default>(
+        &mut self,
+        most: usize,
+    ) -> Result<Option<Arrived<M>>, Status> {
         if !self.has_more().await? {
             return Ok(None);
         }
-        let (is_compressed, length) = read_prefix(&self.take(PREFIX_BYTES).await?);
+        let (is_compressed, length) = read_prefix(&self.take(PREFIX_BYTES).await?.0);
         if is_compressed {
             return Err(Status::internal("a message is marked as compressed"));
         }
@@ -78,10 +90,13 @@ impl Reader {
             let refusal = format!("a message has {length} bytes; at most {most} are allowed");
             return Err(Status::out_of_range(refusal));
         }
-        let message = M::decode(self.take(length).await?);
-        message
-            .map(Some)
-            .map_err(|error| Status::internal(error.to_string()))
+        let (bytes, room) = self.take(length).await?;
+        let message = M::decode(bytes).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Some(Arrived {
+            message,
+            length,
+            room,
+        }))
     }
 
     /// Waits for the next byte. Returns false if the body ends instead.
@@ -96,18 +111,18 @@ impl Reader {
     }
 
     /// Returns the next bytes. If some have yet to arrive, they need room, and must do so in time.
-    async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
+    async fn take(&mut self, length: usize) -> Result<(Bytes, Option<Room>), Status> {
         if self.rest.len() >= length {
-            return Ok(self.rest.split_to(length));
+            return Ok((self.rest.split_to(length), None));
         }
-        let _room = if length > NEGLIGIBLE_BYTES {
+        let room = if length > NEGLIGIBLE_BYTES {
             self.unfinished.wait_for(length).await
         } else {
             None
         };
         let within = self.unfinished.read_timeout();
         let gathered = timeout(within, self.gather(length)).await;
-        gathered.unwrap_or_else(|_| Err(write_status(&too_late())))
+        Ok((gathered.map_err(|_| write_status(&too_late()))??, room))
     }
 
     async fn gather(&mut self, length: usize) -> Result<Bytes, Status> {
@@ -202,8 +217,8 @@ mod tests {
     fn read(sent: &[u8], piece: usize) -> Vec<Result<Bytes, Code>> {
         let pieces: Vec<_> = sent.chunks(piece).map(Bytes::copy_from_slice).collect();
         let body = Body::from_stream(stream::iter(pieces).map(Ok::<_, Infallible>));
-        let read = messages(body, 100, unfinished());
-        let read = read.map(|read| read.map_err(|status| status.code()));
+        let read = messages::<Bytes>(body, 100, unfinished());
+        let read = read.map(|read| read.map(|it| it.message).map_err(|status| status.code()));
         let runtime = Builder::new_current_thread().enable_time().build();
         runtime.unwrap().block_on(read.collect())
     }
@@ -259,7 +274,7 @@ mod tests {
         let frames = stream::iter([frame.slice(..1000), rest]).chain(stream::pending());
         let sent = Body::from_stream(frames.map(Ok::<_, Infallible>));
         let mut read = Box::pin(messages::<Bytes>(sent, usize::MAX, unfinished()));
-        let message = read.next().await.unwrap().unwrap();
+        let message = read.next().await.unwrap().unwrap().message;
         assert!(message.len() == 1 << 20 && message.is_unique());
     }
 
