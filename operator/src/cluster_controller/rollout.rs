@@ -20,7 +20,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::new_nodes::holds_up;
 use crate::cluster_controller::pod_state::{
-    is_idle, is_late, is_unscheduled, makes_room, problem, revision,
+    is_idle, is_late, is_unscheduled, makes_room, not_ended, problem, revision,
 };
 use crate::crd::NodePhase;
 
@@ -151,14 +151,20 @@ impl<'a> Nodes<'a> {
         self.rules.paused && served == self.runs(name)
     }
 
-    /// Whether the wanted revision runs on another node, or has not been tried yet. A pod that no machine takes is not
-    /// a test of its revision, and a process that neither serves nor answers may hang, or be about to end.
+    /// Whether the node is no test of its revision: no machine takes its pod, or its machine does not end the last one.
+    fn lacks_machine(&self, name: &str) -> bool {
+        let last = self.view(name).and_then(|view| view.pod.as_deref());
+        self.pod(name).is_some_and(is_unscheduled)
+            || last.is_some_and(|pod| not_ended(pod, self.world.seen).is_some())
+    }
+
+    /// Whether the wanted revision runs on another node, or has not been tried yet. A process that neither serves nor
+    /// answers may hang, or be about to end.
     fn may_try(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let wanted = &self.rules.wanted[name];
         let others = || revisions.iter().filter(|(other, _)| *other != name);
         let runs = others().any(|(other, _)| self.has_started_with(other, wanted));
-        let is_tried = others()
-            .any(|(other, has)| has == wanted && !self.pod(other).is_some_and(is_unscheduled));
+        let is_tried = others().any(|(other, has)| has == wanted && !self.lacks_machine(other));
         runs || !is_tried
     }
 
@@ -272,8 +278,7 @@ impl<'a> Nodes<'a> {
         };
         let is_tried = |(other, has): (&String, &String)| {
             let is_wanted = other != name && has == wanted;
-            let has_machine = !self.pod(other).is_some_and(is_unscheduled);
-            is_wanted && has_machine && !self.serves(other)
+            is_wanted && !self.lacks_machine(other) && !self.serves(other)
         };
         is_late
             && report.is_none_or(|report| report.phase != NodePhase::Serving)

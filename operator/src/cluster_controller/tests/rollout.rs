@@ -584,3 +584,24 @@ async fn a_pod_that_waits_for_a_machine_while_paused_stays_as_it_is() {
     }
     assert_eq!(lab.images(), ["node:1"; 3]);
 }
+
+#[tokio::test]
+async fn a_pod_that_never_ends_keeps_no_change_from_a_node_that_crashes() {
+    let lab = Lab::ready(3).await;
+    let (away, crashing) = ("orders-default-0", "orders-default-1");
+    let given = |name: &str| lab.api.get("kvnodes", name).unwrap()["spec"]["image"].clone();
+    let mut pod = lab.api.get("pods", away).unwrap();
+    let due = CLOCK.get() + SignedDuration::from_secs(60);
+    pod["metadata"]["deletionTimestamp"] = json!(due.to_string());
+    lab.api.put("pods", pod.clone());
+    lab.every_node(|node| node.is_silent = node.name == away);
+    lab.set_image("node:2");
+    lab.run().await.unwrap();
+    assert_eq!(given(away), "node:2");
+    // Its machine is down, so the pod stays however often it is deleted.
+    lab.api.put("pods", pod);
+    lab.crash(crashing).await;
+    assert_eq!(given(crashing), "node:1", "the other may start any moment");
+    lab.crash(crashing).await;
+    assert_eq!(given(crashing), "node:2");
+}
