@@ -174,6 +174,12 @@ impl<'a> Nodes<'a> {
         self.runs(name) == Some(id) && (answers || self.serves(name))
     }
 
+    /// Whether the node answers with this revision from an empty disk. Its copies may have to wait for the other nodes.
+    fn awaits_copies_with(&self, name: &str, id: &str) -> bool {
+        let report = self.view(name).and_then(|view| view.report.as_ref());
+        self.runs(name) == Some(id) && report.is_some_and(|report| report.holds.is_none())
+    }
+
     /// Returns the wanted revisions that a new node tries, or whose image it tries. Each pool has revisions of its own,
     /// so a new node of another pool tests only the image.
     fn on_trial(&self, revisions: &BTreeMap<String, String>) -> BTreeSet<&'a str> {
@@ -278,7 +284,8 @@ impl<'a> Nodes<'a> {
         };
         let is_tried = |(other, has): (&String, &String)| {
             let is_wanted = other != name && has == wanted;
-            is_wanted && !self.lacks_machine(other) && !self.serves(other)
+            let is_done = self.serves(other) || self.awaits_copies_with(other, wanted);
+            is_wanted && !self.lacks_machine(other) && !is_done
         };
         is_late
             && report.is_none_or(|report| report.phase != NodePhase::Serving)

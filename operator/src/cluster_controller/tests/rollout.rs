@@ -605,3 +605,25 @@ async fn a_pod_that_never_ends_keeps_no_change_from_a_node_that_crashes() {
     lab.crash(crashing).await;
     assert_eq!(given(crashing), "node:2");
 }
+
+#[tokio::test]
+async fn a_node_on_an_empty_disk_keeps_no_change_from_a_node_that_hangs() {
+    let lab = Lab::ready(3).await;
+    let (empty, hanging) = ("orders-default-0", "orders-default-1");
+    lab.api.remove("pods", empty);
+    lab.api.remove("persistentvolumeclaims", empty);
+    for _ in 0..4 {
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.first_with_another_image().await, empty);
+    let mut pod = lab.api.get("pods", hanging).unwrap();
+    pod["status"]["conditions"] = json!([{
+        "type": "Ready", "status": "False", "lastTransitionTime": CLOCK.get().to_string(),
+    }]);
+    lab.api.put("pods", pod);
+    lab.every_node(|node| node.is_silent = node.name == hanging);
+    pass(600);
+    lab.run().await.unwrap();
+    let node = lab.api.get("kvnodes", hanging).unwrap();
+    assert_eq!(node["spec"]["image"], "node:2");
+}
