@@ -55,15 +55,17 @@ pub(crate) fn makes_room(pod: &Pod, now: Timestamp) -> bool {
     is_over(pod) && is_due
 }
 
-/// Whether the pod has run for too long without being ready.
+/// Whether the pod has run for too long without being ready, or has waited as long for a scheduler that is not there.
 pub(crate) fn is_late(pod: &Pod, now: Timestamp) -> bool {
     let status = pod.status.as_ref();
-    let mut conditions = status
-        .and_then(|it| it.conditions.as_ref())
-        .into_iter()
-        .flatten();
-    let waits = conditions.find(|it| it.type_ == "Ready" && it.status != "True");
-    let since = waits.and_then(|waits| waits.last_transition_time.as_ref());
+    let conditions = status.and_then(|it| it.conditions.as_deref());
+    let since = match conditions.unwrap_or_default() {
+        [] => pod.metadata.creation_timestamp.as_ref(),
+        all => all
+            .iter()
+            .find(|it| it.type_ == "Ready" && it.status != "True")
+            .and_then(|waits| waits.last_transition_time.as_ref()),
+    };
     let is_late = since.is_some_and(|since| now.duration_since(since.0) >= READY_WITHIN);
     is_late && pod.metadata.deletion_timestamp.is_none()
 }

@@ -627,3 +627,18 @@ async fn a_node_on_an_empty_disk_keeps_no_change_from_a_node_that_hangs() {
     let node = lab.api.get("kvnodes", hanging).unwrap();
     assert_eq!(node["spec"]["image"], "node:2");
 }
+
+#[tokio::test]
+async fn a_pod_that_no_scheduler_looks_at_stops_the_rollout_too() {
+    let lab = Lab::ready(3).await;
+    let name = lab.first_with_another_image().await;
+    let mut pod = lab.api.get("pods", &name).unwrap();
+    pod["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
+    pod["status"] = json!({"phase": "Pending"});
+    for (seconds, is_halted) in [(599, false), (1, true)] {
+        lab.api.put("pods", pod.clone());
+        pass(seconds);
+        lab.run().await.unwrap();
+        assert_eq!(lab.condition("Stalled").1 == "RolloutHalted", is_halted);
+    }
+}
