@@ -20,13 +20,15 @@ struct Story {
     lost: BTreeSet<NodeId>,
     /// Nodes that wait for an empty disk, with its zone; `None` while no machine has room.
     pending: BTreeMap<usize, Option<String>>,
+    /// Whether one copy is enough for reads, and for writes.
+    one_is_enough: [bool; 2],
     told: Vec<String>,
 }
 
 impl Story {
     fn new(seed: u64) -> Self {
         let draw = |what: usize, below| draw(seed, u64::MAX - what as u64, below);
-        let (copies, zones) = ([2, 3, 3, 5][draw(10, 4)], 1 + draw(11, 4));
+        let (copies, zones) = ([1, 2, 2, 3, 3, 3, 3, 5][draw(10, 8)], 1 + draw(11, 4));
         // Few nodes to spare are the hard case.
         let nodes = (usize::from(copies) + [0, 1, 1, 1, 2, 2, 3, 6][draw(12, 8)]).clamp(3, 9);
         let mut founders = members(nodes, zones);
@@ -34,15 +36,21 @@ impl Story {
             founder.zone.0 = format!("z{}", draw(node, zones));
         }
         let layout: Vec<&str> = founders.iter().map(|it| it.zone.0.as_str()).collect();
-        let told = vec![format!("{copies} copies in {layout:?}")];
+        let (is_manual, one_is_enough) = (draw(13, 3) == 0, [14, 15].map(|it| draw(it, 5) == 0));
+        let told = vec![
+            format!("{copies} copies in {layout:?}"),
+            format!("manual: {is_manual}, R and W are 1: {one_is_enough:?}"),
+        ];
         let mut desired = world::desired(nodes);
         (desired.replication_factor, desired.partitions) = (copies, 8);
+        desired.begins_by_itself = !is_manual;
         Self {
             world: World::of(founders, desired, zones),
             seed,
             draws: 0,
             lost: BTreeSet::new(),
             pending: BTreeMap::new(),
+            one_is_enough,
             told,
         }
     }
@@ -57,7 +65,7 @@ impl Story {
         let copies = usize::from(self.world.desired.replication_factor);
         // The same few nodes are hit again, also while they are being replaced.
         let node = nodes - 1 - self.draw(nodes).min(self.draw(nodes));
-        let what = match self.draw(12) {
+        let what = match self.draw(13) {
             0..6 => self.lose(node),
             6 | 7 => {
                 let nodes = (nodes + self.draw(5)).saturating_sub(2).max(copies).max(3);
@@ -69,7 +77,7 @@ impl Story {
                 format!("drain {node}")
             }
             9 => {
-                let copies = [2, 3, 5][self.draw(if nodes < 5 { 2 } else { 3 })];
+                let copies = [1, 2, 3, 5][self.draw(if nodes < 5 { 3 } else { 4 })];
                 self.world.desired.replication_factor = copies;
                 format!("{copies} copies")
             }
@@ -78,6 +86,7 @@ impl Story {
                 seat.unwrap().capacity = 3;
                 format!("{node} grows")
             }
+            11 => self.bring_machines_back(),
             _ => {
                 self.world.disk(node).up = false;
                 format!("{node} is away")
@@ -118,6 +127,17 @@ impl Story {
         what
     }
 
+    /// Brings back the machines whose nodes still have their claims, unless their disks are named.
+    fn bring_machines_back(&mut self) -> String {
+        for disk in self.world.disks.values_mut() {
+            if !self.world.destroyed.contains(&disk.id) && disk.without_machine.take().is_some() {
+                disk.up = true;
+                self.lost.remove(&disk.id);
+            }
+        }
+        "machines return".to_owned()
+    }
+
     /// Whether a partition has fewer disks left than `needed` of its owners, with or without its move.
     fn keeps_fewer(&self, needed: impl Fn(usize) -> usize) -> bool {
         let ring = &self.world.ring;
@@ -132,9 +152,10 @@ impl Story {
         let world = &mut self.world;
         let copies = world.ring.fewest_owners();
         let majority = copies.min(world.desired.replication_factor) / 2 + 1;
+        let [read_min, write_min] = self.one_is_enough.map(|it| if it { 1 } else { majority });
         world.desired.rules = Rules {
-            read_min: majority,
-            write_min: majority,
+            read_min,
+            write_min,
         };
         let mut changed = self.start_pending();
         let world = &mut self.world;
@@ -148,8 +169,22 @@ impl Story {
             }
         }
         changed |= world.round(usize::MAX);
+        if !world.desired.begins_by_itself {
+            changed |= self.approve();
+        }
+        let world = &mut self.world;
         world.wait(REPLACE_AFTER / if changed { 30 } else { 1 });
         changed
+    }
+
+    /// Approves the plan if the status asks for that. Returns whether it did.
+    fn approve(&mut self) -> bool {
+        let moving = self.world.plan().moving;
+        let asked = moving.filter(|it| it.phase == Phase::AwaitingApproval);
+        asked.is_some_and(|it| {
+            self.world.approved = Some(it.plan_id);
+            true
+        })
     }
 
     /// Starts the nodes that have a new claim and a machine, on empty disks.
