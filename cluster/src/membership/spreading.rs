@@ -1,8 +1,8 @@
 //! Decides which rumors the next message carries: pure.
 //!
 //! Verdicts go before facts. Both are passed on a number of times that grows with the logarithm of the ring's size, so
-//! that every node has very probably heard them. In addition every message carries a few members in turn, changed or
-//! not, so that a node that missed a rumor still hears it.
+//! that every node has very probably heard them. If there is room left, a message also carries a few members in turn,
+//! changed or not, so that a node that missed a rumor still hears it.
 //!
 //! Invariant: a message carries at most [`MAX_RUMORS`], whatever happens in the ring, so the traffic does not grow when
 //! nodes fail.

@@ -104,7 +104,7 @@ impl FreeSpaceSteps {
 
 type Probe = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
-/// Measures the free space of a disk, a few times a second.
+/// Measures the free space of a disk when it is asked for, and reuses the result for a moment.
 pub struct FreeSpace {
     steps: FreeSpaceSteps,
     /// A function that returns the free space in percent; `None`: not known.
