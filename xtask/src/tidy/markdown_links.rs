@@ -30,7 +30,9 @@ fn problem(folder: &Path, text: &str, target: &str) -> Option<String> {
     let name = item(text).filter(|_| file.extension().is_some_and(|kind| kind == "rs"))?;
     let code = std::fs::read_to_string(file).unwrap_or_default();
     let is_there = code
-        .split(|letter| !is_in_names(letter))
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"))
+        .flat_map(|line| line.split(|letter| !is_in_names(letter)))
         .any(|word| word == name);
     (!is_there).then(|| format!("`{name}` is not in {path}"))
 }
@@ -71,5 +73,11 @@ mod tests {
             "the link to `no.md` leads nowhere",
         ];
         assert_eq!(found.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_word_in_a_comment_is_no_code() {
+        let found = problem(&root().join("xtask/src"), "`violation`", "tidy.rs");
+        assert_eq!(found.as_deref(), Some("`violation` is not in tidy.rs"));
     }
 }
