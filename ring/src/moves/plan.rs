@@ -7,7 +7,8 @@
 //! - Moves under way count as done, so the plan contains only what is left. Moves that lead away from the desired ring
 //!   and can still be cancelled are cancelled, and count as not done.
 //! - A partition has only one move at a time, so at most one of its owners changes at a time.
-//! - Lost copies come first, then missing ones, then those of leaving nodes, then balance.
+//! - Lost copies come first, then missing ones, then those of leaving nodes, then surplus ones, then balance.
+//! - No move for balance begins while a partition has a surplus copy.
 //! - A node that is no longer desired is drained. It stays a member as long as it owns vnodes or takes part in a move.
 
 use std::collections::BTreeSet;
@@ -87,6 +88,11 @@ pub fn next_batch(
     batch
         .changes
         .extend(replicas(placement, desired.replication_factor));
+    // Which surplus copies go is chosen anew for each plan, and a move for balance changes that choice, so the next plan
+    // may undo the move. All other moves lower the number of lost, missing, leaving or surplus copies.
+    if planned.iter().any(|it| it.planned.add.is_none()) {
+        planned.retain(|it| it.urgency != Urgency::Balance);
+    }
     let mut room = Room::new(placement, limits);
     for it in planned {
         if may_begin(placement, desired, &it) && room.admits(placement, &it.planned) {
@@ -129,8 +135,8 @@ enum Urgency {
     CopyLost,
     CopyMissing,
     NodeLeaves,
-    Balance,
     CopyTooMany,
+    Balance,
 }
 
 /// Whether all nodes that the move needs are available: the joining one, and the leaving one unless it is given up.

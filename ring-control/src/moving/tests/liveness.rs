@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use annulus_ring::{NodeIndex, PartitionId, Rules};
+use annulus_ring::{Move, NodeIndex, PartitionId, Rules, Stage};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
@@ -317,4 +317,34 @@ fn after_any_few_faults_all_copies_come_back() {
             panic!("seed {seed}: {what}: {:#?}\n{plan:#?}", story.told);
         }
     }
+}
+
+#[test]
+fn no_copy_moves_back_and_forth_while_surplus_copies_have_to_wait() {
+    let mut founders = members(7, 3);
+    for (founder, zone) in founders.iter_mut().zip([0, 0, 2, 1, 1, 1, 1]) {
+        founder.zone.0 = format!("z{zone}");
+    }
+    let mut desired = world::desired(7);
+    (desired.replication_factor, desired.partitions) = (5, 8);
+    let mut story = Story {
+        world: World::of(founders, desired, 3),
+        one_is_enough: [false; 2],
+        ..Story::new(0)
+    };
+    story.lost.insert(story.world.disk(2).id);
+    story.world.wipe(2);
+    let is_late = |it: &Move| it.stage == Stage::Commit && it.partition() == PartitionId(7);
+    let has_come = (0..MAX_ROUNDS).any(|_| {
+        story.tick();
+        story.world.ring.moves().iter().any(is_late)
+    });
+    assert!(has_come);
+
+    // With quorums of one, the last moves of the replacement wait until the lost disk is named.
+    story.world.desired.replication_factor = 1;
+    assert_eq!(story.rest(), Ok(()));
+    assert!(story.asks_for_names());
+    assert_eq!(story.rest_with_help(), Ok(()));
+    assert!(story.is_whole());
 }
