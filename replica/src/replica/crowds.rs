@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::address::KeyAddress;
-use super::gaps::Gaps;
+use super::gaps::{GapMemory, Gaps};
 use super::lists::Lists;
 use super::memo::{self, CountFact, Fact, Memo};
 use super::recent::Recent;
@@ -208,6 +208,13 @@ impl Drop for Reserved<'_> {
 }
 
 impl Crowds {
+    pub(super) fn new(gap_memory: Arc<GapMemory>) -> Self {
+        Self {
+            gaps: Gaps::new(gap_memory),
+            ..Self::default()
+        }
+    }
+
     /// Forgets counts and lists, because the vnode begins anew. Gaps stay true when data is dropped.
     pub(super) fn clear(&mut self) {
         self.counts.clear();

@@ -7,17 +7,20 @@
 //!
 //! A key gets a new cut whenever it begins anew, which may be with every other command. So a gap also holds under each
 //! cut that covers all its values and sums. A larger cut alone is not enough: it may cover the tombstone that hides a sum.
+//!
+//! Limit: [`MOST_BYTES`] for all vnodes together, because one large collection has a gap between any two members.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use annulus_causality::{Cut, KeyState};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::memo::{Fact, Memo};
-use super::recent::Recent;
 use crate::storage::{Direction, Entry, KeyRange};
 
 /// Least weight of a gap. Fewer records are read sooner than they are sought past.
@@ -28,6 +31,18 @@ const BYTES_PER_WEIGHT: usize = 1024;
 
 /// Most writes to a vnode during a survey. After more, its findings are dropped.
 const MOST_WRITES: usize = 1024;
+
+/// Most memory for the gaps of a node. Beyond it, no gap is remembered.
+const MOST_BYTES: usize = 64 << 20;
+
+/// Memory from which on gaps age. The rest is room for new ones until old ones have gone.
+const AGING_BYTES: usize = MOST_BYTES / 8 * 7;
+
+/// Estimated memory of a gap, without its keys.
+const BYTES_PER_GAP: usize = 512;
+
+/// Most gaps that one search tries. A read that skips none of them ends before it gets further.
+const MOST_TRIED: usize = 1024;
 
 /// A range of stored keys in which all members are deleted.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +57,10 @@ pub(super) struct Gap {
 }
 
 impl Gap {
+    fn bytes(&self) -> usize {
+        BYTES_PER_GAP + self.start.len() + self.end.len()
+    }
+
     /// Returns whether this cut leaves nothing but tombstones in the gap.
     fn is_emptied_by(&self, cut: &Cut) -> bool {
         self.contents.clone().is_some_and(|mut both| {
@@ -64,11 +83,49 @@ impl Gap {
     }
 }
 
-/// The gaps of one vnode. Those that were not used for the longest time are forgotten.
+/// The memory that the gaps of all vnodes of a node take.
+#[derive(Debug, Default)]
+pub(super) struct GapMemory {
+    bytes: AtomicUsize,
+    aging: Mutex<()>,
+}
+
+impl GapMemory {
+    /// Calls `age_all` if memory is short, unless another thread is at it. It must [age](Gaps::age) all vnodes' gaps.
+    pub(super) fn make_room(&self, age_all: impl FnOnce()) {
+        if let Some(_alone) = self.aging.try_lock()
+            && self.bytes.load(Ordering::Relaxed) > AGING_BYTES
+        {
+            age_all();
+        }
+    }
+}
+
+/// A gap that a vnode remembers. Its memory counts until it is dropped.
+#[derive(Debug)]
+struct Known {
+    gap: Gap,
+    /// The cut under which it was found.
+    under: Cut,
+    /// Its weight, halved for each time that it has aged since a read last met it.
+    worth: usize,
+    memory: Arc<GapMemory>,
+}
+
+impl Drop for Known {
+    fn drop(&mut self) {
+        self.memory
+            .bytes
+            .fetch_sub(self.gap.bytes(), Ordering::Relaxed);
+    }
+}
+
+/// The gaps of one vnode.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
-    /// Gaps that don't overlap, by their start, each with the cut under which it was found.
-    known: Recent<(Gap, Cut)>,
+    /// Gaps that don't overlap, by their start.
+    known: BTreeMap<Bytes, Known>,
+    memory: Arc<GapMemory>,
     /// The last members that were written while surveys ran.
     written: VecDeque<Bytes>,
     /// Number of all such writes.
@@ -122,6 +179,21 @@ impl Survey {
 }
 
 impl Gaps {
+    pub(super) fn new(memory: Arc<GapMemory>) -> Self {
+        Self {
+            memory,
+            ..Self::default()
+        }
+    }
+
+    /// Halves the worth of each gap, and forgets those that have too little left. Long and busy ones stay longest.
+    pub(super) fn age(&mut self) {
+        self.known.retain(|_, known| {
+            known.worth /= 2;
+            known.worth >= LEAST_WEIGHT
+        });
+    }
+
     /// Begins a survey. Call it before anything is read, gaps included.
     pub(super) fn survey(&self) -> Survey {
         Survey {
@@ -142,7 +214,7 @@ impl Gaps {
         for gap in survey.found {
             let replaced: Vec<_> = self
                 .overlapping(&gap.start, Some(&gap.end))
-                .map(|(old, _)| old.start.clone())
+                .map(|old| old.gap.start.clone())
                 .collect();
             for start in replaced {
                 self.known.remove(&start);
@@ -173,22 +245,21 @@ impl Gaps {
         if range.is_empty() {
             return None;
         }
-        let mut gaps = self
-            .overlapping(&range.start, range.end.as_deref())
-            .filter(|(gap, under)| under == cut || gap.is_emptied_by(cut));
+        let gaps = self.overlapping(&range.start, range.end.as_deref());
+        let holds = |known: &&Known| known.under == *cut || known.gap.is_emptied_by(cut);
         let first = match direction {
-            Direction::Forward => gaps.next(),
-            Direction::Backward => gaps.next_back(),
+            Direction::Forward => gaps.take(MOST_TRIED).find(holds),
+            Direction::Backward => gaps.rev().take(MOST_TRIED).find(holds),
         };
-        first.map(|(gap, _)| gap.clone())
+        first.map(|known| known.gap.clone())
     }
 
     /// Returns all gaps, for the next start.
     pub(super) fn memos(&self) -> impl Iterator<Item = Memo> {
-        self.known.iter().map(|(start, (gap, cut))| {
+        self.known.values().map(|Known { gap, under, .. }| {
             Memo::new(
-                start,
-                cut,
+                &gap.start,
+                under,
                 gap.weight as u64,
                 Fact::GapUntil(gap.end.clone()),
             )
@@ -210,23 +281,24 @@ impl Gaps {
         &self,
         start: &[u8],
         end: Option<&[u8]>,
-    ) -> impl DoubleEndedIterator<Item = &(Gap, Cut)> {
-        let later = self
-            .known
-            .range((Excluded(start), end.map_or(Unbounded, Excluded)));
+    ) -> impl DoubleEndedIterator<Item = &Known> {
+        let keys = (Excluded(start), end.map_or(Unbounded, Excluded));
+        let later = self.known.range::<[u8], _>(keys).map(|(_, known)| known);
         self.around(start).into_iter().chain(later)
     }
 
-    fn around(&self, key: &[u8]) -> Option<&(Gap, Cut)> {
-        let last = self.known.range((Unbounded, Included(key))).next_back();
-        last.filter(|(gap, _)| *key < *gap.end)
+    fn around(&self, key: &[u8]) -> Option<&Known> {
+        let mut before = self.known.range::<[u8], _>((Unbounded, Included(key)));
+        let (_, last) = before.next_back()?;
+        (*key < *last.gap.end).then_some(last)
     }
 
     /// Takes a member out of the gap that it lies in.
     fn split(&mut self, stored: &Bytes) {
-        let Some((gap, cut)) = self.around(stored).cloned() else {
+        let Some(known) = self.around(stored) else {
             return;
         };
+        let (gap, cut) = (known.gap.clone(), known.under.clone());
         self.known.remove(&gap.start);
         for (start, end) in [(gap.start, stored.clone()), (successor(stored), gap.end)] {
             let part = Gap {
@@ -240,8 +312,18 @@ impl Gaps {
     }
 
     fn insert(&mut self, gap: Gap, cut: &Cut) {
-        if gap.start < gap.end && gap.weight >= LEAST_WEIGHT {
-            self.known.touch(&gap.start.clone(), || (gap, cut.clone()));
+        if gap.start >= gap.end || gap.weight < LEAST_WEIGHT {
+            return;
+        }
+        let taken = self.memory.bytes.fetch_add(gap.bytes(), Ordering::Relaxed);
+        let known = Known {
+            under: cut.clone(),
+            worth: gap.weight,
+            memory: self.memory.clone(),
+            gap,
+        };
+        if taken + known.gap.bytes() <= MOST_BYTES {
+            self.known.insert(known.gap.start.clone(), known);
         }
     }
 }
@@ -310,6 +392,43 @@ mod tests {
         (0..MOST_WRITES).for_each(|_| gaps.written(&key(2)));
         gaps.learn(survey, &cut);
         assert!(gap_at(&gaps, 1, &cut).is_none());
+    }
+
+    /// Returns the memory of a node that has so many bytes left for gaps.
+    fn memory_with(room: usize) -> Arc<GapMemory> {
+        Arc::new(GapMemory {
+            bytes: AtomicUsize::new(MOST_BYTES - room),
+            aging: Mutex::default(),
+        })
+    }
+
+    #[test]
+    fn vnodes_share_one_limit_and_give_their_memory_back() {
+        let (memory, cut) = (memory_with(BYTES_PER_GAP + 2), Cut::default());
+        let (mut one, mut other) = (Gaps::new(memory.clone()), Gaps::new(memory));
+        one.recall(key(1)..key(2), &cut, 100);
+        other.recall(key(1)..key(2), &cut, 100);
+        assert!(gap_at(&one, 1, &cut).is_some() && gap_at(&other, 1, &cut).is_none());
+        drop(one);
+        other.recall(key(1)..key(2), &cut, 100);
+        assert!(gap_at(&other, 1, &cut).is_some());
+    }
+
+    #[test]
+    fn short_gaps_and_unused_ones_go_first_when_memory_is_short() {
+        let (memory, cut) = (memory_with(10 * BYTES_PER_GAP), Cut::default());
+        let mut gaps = Gaps::new(memory.clone());
+        for (member, weight) in [(1, 100_000), (3, 100), (5, 100)] {
+            gaps.recall(key(member)..key(member + 1), &cut, weight);
+        }
+        for _ in 0..5 {
+            let mut survey = gaps.survey();
+            survey.skipped(gap_at(&gaps, 3, &cut).unwrap());
+            gaps.learn(survey, &cut);
+            memory.make_room(|| gaps.age());
+        }
+        let are_known = [1, 3, 5].map(|member| gap_at(&gaps, member, &cut).is_some());
+        assert_eq!(are_known, [true, true, false]);
     }
 
     proptest! {

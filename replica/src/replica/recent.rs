@@ -5,7 +5,6 @@
 //! its first ones, again and again.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -40,16 +39,6 @@ impl<V> Recent<V> {
     /// Returns all keys with their values. This does not count as a use.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
         self.entries.iter().map(|(key, (_, value))| (key, value))
-    }
-
-    /// Returns the values of a range of keys, in the order of the keys. This does not count as a use.
-    pub(super) fn range(
-        &self,
-        keys: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> impl DoubleEndedIterator<Item = &V> + use<'_, V> {
-        self.entries
-            .range::<[u8], _>(keys)
-            .map(|(_, (_, value))| value)
     }
 
     /// Counts a use of a key, and returns its value; `new` makes one if there is none.

@@ -21,6 +21,7 @@ use self::state::{Damage, VnodeState};
 use super::crowds::Crowds;
 use super::deleted::DeletedKeys;
 use super::error::ReplicaError;
+use super::gaps::GapMemory;
 use super::operation::HeldPartition;
 use super::rebuilding::Rebuilding;
 use super::stage::NewVnode;
@@ -66,6 +67,7 @@ pub(super) struct OfNode {
     losses: Watched<u64>,
     /// Whether this node vouches for its disk. While it does not, no vnode answers.
     vouches: AtomicBool,
+    gap_memory: Arc<GapMemory>,
 }
 
 /// Value of `serving` while no incarnation may answer.
@@ -93,7 +95,7 @@ impl Vnode {
             clock: Mutex::new(clock),
             root: Mutex::default(),
             deleted: Mutex::default(),
-            crowds: Mutex::default(),
+            crowds: Mutex::new(Crowds::new(node.gap_memory.clone())),
             serving: AtomicU64::new(state.serving().unwrap_or(SERVES_NOT)),
             state: Mutex::new(state),
             joined,

@@ -298,6 +298,7 @@ impl Replica {
                 break;
             }
         }
+        self.shared.vnodes.make_room_for_gaps();
         vnode.still_readable(since)?;
         let mut crowds = vnode.crowds.lock();
         crowds.gaps.learn(survey, &wanted.cut);

@@ -63,6 +63,7 @@ impl Vnodes {
         let node = Arc::new(OfNode {
             losses: Watched::new(0),
             vouches: AtomicBool::new(true),
+            gap_memory: Arc::default(),
         });
         let mut rebuilding = stage::load(engine)?;
         if !rebuilding.is_empty() {
@@ -112,6 +113,15 @@ impl Vnodes {
     /// Returns all vnodes on disk, held or not.
     pub(in crate::replica) fn all(&self) -> Vec<Arc<Vnode>> {
         self.by_partition.read().values().cloned().collect()
+    }
+
+    /// Forgets the gaps that are worth least, if their memory is short. The caller must not hold a lock of any vnode.
+    pub(in crate::replica) fn make_room_for_gaps(&self) {
+        self.node.gap_memory.make_room(|| {
+            for vnode in self.all() {
+                vnode.crowds.lock().gaps.age();
+            }
+        });
     }
 
     /// Notes that the disk is an older copy, for vnodes that are created from now on. Returns those that exist already.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::types::id_of;
+use crate::replica::record::Record;
+use crate::storage::{Batch, Engine as _, Persistence, Space, key_encoding, recovery};
+use crate::types::{id_of, member_at};
 
 /// Reads the names of a set's members in small pages.
 async fn names(owner: &Fixture, address: &KeyAddress, backwards: bool) -> BTreeSet<String> {
@@ -57,6 +59,55 @@ async fn reads_skip_removed_members_and_find_those_that_return() {
     }
     let each = (owner.engine.scanned() - before) / 200;
     assert!(each < 200, "{each} records were read for ten members");
+}
+
+#[tokio::test]
+async fn reads_of_a_large_set_skip_removed_members() {
+    const EXISTING: usize = 1500;
+    const APART: usize = 40;
+    let owner = Fixture::new().await;
+    let (model, set) = (key(&owner, "model"), key(&owner, "set"));
+    update(&owner, &model, members(Kind::Set, [put("a"), put("b")])).await;
+    update(&owner, &model, members(Kind::Set, [remove("b")])).await;
+    let state_of = async |name: &str| {
+        let member = member_named(HashSeed(1), Kind::Set, name.as_bytes());
+        let address = model.clone().with_member(member);
+        owner.replica.read(&address).await.unwrap().unwrap()
+    };
+    let (existing, removed) = (state_of("a").await, state_of("b").await);
+    // So many updates would take too long.
+    let mut batch = Batch::new();
+    for at in 0..EXISTING * APART {
+        let member = member_at(Kind::Set, &at.to_be_bytes()).unwrap();
+        let stored = key_encoding::encode_member(set.stored(), &member);
+        let state = if at % APART == 0 { &existing } else { &removed };
+        let record = Record::of(&stored, state);
+        batch.put(Space::Data, stored, record.bytes().clone());
+    }
+    owner.engine.write(&batch, Persistence::Synced).unwrap();
+    for most_read in [usize::MAX, 2 * EXISTING] {
+        let before = owner.engine.scanned();
+        let (mut found, mut after) = (0, None);
+        loop {
+            let wanted = MembersWanted {
+                kind: Kind::Set,
+                after,
+                backwards: false,
+                most: 1000,
+                cut: Cut::default(),
+                states: false,
+            };
+            let page = owner.replica.members(&set, wanted).await.unwrap();
+            found += page.members.len();
+            let Some(through) = page.through else {
+                break;
+            };
+            after = Some(id_of(&through));
+        }
+        assert_eq!(found, EXISTING);
+        let read = owner.engine.scanned() - before;
+        assert!(read < most_read, "{read} records were read");
+    }
 }
 
 #[tokio::test]
@@ -145,7 +196,6 @@ async fn removed_members_are_not_read_again_after_clean_restarts() {
 
 #[tokio::test]
 async fn what_an_earlier_run_knew_is_not_believed_after_a_crash_or_an_earlier_program() {
-    use crate::storage::{Batch, recovery};
     for ends_cleanly in [false, true] {
         let owner = Fixture::new().await;
         let set = churned_set(&owner).await;
