@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::atomic_file;
 use super::data_dir::DataDir;
 use super::engine::{Engine, EngineError};
 use super::free_space::{FreeSpace, disk_space};
@@ -80,8 +81,9 @@ impl Store {
             ..options.clone()
         };
         let mark = Self::high_water_mark(data_dir);
-        let (engine, had_gap) =
-            open_engine(&data_dir.database(), &options, HighWater::read(&mark)?)?;
+        let gap_mark = data_dir.path().join("log-had-gap");
+        let marked = HighWater::read(&mark)?;
+        let engine = open_engine(&data_dir.database(), &options, marked, &gap_mark)?;
         let had_writes = engine.sequence() > 0;
         let high_water = match HighWater::open(&mark, engine.sequence()) {
             Err(error @ (HighWaterError::DataLost { .. } | HighWaterError::LogDamaged)) => {
@@ -92,8 +94,12 @@ impl Store {
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
         // A write behind the gap replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
-        if had_gap && let Err(error) = recovery::make_scrubs_due(&engine) {
-            tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+        if gap_mark.exists() {
+            if let Err(error) = recovery::make_scrubs_due(&engine) {
+                tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+            } else {
+                let _ = fs::remove_file(&gap_mark); // if it stays, it costs one more scrub
+            }
         }
         // What the first log file has allocated is free afterwards. Values may be refused for lack of just this space.
         if (had_writes || free_space.is_short())
@@ -164,18 +170,22 @@ fn fits_first_log(data_dir: &DataDir, options: &RocksOptions) -> bool {
 
 /// Opens the database, also if its log has a gap that an ordinary crash can leave. `marked`: the high-water mark.
 ///
-/// Also returns whether there was such a gap.
+/// Makes the file `gap_mark` before it closes such a gap, because to the next start the log looks complete.
 fn open_engine(
     database: &Path,
     options: &RocksOptions,
     marked: Option<u64>,
-) -> Result<(RocksEngine, bool), EngineError> {
+    gap_mark: &Path,
+) -> Result<RocksEngine, EngineError> {
     match RocksEngine::open(database, options) {
         Err(EngineError::Corruption { detail, .. }) if is_gap_of_a_crash(&detail, marked) => {
+            if let Err(error) = atomic_file::replace(gap_mark, &[]) {
+                tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+            }
             RocksEngine::close_gaps(database, options)?;
-            Ok((RocksEngine::open(database, options)?, true))
+            RocksEngine::open(database, options)
         }
-        opened => Ok((opened?, false)),
+        opened => opened,
     }
 }
 

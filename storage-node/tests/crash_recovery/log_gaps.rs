@@ -166,6 +166,11 @@ fn a_gap_that_a_power_cut_leaves_makes_scrubs_due() {
     store.engine().write(&batch, Persistence::Synced).unwrap();
     let crashed = with_a_gap(directory.path(), store);
     assert_eq!(scrubbed_at_ms(&open_alone(directory.path()).unwrap()), 77);
+    // The start that closes the gap gets no further, because it can't write the high-water mark.
+    let obstacle = crashed.path().join("high-water.new");
+    fs::create_dir(&obstacle).unwrap();
+    assert!(open_alone(crashed.path()).is_err());
+    fs::remove_dir(&obstacle).unwrap();
     let store = open_alone(crashed.path()).unwrap();
     assert!(!holds(&store, "second") && holds(&store, "third"));
     assert_eq!(scrubbed_at_ms(&store), 0);
