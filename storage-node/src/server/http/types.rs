@@ -131,6 +131,8 @@ async fn change(
         .body_deadline(&call.admitted, call.parameters.timeout);
     let body = body::read(content, limit, deadline).await?;
     let asked = change::parse(&call.key, &body, usual_expiry(&call.keyspace))?;
+    let parts = call.edge.request_bytes().take(asked.parts_bytes());
+    let _parts = parts.map_err(|parts| parts.refused)?;
     let wanted = asked.wanted;
     let (updated, room) = call.update(asked.steps).await?;
     match updated {

@@ -179,6 +179,18 @@ pub(super) struct Asked {
     pub(super) wanted: Vec<Wanted>,
 }
 
+impl Asked {
+    /// Returns the memory that the members and elements take in addition to their bytes in the body.
+    pub(super) fn parts_bytes(&self) -> usize {
+        let of_steps = self.steps.iter().map(|step| match &step.change {
+            Change::Members { changes, .. } => size_of_val(changes.as_slice()),
+            Change::Push { values, .. } => size_of_val(values.as_slice()),
+            _ => 0,
+        });
+        of_steps.sum::<usize>() + size_of_val(self.wanted.as_slice())
+    }
+}
+
 /// Requested change of a member, or of a counter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Wanted {
@@ -409,6 +421,15 @@ mod tests {
             changes(r#"{"list": {"push_right": ["a"], "pop_left": 2}}"#).len(),
             2
         );
+    }
+
+    #[test]
+    fn empty_members_weigh_more_than_their_body() {
+        let empty = vec!["\"\""; MOST_NAMES].join(",");
+        for (kind, change) in [("set", "add"), ("list", "push_left")] {
+            let body = format!(r#"{{"{kind}": {{"{change}": [{empty}]}}}}"#);
+            assert!(read(&body).unwrap().parts_bytes() > 10 * body.len());
+        }
     }
 
     #[test]
