@@ -151,11 +151,18 @@ impl<'a> Nodes<'a> {
         self.rules.paused && served == self.runs(name)
     }
 
-    /// Whether the node is no test of its revision: no machine takes its pod, or its machine does not end the last one.
-    fn lacks_machine(&self, name: &str) -> bool {
-        let last = self.view(name).and_then(|view| view.pod.as_deref());
+    /// Whether the node is no test of this revision, because it does not get to start with it.
+    ///
+    /// No machine takes its pod, its machine does not end the last one, or it gets no new pod because of its disk.
+    fn cannot_try(&self, name: &str, id: &str) -> bool {
+        let Some(view) = self.view(name) else {
+            return false;
+        };
+        let last = view.pod.as_deref();
+        let gets_no_pod = view.is_stopped() || view.loses_disk_with_pod();
         self.pod(name).is_some_and(is_unscheduled)
             || last.is_some_and(|pod| not_ended(pod, self.world.seen).is_some())
+            || (gets_no_pod && self.runs(name) != Some(id))
     }
 
     /// Whether the wanted revision runs on another node, or has not been tried yet. A process that neither serves nor
@@ -164,7 +171,8 @@ impl<'a> Nodes<'a> {
         let wanted = &self.rules.wanted[name];
         let others = || revisions.iter().filter(|(other, _)| *other != name);
         let runs = others().any(|(other, _)| self.has_started_with(other, wanted));
-        let is_tried = others().any(|(other, has)| has == wanted && !self.lacks_machine(other));
+        let is_tried =
+            others().any(|(other, has)| has == wanted && !self.cannot_try(other, wanted));
         runs || !is_tried
     }
 
@@ -285,7 +293,7 @@ impl<'a> Nodes<'a> {
         let is_tried = |(other, has): (&String, &String)| {
             let is_wanted = other != name && has == wanted;
             let is_done = self.serves(other) || self.awaits_copies_with(other, wanted);
-            is_wanted && !self.lacks_machine(other) && !is_done
+            is_wanted && !self.cannot_try(other, wanted) && !is_done
         };
         is_late
             && report.is_none_or(|report| report.phase != NodePhase::Serving)

@@ -188,3 +188,16 @@ async fn a_rollout_that_can_not_restart_a_node_does_not_hold_up_its_drain() {
     assert!(!has_pod_after(200).await, "it goes once it is empty");
     assert_eq!(lab.images(), ["node:2"; 2]);
 }
+
+#[tokio::test]
+async fn a_pod_that_stays_for_its_disk_keeps_no_change_from_a_node_that_crashes() {
+    let lab = Lab::ready(3).await;
+    let (kept, crashing) = ("orders-default-0", "orders-default-1");
+    lab.end_claim(kept);
+    lab.set_image("node:2");
+    for name in [kept, crashing] {
+        lab.crash(name).await;
+        let node = lab.api.get("kvnodes", name).unwrap();
+        assert_eq!(node["spec"]["image"], "node:2", "{name}");
+    }
+}

@@ -74,7 +74,7 @@ impl Lab {
     }
 
     /// Lets the process of a pod end again and again, and runs once more.
-    async fn crash(&self, name: &str) {
+    pub(super) async fn crash(&self, name: &str) {
         let mut pod = self.api.get("pods", name).unwrap();
         pod["status"] = json!({"phase": "Running", "containerStatuses": [{
             "name": "node", "image": "node:2", "imageID": "", "ready": false, "restartCount": 3,
