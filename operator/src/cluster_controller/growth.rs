@@ -3,6 +3,7 @@
 //! Kubernetes and the storage driver do the work, mostly while the disk is in use. Some file systems grow only with a
 //! restart of the pod: then the node is restarted in the same way as after a change of the spec (`rollout`).
 
+use annulus_ring::Move;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 
@@ -12,6 +13,7 @@ use crate::cluster_controller::pod_state::quoted;
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
+use crate::node_client::Room;
 
 /// Time after which a file system that has not grown while in use needs a restart of the pod. File systems that can
 /// grow in use need a minute or two.
@@ -108,6 +110,22 @@ pub(crate) fn needs_restart(view: &NodeView, now: Timestamp) -> bool {
         Some(started < since && now.duration_since(since) >= GROWS_IN_USE_WITHIN)
     };
     waits().unwrap_or_default()
+}
+
+/// Whether moves may be waiting for room that the node gets only with a restart.
+pub(crate) fn holds_up_moves(name: &str, world: &ObservedCluster) -> bool {
+    let (Some(ring), Some(view)) = (world.ring.placement(), world.nodes.get(name)) else {
+        return false;
+    };
+    // A disk that is low lets no new copy begin. One that is nearly full also stops those that have begun.
+    let is_not_ready = |mv: &Move| {
+        let mut reports = view.moves.iter().flat_map(|it| &it.moves);
+        mv.add.is_some_and(|index| ring.node(index).name == name)
+            && reports.any(|it| it.report.id == mv.id && !it.report.ready)
+    };
+    let report = view.report.as_ref();
+    let is_nearly_full = report.is_some_and(|report| report.health.room != Room::Enough);
+    needs_restart(view, world.seen) && (is_nearly_full || ring.moves().iter().any(is_not_ready))
 }
 
 fn condition<'a>(

@@ -18,6 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::growth::holds_up_moves;
 use crate::cluster_controller::new_nodes::holds_up;
 use crate::cluster_controller::pod_state::{
     is_idle, is_late, is_unscheduled, makes_room, not_ended, problem, revision,
@@ -271,10 +272,10 @@ impl<'a> Nodes<'a> {
 
     /// Whether the others serve all requests without the node.
     fn is_dispensable(&self, name: &str) -> bool {
-        let serves = self.serves(name);
+        // No node is restarted while data moves, unless it may be what the moves wait for.
+        let may_be_awaited = !self.serves(name) || holds_up_moves(name, self.world);
         self.others_serve(name)
-            // A node that serves is not restarted while data moves. One that does not may be what the moves wait for.
-            && !(serves && self.world.moves())
+            && (may_be_awaited || !self.world.moves())
             && (self.rules.can_spare)(name)
     }
 

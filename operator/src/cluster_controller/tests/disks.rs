@@ -256,3 +256,30 @@ async fn a_kept_claim_outlives_the_cluster_once_the_spec_says_so() {
     lab.collect_garbage();
     assert!(kept().is_some());
 }
+
+#[tokio::test]
+async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.nodes = Some(4));
+    for _ in 0..8 {
+        lab.every_node(|node| node.idle = true);
+        lab.run().await.unwrap();
+    }
+    for mut pod in lab.api.all::<Value>("pods") {
+        pod["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
+        lab.api.put("pods", pod);
+    }
+    let waits = json!({
+        "type": "FileSystemResizePending", "status": "True",
+        "lastTransitionTime": "1970-01-01T00:01:00Z",
+    });
+    lab.every_disk(&json!({"conditions": [waits]}));
+    let before = lab.uids();
+    pass(420);
+    for _ in 0..6 {
+        lab.run().await.unwrap();
+    }
+    let after = lab.uids();
+    assert_eq!(after[..3], before[..3]);
+    assert_ne!(after[3], before[3]);
+}
