@@ -15,6 +15,7 @@ use super::answer_bytes::AnswerPlaces;
 use super::client_edge::ClientEdge;
 use super::grpc::{KeyValueCalls, parts};
 use super::headers::Marks;
+use super::reflection::read_ahead;
 use super::request_bytes::RequestBytes;
 
 /// Start of the paths of all calls of the gRPC service `KeyValue`.
@@ -178,6 +179,7 @@ impl Served {
             response
         };
         if request.uri().path().starts_with(REFLECTION) {
+            let routed = |request| routed(read_ahead(request));
             return Box::pin(self.reflections.answer(request, routed)).await;
         }
         if request.uri().path().starts_with(HEALTH) {
