@@ -107,8 +107,9 @@ pub(crate) fn not_started(pod: &Pod, now: Timestamp) -> Option<String> {
 pub(crate) fn not_ended(pod: &Pod, now: Timestamp) -> Option<String> {
     let due = pod.metadata.deletion_timestamp.as_ref()?;
     let machine = pod.spec.as_ref()?.node_name.as_deref()?;
-    let runs = pod.status.as_ref()?.phase.as_deref() == Some("Running");
-    (runs && now.duration_since(due.0) >= ENDS_WITHIN).then(|| {
+    let phase = pod.status.as_ref()?.phase.as_deref();
+    let stays = matches!(phase, Some("Pending" | "Running"));
+    (stays && now.duration_since(due.0) >= ENDS_WITHIN).then(|| {
         format!(
             "the machine {machine} does not end its pod, and may be down: bring the machine back, or, if it is gone \
              for good, run `kubectl delete node {machine}`"

@@ -642,3 +642,19 @@ async fn a_pod_that_no_scheduler_looks_at_stops_the_rollout_too() {
         assert_eq!(lab.condition("Stalled").1 == "RolloutHalted", is_halted);
     }
 }
+
+#[tokio::test]
+async fn a_pod_that_never_started_on_a_machine_that_is_down_keeps_no_change_from_others() {
+    let lab = Lab::halted().await;
+    let (away, crashing) = ("orders-default-0", "orders-default-1");
+    let mut pod = lab.api.get("pods", away).unwrap();
+    assert_eq!(pod["status"]["phase"], "Pending");
+    pod["spec"]["nodeName"] = json!("m0");
+    pod["metadata"]["deletionTimestamp"] = json!(CLOCK.get().to_string());
+    lab.set_image("node:2");
+    lab.run().await.unwrap();
+    lab.api.put("pods", pod);
+    lab.crash(crashing).await;
+    let node = lab.api.get("kvnodes", crashing).unwrap();
+    assert_eq!(node["spec"]["image"], "node:2");
+}
