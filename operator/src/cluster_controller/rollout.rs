@@ -154,13 +154,15 @@ impl<'a> Nodes<'a> {
 
     /// Whether the node is no test of this revision, because it does not get to start with it.
     ///
-    /// No machine takes its pod, its machine does not end the last one, or it gets no new pod because of its disk.
+    /// No machine takes its pod, its machine does not end the last one, or it gets no new pod because of its disk. Or
+    /// it still runs in the last one, because its restart was interrupted and may have to wait for the other nodes.
     fn cannot_try(&self, name: &str, id: &str) -> bool {
         let Some(view) = self.view(name) else {
             return false;
         };
         let last = view.pod.as_deref();
-        let gets_no_pod = view.is_stopped() || view.loses_disk_with_pod();
+        let keeps_pod = self.pod(name).is_some_and(|pod| !is_idle(pod));
+        let gets_no_pod = view.is_stopped() || view.loses_disk_with_pod() || keeps_pod;
         self.pod(name).is_some_and(is_unscheduled)
             || last.is_some_and(|pod| not_ended(pod, self.world.seen).is_some())
             || (gets_no_pod && self.runs(name) != Some(id))

@@ -658,3 +658,18 @@ async fn a_pod_that_never_started_on_a_machine_that_is_down_keeps_no_change_from
     let node = lab.api.get("kvnodes", crashing).unwrap();
     assert_eq!(node["spec"]["image"], "node:2");
 }
+
+#[tokio::test]
+async fn a_node_whose_eviction_has_failed_keeps_no_change_from_pods_that_cannot_run() {
+    let lab = Lab::ready(3).await;
+    let given = |name: &str| lab.api.get("kvnodes", name).unwrap()["spec"]["image"].clone();
+    let pod = lab.api.get("pods", "orders-default-0").unwrap();
+    lab.set_image("node:2");
+    lab.run().await.unwrap();
+    assert_eq!(given("orders-default-0"), "node:2");
+    lab.api.put("pods", pod);
+    lab.unschedule("orders-default-1");
+    lab.unschedule("orders-default-2");
+    lab.run().await.unwrap();
+    assert_eq!(given("orders-default-1"), "node:2");
+}
