@@ -43,7 +43,7 @@ use crate::cluster_controller::make_room::{Planned, check_instead, make_room, wo
 use crate::cluster_controller::new_nodes::needs_its_share;
 use crate::cluster_controller::node_record::record;
 use crate::cluster_controller::ownership::is_foreign;
-use crate::cluster_controller::pod_state::{self, is_idle, is_over, makes_room};
+use crate::cluster_controller::pod_state::{self, goes_at_once};
 use crate::cluster_controller::restored_pods::is_locked_out;
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::sites::apply_sites;
@@ -508,9 +508,8 @@ impl<'a> Applier<'a> {
         if view.ending == Some(Ending::InUse) {
             return Ok(()); // the disk would go with it: the rollout decides
         }
-        let is_other = pod_state::revision(live) != pod_state::revision(desired);
-        let is_useless = is_other && (is_over(live) || is_idle(live)) || is_locked_out(view);
-        if is_useless || makes_room(live, now) || self.changes_disk(live, view) {
+        let is_useless = goes_at_once(live, pod_state::revision(desired), now);
+        if is_useless || is_locked_out(view) || self.changes_disk(live, view) {
             // Deleted only if unchanged, as it may run by now.
             return delete_unchanged(&self.api(), live).await.map(drop);
         }

@@ -152,7 +152,10 @@ pub(super) async fn make_room<N>(
 
 /// Returns the pod that is to be deleted: one that has ended comes first. Another one stays if its next revision could
 /// not be recorded, because it would come back unchanged, and be deleted again.
-fn goes<'a>(rollout: &Rollout, world: &'a ObservedCluster) -> Option<(&'a Pod, &'a NodeView)> {
+pub(super) fn goes<'a>(
+    rollout: &Rollout,
+    world: &'a ObservedCluster,
+) -> Option<(&'a Pod, &'a NodeView)> {
     if let Some(name) = &rollout.dead {
         let view = world.nodes.get(name)?;
         return Some((view.pod.as_deref()?, view));

@@ -55,6 +55,11 @@ pub(crate) fn makes_room(pod: &Pod, now: Timestamp) -> bool {
     is_over(pod) && is_due
 }
 
+/// Whether nothing runs in the pod, and one of the revision `next` may take its place without waiting for its turn.
+pub(crate) fn goes_at_once(pod: &Pod, next: Option<&str>, now: Timestamp) -> bool {
+    (revision(pod) != next && (is_over(pod) || is_idle(pod))) || makes_room(pod, now)
+}
+
 /// Whether the pod has run for too long without being ready, or has waited as long for a scheduler that is not there.
 pub(crate) fn is_late(pod: &Pod, now: Timestamp) -> bool {
     let status = pod.status.as_ref();

@@ -48,6 +48,7 @@ mod pools;
 mod refusals;
 mod requests;
 mod rollout;
+mod rollout_search;
 mod scale;
 mod service;
 mod sites;
