@@ -196,6 +196,7 @@ async fn a_pod_that_stays_for_its_disk_keeps_no_change_from_a_node_that_crashes(
     lab.end_claim(kept);
     lab.set_image("node:2");
     for name in [kept, crashing] {
+        lab.show_crashes(kept);
         lab.crash(name).await;
         let node = lab.api.get("kvnodes", name).unwrap();
         assert_eq!(node["spec"]["image"], "node:2", "{name}");

@@ -75,14 +75,19 @@ impl Lab {
 
     /// Lets the process of a pod end again and again, and runs once more.
     pub(super) async fn crash(&self, name: &str) {
+        self.show_crashes(name);
+        pass(60);
+        self.run().await.unwrap();
+    }
+
+    /// Gives a pod the status of one whose process ends again and again. It lasts for one run.
+    pub(super) fn show_crashes(&self, name: &str) {
         let mut pod = self.api.get("pods", name).unwrap();
         pod["status"] = json!({"phase": "Running", "containerStatuses": [{
             "name": "node", "image": "node:2", "imageID": "", "ready": false, "restartCount": 3,
             "state": {"waiting": {"reason": "CrashLoopBackOff"}},
         }]});
         self.api.put("pods", pod);
-        pass(60);
-        self.run().await.unwrap();
     }
 
     /// Lets the machine refuse a pod that has just been made, and runs once more without the kubelet.
