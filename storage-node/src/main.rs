@@ -88,7 +88,8 @@ fn run(config: Config, follow_parent: bool) -> anyhow::Result<()> {
 }
 
 /// Returns how many open files the node needs: all client connections, the storage's files, and a reserve for
-/// connections between nodes and the rest. A third comes on top, because clients get no file of the last quarter.
+/// connections between nodes and the rest. A third comes on top, because clients may not use the last quarter of
+/// the limit.
 fn wanted_open_files(config: &Config) -> u64 {
     const STORAGE_AND_REST: u64 = 8_192;
     let of_clients = u64::try_from(2 * config.limits.max_connections).unwrap_or(u64::MAX);

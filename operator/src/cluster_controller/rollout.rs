@@ -3,14 +3,16 @@
 //! Each node has a revision of its own, recorded in its KVNode, so a pod that is lost during the rollout comes back as
 //! it was. The next node gets the wanted revision, and its pod is deleted, when all others serve, no data moves, and
 //! the ring can spare the node. So the first node tests the change: if it does not come back, no other node follows,
-//! and correcting the spec solves the problem. If nodes are being added, they test it first (see `new_nodes`).
+//! and correcting the spec solves the problem. If nodes are being added, they test it first (see `new_nodes`). While
+//! data moves, a node is restarted only if the moves may be waiting for that.
 //!
 //! A node that does not serve at all, though it has had time to, does not wait for the others: one of them may be away
 //! for as long as this one is. A node that would lose its disk with its pod is never restarted. If its pod has ended,
 //! nothing can use that disk any more, so the pod is replaced, but only while all others serve and have the data.
 //!
 //! Before the founding there is nothing to lose, so all nodes follow at once. Later a pod that can't run in its present
-//! form follows at once, too, unless the wanted revision was tried on another node and does not run there either.
+//! form follows at once, too, unless the wanted revision was tried on another node and does not run there either. A
+//! node that does not get to start has tried nothing, so a revision that no machine takes reaches all such pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -154,8 +156,8 @@ impl<'a> Nodes<'a> {
 
     /// Whether the node is no test of this revision, because it does not get to start with it.
     ///
-    /// No machine takes its pod, its machine does not end the last one, or it gets no new pod because of its disk. Or
-    /// it still runs in the last one, because its restart was interrupted and may have to wait for the other nodes.
+    /// No machine takes its pod, its machine does not end the old pod, or it gets no new pod because of its disk. Or it
+    /// still runs in the old pod, because its restart was interrupted and may have to wait for the other nodes.
     fn cannot_try(&self, name: &str, id: &str) -> bool {
         let Some(view) = self.view(name) else {
             return false;

@@ -41,7 +41,7 @@ const AGING_BYTES: usize = MOST_BYTES / 8 * 7;
 /// Estimated memory of a gap, without its keys.
 const BYTES_PER_GAP: usize = 512;
 
-/// Most gaps that one search tries. A read that skips none of them ends before it gets further.
+/// Most gaps that [`Gaps::first`] tries. One scan reads fewer records than this, so it seldom gets to a later gap.
 const MOST_TRIED: usize = 1024;
 
 /// A range of stored keys in which all members are deleted.
@@ -105,9 +105,9 @@ impl GapMemory {
 #[derive(Debug)]
 struct Known {
     gap: Gap,
-    /// The cut under which it was found.
+    /// The cut under which the gap was found.
     under: Cut,
-    /// Its weight, halved for each time that it has aged since a read last met it.
+    /// The gap's weight, halved for each time that it has aged since a read last met it.
     worth: usize,
     memory: Arc<GapMemory>,
 }
@@ -241,6 +241,8 @@ impl Gaps {
     }
 
     /// Returns the first gap that a scan of this range meets, of those that hold under this cut.
+    ///
+    /// Returns `None` also if none of the first [`MOST_TRIED`] gaps holds.
     pub(super) fn first(&self, range: &KeyRange, direction: Direction, cut: &Cut) -> Option<Gap> {
         if range.is_empty() {
             return None;

@@ -8,7 +8,7 @@
 //!   and can still be cancelled are cancelled, and count as not done.
 //! - A partition has only one move at a time, so at most one of its owners changes at a time.
 //! - Lost copies come first, then missing ones, then those of leaving nodes, then surplus ones, then balance.
-//! - No move for balance begins while a partition has a surplus copy.
+//! - No move for balance begins until the removal of every surplus copy has begun.
 //! - A node that is no longer desired is drained. It stays a member as long as it owns vnodes or takes part in a move.
 
 use std::collections::BTreeSet;

@@ -15,7 +15,7 @@ use tonic_reflection::server::Builder;
 /// a service or type. With larger ones, a few calls of strangers could take the memory that all such calls share.
 pub(super) const MAX_OPEN_MESSAGE_BYTES: usize = 1 << 10;
 
-/// Size of the pieces in which a stream's requests wait for the service, in bytes.
+/// Largest size of the pieces in which a stream's requests wait for the service, in bytes.
 const PIECE_BYTES: usize = 256;
 
 /// Most pieces that wait on one stream.

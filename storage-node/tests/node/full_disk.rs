@@ -116,7 +116,7 @@ impl<'a> Client<'a> {
                 return (0..number).collect();
             }
             number += 1;
-            sleep(Duration::from_millis(2)).await; // paced: the node measures its disk once a second
+            sleep(Duration::from_millis(2)).await; // paced: the node reuses what it has measured of its disk for 100 ms
         }
     }
 
