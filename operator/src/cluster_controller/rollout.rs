@@ -2,7 +2,7 @@
 //!
 //! Each node has a revision of its own, recorded in its KVNode, so a pod that is lost during the rollout comes back as
 //! it was. The next node gets the wanted revision, and its pod is deleted, when all others serve, no data moves, and
-//! the ring can spare the node. So the first node tests the change: if it does not come back, no other node follows,
+//! the ring can spare the node. So the first node tests the change: if it does not come back, no serving node follows,
 //! and correcting the spec solves the problem. If nodes are being added, they test it first (see `new_nodes`). While
 //! data moves, a node is restarted only if the moves may be waiting for that.
 //!
