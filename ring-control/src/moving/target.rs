@@ -11,6 +11,7 @@ use crate::moving::Kind;
 use crate::moving::join_barrier::{awaits_disk, passes};
 use crate::moving::losses::{Losses, elapsed, is_due};
 use crate::moving::presence::{Presence, displaced, is_displaced, is_owner, owns_all, presence};
+use crate::report::NodeReport;
 use crate::view::{Desired, Observed, ObservedNode, Seat};
 
 /// Time that a pod must have been in a new zone before its node counts as being there. Network disks let pods change
@@ -264,7 +265,8 @@ impl TargetBuilder<'_> {
     }
 
     /// Decides about members that the spec does not ask for: they leave. A member that was replaced stays until the
-    /// node in its place has passed the join barrier. A member without vnodes stays until it has delivered its hints.
+    /// node in its place has passed the join barrier. A member without vnodes stays until it knows that, and has
+    /// delivered its hints.
     fn members_without_seat(&mut self) {
         for member in self.ring.nodes() {
             if self.desired.nodes.contains_key(&member.name) {
@@ -435,10 +437,16 @@ impl TargetBuilder<'_> {
     /// Returns what a leaving member without vnodes has still to do; `None` if nothing.
     fn unfinished(&self, member: &Node) -> Option<String> {
         let name = &member.name;
+        let epoch = self.ring.epoch();
+        let is_behind = |report: &NodeReport| report.holds.is_some_and(|held| held.epoch < epoch);
         match self.observed.report_of(member) {
             Some(report) if report.hints > 0 => {
                 Some(format!("{name} has {} hints to deliver", report.hints))
             }
+            // Only members get placements. Without this one, it would keep the copies of moves that were called off.
+            Some(report) if report.vnodes > 0 && is_behind(report) => Some(format!(
+                "{name} has not taken the placement that frees it of its copies"
+            )),
             Some(_) => None,
             None if self.losses.given_up.contains(&member.id) => None,
             None => Some(format!(

@@ -357,7 +357,7 @@ impl Operator {
         let report = || NodeReport {
             id: member.id,
             holds: node.held_placement().as_deref().map(HeldPlacement::from),
-            vnodes: 0,
+            vnodes: u32::try_from(node.vnodes().len()).expect("a ring has few partitions"),
             data_bytes: 0,
             sees: node.sees(),
             hints: node.hints_pending(),
