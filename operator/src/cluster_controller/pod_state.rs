@@ -106,20 +106,24 @@ pub(crate) fn not_started(pod: &Pod, now: Timestamp) -> Option<String> {
     })
 }
 
-/// Returns what to do if the pod's machine has not ended it long after it was deleted.
+/// Returns the pod's machine if that has not ended the pod long after it was deleted.
 ///
 /// Kubernetes keeps the pod of a dead machine as long as the machine's Node object, and no other pod can take its name.
-pub(crate) fn not_ended(pod: &Pod, now: Timestamp) -> Option<String> {
+pub(crate) fn dead_machine(pod: &Pod, now: Timestamp) -> Option<&str> {
     let due = pod.metadata.deletion_timestamp.as_ref()?;
     let machine = pod.spec.as_ref()?.node_name.as_deref()?;
     let phase = pod.status.as_ref()?.phase.as_deref();
     let stays = matches!(phase, Some("Pending" | "Running"));
-    (stays && now.duration_since(due.0) >= ENDS_WITHIN).then(|| {
-        format!(
-            "the machine {machine} does not end its pod, and may be down: bring the machine back, or, if it is gone \
-             for good, run `kubectl delete node {machine}`"
-        )
-    })
+    (stays && now.duration_since(due.0) >= ENDS_WITHIN).then_some(machine)
+}
+
+/// Returns what to do if the pod's machine does not end it.
+pub(crate) fn not_ended(pod: &Pod, now: Timestamp) -> Option<String> {
+    let machine = dead_machine(pod, now)?;
+    Some(format!(
+        "the machine {machine} does not end its pod, and may be down: bring the machine back, or, if it is gone for \
+         good, run `kubectl delete node {machine}`"
+    ))
 }
 
 /// Whether the pod's process ends because it can't read the context key.

@@ -23,7 +23,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::growth::holds_up_moves;
 use crate::cluster_controller::new_nodes::holds_up;
 use crate::cluster_controller::pod_state::{
-    is_idle, is_late, is_unscheduled, makes_room, not_ended, problem, revision,
+    dead_machine, is_idle, is_late, is_unscheduled, makes_room, problem, revision,
 };
 use crate::crd::NodePhase;
 
@@ -154,31 +154,43 @@ impl<'a> Nodes<'a> {
         self.rules.paused && served == self.runs(name)
     }
 
-    /// Whether the node is no test of this revision, because it does not get to start with it.
-    ///
-    /// No machine takes its pod, its machine does not end the old pod, or it gets no new pod because of its disk. Or it
-    /// still runs in the old pod, because its restart was interrupted and may have to wait for the other nodes.
-    fn cannot_try(&self, name: &str, id: &str) -> bool {
-        let Some(view) = self.view(name) else {
-            return false;
-        };
-        let last = view.pod.as_deref();
-        let keeps_pod = self.pod(name).is_some_and(|pod| !is_idle(pod));
-        let gets_no_pod = view.is_stopped() || view.loses_disk_with_pod() || keeps_pod;
+    /// Whether no machine takes the node's pod, or its machine does not end the old pod.
+    fn lacks_machine(&self, name: &str) -> bool {
+        let last = self.view(name).and_then(|view| view.pod.as_deref());
         self.pod(name).is_some_and(is_unscheduled)
-            || last.is_some_and(|pod| not_ended(pod, self.world.seen).is_some())
-            || (gets_no_pod && self.runs(name) != Some(id))
+            || last.is_some_and(|pod| dead_machine(pod, self.world.seen).is_some())
+    }
+
+    /// Whether the node gets no new pod for now: its disk forbids that, or it still runs in the old pod. A restart that
+    /// was interrupted may have to wait for the other nodes.
+    fn gets_no_pod(&self, name: &str) -> bool {
+        let disk_forbids = |view: &NodeView| view.is_stopped() || view.loses_disk_with_pod();
+        self.view(name).is_some_and(disk_forbids) || self.pod(name).is_some_and(|pod| !is_idle(pod))
+    }
+
+    /// Whether the node has or gets a pod of this revision, and a machine for it.
+    fn gets_to_start(&self, name: &str, id: &str) -> bool {
+        !self.lacks_machine(name) && (self.runs(name) == Some(id) || !self.gets_no_pod(name))
+    }
+
+    /// Returns the other nodes that try this node's wanted revision: they have it, and get to start with it.
+    fn others_trying<'r>(
+        &self,
+        name: &str,
+        revisions: &'r BTreeMap<String, String>,
+    ) -> impl Iterator<Item = &'r String> {
+        let wanted = &self.rules.wanted[name];
+        revisions.iter().filter_map(move |(other, has)| {
+            (other != name && has == wanted && self.gets_to_start(other, wanted)).then_some(other)
+        })
     }
 
     /// Whether the wanted revision runs on another node, or has not been tried yet. A process that neither serves nor
     /// answers may hang, or be about to end.
     fn may_try(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let wanted = &self.rules.wanted[name];
-        let others = || revisions.iter().filter(|(other, _)| *other != name);
-        let runs = others().any(|(other, _)| self.has_started_with(other, wanted));
-        let is_tried =
-            others().any(|(other, has)| has == wanted && !self.cannot_try(other, wanted));
-        runs || !is_tried
+        let runs = |other: &String| other != name && self.has_started_with(other, wanted);
+        revisions.keys().any(runs) || self.others_trying(name, revisions).next().is_none()
     }
 
     /// Whether the node answers or serves with this revision.
@@ -295,13 +307,9 @@ impl<'a> Nodes<'a> {
         let is_proven = |other: &String| {
             other != name && self.serves(other) && self.runs(other) == Some(wanted.as_str())
         };
-        let is_tried = |(other, has): (&String, &String)| {
-            let is_wanted = other != name && has == wanted;
-            let is_done = self.serves(other) || self.awaits_copies_with(other, wanted);
-            is_wanted && !self.cannot_try(other, wanted) && !is_done
-        };
+        let is_done = |other: &String| self.serves(other) || self.awaits_copies_with(other, wanted);
         is_late
             && report.is_none_or(|report| report.phase != NodePhase::Serving)
-            && (revisions.keys().any(is_proven) || !revisions.iter().any(is_tried))
+            && (revisions.keys().any(is_proven) || self.others_trying(name, revisions).all(is_done))
     }
 }
