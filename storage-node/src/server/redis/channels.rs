@@ -1,13 +1,11 @@
 //! Pub/sub: which clients of this node listen to which channels, and the commands for that.
 //!
 //! A message is put into each listener's [`Inbox`], and from there sent to the client whenever it can take something.
-//! As with Redis, a client that is too slow for what it listens to is disconnected.
 //!
-//! Limits: [`MOST_CHANNELS`] and [`MOST_WAITING`] for each connection, [`MOST_OF_ALL`] and [`MOST_OF_PATTERNS`] for all
-//! together.
+//! Limits: [`MOST_CHANNELS`] for each connection, [`MOST_OF_ALL`] and [`MOST_OF_PATTERNS`] for all together.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,12 +15,12 @@ use annulus_cluster::coordinator::{Audience, Said};
 use annulus_proto::model::KeyspaceName;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use super::arguments::Arguments;
 use super::call::Call;
 use super::failure::{Answered, Failure};
 use super::glob;
+use super::inbox::{Inbox, MOST_OF_ALL};
 use super::reply::Reply;
 use super::session::Session;
 
@@ -31,13 +29,6 @@ const MOST_CHANNELS: usize = 10_000;
 
 /// Most bytes in the name of a channel or pattern. Each message's channel is compared with all patterns.
 const LONGEST_NAME: usize = 1 << 10;
-
-/// Approximate limit on the bytes that wait for one client. A client without waiting messages gets the next one,
-/// however large it is.
-const MOST_WAITING: usize = 8 << 20;
-
-/// Approximate limit on the bytes of all subscriptions and waiting messages at a node.
-const MOST_OF_ALL: usize = 256 << 20;
 
 /// Most bytes of the different patterns at a node. Each message is compared with them while other clients wait.
 const MOST_OF_PATTERNS: usize = 256 << 10;
@@ -49,9 +40,6 @@ const MOST_STEPS: usize = 1 << 22;
 
 /// Bytes that a subscription takes in addition to the channel's name, which is stored twice.
 const CHANNEL_BYTES: usize = 512;
-
-/// Bytes that a message takes in addition to its text.
-const MESSAGE_BYTES: usize = 256;
 
 /// A channel or pattern that clients listen to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,102 +127,6 @@ fn push(kind: &'static str, words: impl IntoIterator<Item = Reply>) -> Reply {
     all.extend(words);
     Reply::Push(all)
 }
-
-/// Messages that wait for one client.
-#[derive(Debug)]
-pub(super) struct Inbox {
-    waiting: Mutex<Waiting>,
-    came: Notify,
-    /// Counter of the bytes held for all listeners.
-    held: Arc<AtomicUsize>,
-}
-
-#[derive(Debug, Default)]
-struct Waiting {
-    messages: VecDeque<(Reply, usize)>,
-    bytes: usize,
-    is_over: bool,
-}
-
-impl Inbox {
-    fn new(held: &Arc<AtomicUsize>) -> Arc<Self> {
-        Arc::new(Self {
-            waiting: Mutex::default(),
-            came: Notify::new(),
-            held: held.clone(),
-        })
-    }
-
-    fn put(&self, message: Reply, said: &Said) {
-        let bytes = MESSAGE_BYTES + said.channel.len() + said.message.len();
-        let mut waiting = self.waiting.lock();
-        if waiting.is_over {
-            return;
-        }
-        let of_all = self.held.load(Ordering::Relaxed);
-        let is_full = waiting.bytes + bytes > MOST_WAITING || of_all + bytes > MOST_OF_ALL;
-        if is_full && waiting.bytes > 0 {
-            drop(waiting);
-            return self.end();
-        }
-        self.held.fetch_add(bytes, Ordering::Relaxed);
-        waiting.bytes += bytes;
-        waiting.messages.push_back((message, bytes));
-        drop(waiting);
-        self.came.notify_one();
-    }
-
-    /// Drops the waiting messages, and has the client disconnected.
-    fn end(&self) {
-        let over = Waiting {
-            is_over: true,
-            ..Waiting::default()
-        };
-        let dropped = mem::replace(&mut *self.waiting.lock(), over);
-        self.held.fetch_sub(dropped.bytes, Ordering::Relaxed);
-        self.came.notify_one();
-    }
-
-    fn take(&self) -> Option<Result<Reply, TooSlow>> {
-        let mut waiting = self.waiting.lock();
-        if waiting.is_over {
-            return Some(Err(TooSlow));
-        }
-        let (message, bytes) = waiting.messages.pop_front()?;
-        waiting.bytes -= bytes;
-        self.held.fetch_sub(bytes, Ordering::Relaxed);
-        Some(Ok(message))
-    }
-
-    /// Waits for the next message. May be cancelled without losing one.
-    async fn next(&self) -> Result<Reply, TooSlow> {
-        loop {
-            if let Some(message) = self.take() {
-                return message;
-            }
-            self.came.notified().await;
-        }
-    }
-
-    /// Waits like [`Self::next`] if the client can take a message, and otherwise until it is too slow.
-    pub(super) async fn next_if(&self, can_take: bool) -> Result<Reply, TooSlow> {
-        while !can_take && !self.waiting.lock().is_over {
-            self.came.notified().await;
-        }
-        self.next().await
-    }
-}
-
-impl Drop for Inbox {
-    fn drop(&mut self) {
-        let waiting = self.waiting.get_mut().bytes;
-        self.held.fetch_sub(waiting, Ordering::Relaxed);
-    }
-}
-
-/// Error: more messages arrived than the client has taken, or one of its patterns took too long to compare.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TooSlow;
 
 /// Subscriptions of one connection.
 pub(super) struct Ears {
@@ -462,6 +354,7 @@ pub(super) fn pubsub(session: &mut Session, words: &Arguments) -> Answered {
 
 #[cfg(test)]
 mod tests {
+    use super::super::inbox::{MOST_WAITING, TooSlow};
     use super::*;
 
     fn heard(is_pattern: bool, name: &'static str) -> Heard {

@@ -14,7 +14,7 @@
 //! | `call` | a running command on data |
 //! | `running` | carrying out commands; those of a pipeline that only read are answered together |
 //! | `table` | all commands: their syntax, their keys, their functions |
-//! | `channels` | pub/sub |
+//! | `channels`, `inbox` | pub/sub; the messages that wait for one client |
 //! | `transactions`, `joint` | commands that wait for `EXEC`, and running them as one atomic update |
 //! | `scripts` | the scripts of clients, and the Lua interpreter |
 //! | `commands` | the commands on data |
@@ -38,6 +38,7 @@ mod cursor;
 mod decode;
 mod failure;
 mod glob;
+mod inbox;
 mod info;
 mod inline;
 mod joint;
