@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_proto::kv::v1::batch_response::Response as Answer;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
-use annulus_proto::{broke_off, read_status};
+use annulus_proto::{broke_off, read_status, root_cause};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -335,13 +335,6 @@ fn is_caused_by<E: Error + 'static>(error: &(dyn Error + 'static)) -> bool {
 fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
     let mut of_http = chain(error).filter_map(<dyn Error>::downcast_ref::<hyper::Error>);
     of_http.any(hyper::Error::is_canceled)
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    chain(error)
-        .last()
-        .map(ToString::to_string)
-        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use annulus_proto::admin::v1::{
     MoveReport as WireMove, NodePhase as WirePhase, PeerStatus, SetStreamRateRequest,
     WithholdReadinessRequest,
 };
+use annulus_proto::root_cause;
 use annulus_ring::{MoveReport, NodeId, PartitionId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport};
 use annulus_tls::{Dialer, Target};
@@ -204,7 +205,7 @@ impl GrpcNodeClient {
             None => endpoint.connect().await,
         };
         channel.map_err(|error| {
-            NodeError::Unreachable(format!("connect to {address}: {}", cause(&error)))
+            NodeError::Unreachable(format!("connect to {address}: {}", root_cause(&error)))
         })
     }
 
@@ -286,15 +287,6 @@ impl NodeClient for GrpcNodeClient {
         client.install_access(request).await.map_err(refusal)?;
         Ok(())
     }
-}
-
-/// Returns the text of the innermost cause. The errors around it only say that there was one.
-fn cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "a function for map_err")]

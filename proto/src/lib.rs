@@ -21,7 +21,7 @@ pub mod weight;
 
 pub use move_report::MoveReportRefused;
 pub use placement::PlacementRefused;
-pub use status::{broke_off, read_status, write_status};
+pub use status::{broke_off, read_status, root_cause, write_status};
 
 /// The descriptors of all packages, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -95,6 +95,15 @@ pub fn broke_off(status: &Status) -> bool {
     status.code() == Code::Internal && status.details().is_empty()
 }
 
+/// Returns the message of the innermost error. Those that the transport puts around it only say that there was one.
+pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
 impl From<RequestError> for BatchError {
     fn from(error: RequestError) -> Self {
         let retry_after = error.retry_after.unwrap_or_default().as_millis();

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use annulus_proto::peer::v1::peer_client::PeerClient;
 use annulus_proto::peer::v1::{Hello, ReplyFrame, RequestFrame, Welcome};
+use annulus_proto::root_cause;
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::versions;
@@ -229,7 +230,7 @@ impl Link {
         let address = &node.addresses.peer;
         let failed = |error: tonic::transport::Error| SessionError::Connect {
             address: address.clone(),
-            cause: innermost(&error),
+            cause: root_cause(&error),
         };
         let pings = (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT);
         let endpoint = endpoint(address, CONNECT_TIMEOUT, pings).map_err(failed)?;
@@ -368,15 +369,6 @@ impl Link {
         let percent = u32::try_from(50 + self.randomness.u64() % 100).expect("below 150");
         pause * percent / 100
     }
-}
-
-/// Returns the message of the innermost error, since those around it only say that there was an error.
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 /// Returns the settings of a connection to another node, of this site or of another one.
