@@ -83,7 +83,7 @@ impl Store {
         let mark = Self::high_water_mark(data_dir);
         let gap_mark = data_dir.path().join("log-had-gap");
         let marked = HighWater::read(&mark)?;
-        let engine = open_engine(&data_dir.database(), &options, marked, &gap_mark)?;
+        let (engine, had_gap) = open_engine(&data_dir.database(), &options, marked, &gap_mark)?;
         let had_writes = engine.sequence() > 0;
         let high_water = match HighWater::open(&mark, engine.sequence()) {
             Err(error @ (HighWaterError::DataLost { .. } | HighWaterError::LogDamaged)) => {
@@ -94,7 +94,7 @@ impl Store {
         // A node that knows its cluster has held data, or may have.
         let recovered = recovery::begin(&engine, data_dir.cluster_id().is_some())?;
         // A write behind the gap replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
-        if gap_mark.exists() {
+        if had_gap {
             if let Err(error) = recovery::make_scrubs_due(&engine) {
                 tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
             } else {
@@ -170,22 +170,23 @@ fn fits_first_log(data_dir: &DataDir, options: &RocksOptions) -> bool {
 
 /// Opens the database, also if its log has a gap that an ordinary crash can leave. `marked`: the high-water mark.
 ///
-/// Makes the file `gap_mark` before it closes such a gap, because to the next start the log looks complete.
+/// Makes the file `gap_mark` before it closes such a gap, because to the next start the log looks complete. Also
+/// returns whether it closed a gap, or found the mark of an earlier start.
 fn open_engine(
     database: &Path,
     options: &RocksOptions,
     marked: Option<u64>,
     gap_mark: &Path,
-) -> Result<RocksEngine, EngineError> {
+) -> Result<(RocksEngine, bool), EngineError> {
     match RocksEngine::open(database, options) {
         Err(EngineError::Corruption { detail, .. }) if is_gap_of_a_crash(&detail, marked) => {
             if let Err(error) = atomic_file::replace(gap_mark, &[]) {
-                tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+                tracing::warn!(%error, "a gap in the log can't be marked: it is forgotten if this start fails");
             }
             RocksEngine::close_gaps(database, options)?;
-            RocksEngine::open(database, options)
+            Ok((RocksEngine::open(database, options)?, true))
         }
-        opened => opened,
+        opened => Ok((opened?, gap_mark.exists())),
     }
 }
 

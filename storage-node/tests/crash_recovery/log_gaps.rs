@@ -152,19 +152,35 @@ fn an_older_log_may_lack_what_was_never_synced() {
     assert!(holds(&store, "first") && !holds(&store, "second"));
 }
 
-#[test]
-fn a_gap_that_a_power_cut_leaves_makes_scrubs_due() {
-    const SCRUBBED: &[u8] = b"scrubbed/\0\x03";
-    let scrubbed_at_ms = |store: &Store| {
-        let record = store.engine().get(Space::Meta, SCRUBBED).unwrap().unwrap();
-        u64::from_le_bytes(record[..].try_into().unwrap())
-    };
-    let directory = tempfile::tempdir().unwrap();
-    let store = about_to_trim(directory.path());
+/// Key of the time at which partition 3 was last scrubbed.
+const SCRUBBED: &[u8] = b"scrubbed/\0\x03";
+
+fn scrubbed_at_ms(store: &Store) -> u64 {
+    let record = store.engine().get(Space::Meta, SCRUBBED).unwrap().unwrap();
+    u64::from_le_bytes(record[..].try_into().unwrap())
+}
+
+/// Returns a directory like [`with_a_gap`], of a store that was last scrubbed at 77 ms.
+fn scrubbed_before_a_gap(directory: &Path) -> tempfile::TempDir {
+    let store = about_to_trim(directory);
     let mut batch = Batch::new();
     batch.put(Space::Meta, SCRUBBED, 77_u64.to_le_bytes().to_vec());
     store.engine().write(&batch, Persistence::Synced).unwrap();
-    let crashed = with_a_gap(directory.path(), store);
+    with_a_gap(directory, store)
+}
+
+#[test]
+fn a_gap_makes_scrubs_due_although_its_mark_can_not_be_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let crashed = scrubbed_before_a_gap(directory.path());
+    fs::create_dir(crashed.path().join("log-had-gap.new")).unwrap();
+    assert_eq!(scrubbed_at_ms(&open_alone(crashed.path()).unwrap()), 0);
+}
+
+#[test]
+fn a_gap_that_a_power_cut_leaves_makes_scrubs_due() {
+    let directory = tempfile::tempdir().unwrap();
+    let crashed = scrubbed_before_a_gap(directory.path());
     assert_eq!(scrubbed_at_ms(&open_alone(directory.path()).unwrap()), 77);
     // The start that closes the gap gets no further, because it can't write the high-water mark.
     let obstacle = crashed.path().join("high-water.new");
