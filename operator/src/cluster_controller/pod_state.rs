@@ -75,6 +75,12 @@ pub(crate) fn is_late(pod: &Pod, now: Timestamp) -> bool {
     is_late && pod.metadata.deletion_timestamp.is_none()
 }
 
+/// Whether the pod was made a short while ago, and may yet get ready as it is.
+pub(crate) fn may_yet_start(pod: &Pod, now: Timestamp) -> bool {
+    let made = pod.metadata.creation_timestamp.as_ref();
+    made.is_some_and(|made| now.duration_since(made.0).abs() < READY_WITHIN) && !is_over(pod)
+}
+
 /// Whether the node does not run in the pod, so that nothing is lost by deleting it.
 ///
 /// For example, its image cannot be pulled, its process ends at once, or its machine refuses it. Containers that a

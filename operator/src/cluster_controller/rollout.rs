@@ -12,7 +12,8 @@
 //!
 //! Before the founding there is nothing to lose, so all nodes follow at once. Later a pod that can't run in its present
 //! form follows at once, too, unless the wanted revision was tried on another node and does not run there either. A
-//! node that does not get to start has tried nothing, so a revision that no machine takes reaches all such pods.
+//! node that does not get to start has tried nothing. But if no machine takes it, the revision may be the cause, so a
+//! new pod of another node first gets its time to start in the form in which that node has served.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::growth::holds_up_moves;
 use crate::cluster_controller::new_nodes::holds_up;
 use crate::cluster_controller::pod_state::{
-    dead_machine, is_idle, is_late, is_unscheduled, makes_room, problem, revision,
+    dead_machine, is_idle, is_late, is_unscheduled, makes_room, may_yet_start, problem, revision,
 };
 use crate::crd::NodePhase;
 
@@ -148,10 +149,25 @@ impl<'a> Nodes<'a> {
         pod.is_some_and(|pod| is_idle(pod) && problem(pod).is_some())
     }
 
+    /// Whether the node has last served with its pod's revision.
+    fn has_served_as_it_is(&self, name: &str) -> bool {
+        self.view(name).and_then(NodeView::served_revision) == self.runs(name)
+    }
+
     /// Whether a pause keeps the node on its pod's revision, because it has served with that.
     fn is_held(&self, name: &str) -> bool {
-        let served = self.view(name).and_then(NodeView::served_revision);
-        self.rules.paused && served == self.runs(name)
+        self.rules.paused && self.has_served_as_it_is(name)
+    }
+
+    /// Whether the node may soon serve again as it is, while no machine takes a node that has its wanted revision.
+    fn is_safer_as_it_is(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
+        let may_start = |pod| may_yet_start(pod, self.world.seen);
+        let does_not_fit = |(other, has): (&String, &String)| {
+            *has == self.rules.wanted[name] && self.pod(other).is_some_and(is_unscheduled)
+        };
+        self.pod(name).is_some_and(may_start)
+            && self.has_served_as_it_is(name)
+            && revisions.iter().any(does_not_fit)
     }
 
     /// Whether no machine takes the node's pod, or its machine does not end the old pod.
@@ -185,12 +201,14 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// Whether the wanted revision runs on another node, or has not been tried yet. A process that neither serves nor
-    /// answers may hang, or be about to end.
+    /// Whether the wanted revision runs on another node, or has not been tried yet and is worth the risk.
+    ///
+    /// A process that neither serves nor answers may hang, or be about to end.
     fn may_try(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let wanted = &self.rules.wanted[name];
         let runs = |other: &String| other != name && self.has_started_with(other, wanted);
-        revisions.keys().any(runs) || self.others_trying(name, revisions).next().is_none()
+        let is_untried = || self.others_trying(name, revisions).next().is_none();
+        revisions.keys().any(runs) || (is_untried() && !self.is_safer_as_it_is(name, revisions))
     }
 
     /// Whether the node answers or serves with this revision.

@@ -678,3 +678,22 @@ async fn a_node_whose_eviction_has_failed_keeps_no_change_from_pods_that_cannot_
     lab.run().await.unwrap();
     assert_eq!(given("orders-default-1"), "node:2");
 }
+
+#[tokio::test]
+async fn a_pod_that_waits_a_while_for_a_machine_gets_no_spec_that_found_none() {
+    let lab = Lab::ready(3).await;
+    let first = lab.first_with_another_image().await;
+    let other = lab.pods().into_iter().find(|it| *it != first).unwrap();
+    lab.unschedule(&first);
+    lab.unschedule(&other);
+    let mut pod = lab.api.get("pods", &other).unwrap();
+    pod["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
+    lab.api.put("pods", pod);
+    // In the end it gets the spec, because the first node may lack a machine for reasons of its own.
+    for (seconds, image) in [(0, "node:1"), (599, "node:1"), (1, "node:2")] {
+        pass(seconds);
+        lab.run().await.unwrap();
+        let node = lab.api.get("kvnodes", &other).unwrap();
+        assert_eq!(node["spec"]["image"], image, "after {seconds} s more");
+    }
+}
