@@ -204,6 +204,7 @@ impl Node {
         let takes_part = phase.get() != Phase::OtherRing;
         let outside = (network, clock, randomness);
         let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks, takes_part);
+        let between_sites = sites.certificates();
         let (sites, other_sites) = sites.connect(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &context_key);
         let disks = DiskStanding::registered(&mut registry);
@@ -232,6 +233,7 @@ impl Node {
             parts,
             components,
             transport,
+            between_sites,
             disks,
             vouches,
             agreement,

@@ -16,7 +16,7 @@ use annulus_replica::clock::{Clock, ComparedClock};
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::watched::Watched;
 use annulus_ring::RingEpoch;
-use annulus_tls::{Certificates, ClientCertificate};
+use annulus_tls::{Certificates, ClientCertificate, SiteCertificates};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
@@ -123,6 +123,8 @@ pub(super) struct Core {
     pub(super) parts: NodeParts,
     pub(super) components: Components,
     pub(super) transport: TonicTransport,
+    /// The node's own certificate with the authorities of the other sites, if there are any.
+    pub(super) between_sites: Option<SiteCertificates>,
     pub(super) disks: DiskStanding,
     /// Whether the node vouches for its disk. It serves nothing before.
     pub(super) vouches: Arc<Watched<bool>>,
@@ -295,6 +297,7 @@ fn status_source(
         placement: core.data.placement.clone(),
         access: core.data.access.clone(),
         shown,
+        between_sites: core.between_sites.clone(),
         keyspaces: core.parts.keyspaces.clone(),
         replica: core.data.replica.clone(),
         transport: core.transport.clone(),

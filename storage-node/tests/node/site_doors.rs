@@ -6,7 +6,7 @@ use annulus_cluster::site_notes::Home;
 use annulus_node::config::EngineKind;
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::copies_client::CopiesClient;
-use annulus_proto::admin::v1::{InstallPlacementRequest, ReadSumsRequest};
+use annulus_proto::admin::v1::{GetStatusRequest, InstallPlacementRequest, ReadSumsRequest};
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{CompareRequest, Record, RecordDigest, ShareRequest, SharedKeyspace};
 use annulus_tls::{Authority, Dialer, Identity, SITE_HOST, Subject};
@@ -132,6 +132,9 @@ async fn authorities_of_other_sites_that_are_unusable_count_as_a_refused_certifi
     assert!(refuses(0).await);
     std::fs::write(&of_sites, "").unwrap();
     until(async || refuses(1).await).await;
+    let status = ring.admin(0).await.get_status(GetStatusRequest {}).await;
+    let why = status.unwrap().into_inner().certificate_refused;
+    assert!(why.contains("sites.crt"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,7 +26,7 @@ use annulus_replica::replica::{Amount, Replica};
 use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use annulus_replica::versions;
 use annulus_ring::{NodeId, NodeIndex, Placement};
-use annulus_tls::{Certificates, ClientCertificate};
+use annulus_tls::{Certificates, ClientCertificate, SiteCertificates};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -58,6 +58,8 @@ pub(crate) struct Sources {
     pub(crate) access: AccessStore,
     /// Certificate shown to clients, if it is a separate one.
     pub(crate) shown: Option<ClientCertificate>,
+    /// The node's own certificate with the authorities of the other sites, if there are any.
+    pub(crate) between_sites: Option<SiteCertificates>,
     pub(crate) replica: Replica,
     pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) transport: TonicTransport,
@@ -281,6 +283,7 @@ impl StatusSource {
         let ClockStanding { ahead_ms, doubt } = self.0.clock.standing();
         let versions = versions::own();
         let refused = self.certificates().and_then(Certificates::refusal);
+        let refused = refused.or_else(|| self.0.between_sites.as_ref()?.refusal());
         let shown_refused = self.0.shown.as_ref().and_then(ClientCertificate::refusal);
         GetStatusResponse {
             node_id: self.0.node_id.to_string(),
