@@ -26,6 +26,9 @@ pub struct Limits {
     /// Most bytes of values that were read but not yet taken by clients, over all client protocols together. Further
     /// reads are answered `overloaded`. Default 128 MiB.
     pub max_answer_bytes: usize,
+    /// Most batch streams that are open at once, over all clients. Each can hold 2 MiB that the node has not read yet.
+    /// More are answered `overloaded`. Default 512.
+    pub max_batch_streams: usize,
     /// Most requests of one batch stream worked on at once. The stream is not read further until one of them is
     /// answered. Default 256.
     pub max_batch_requests_in_flight: usize,
@@ -65,6 +68,7 @@ impl Default for Limits {
             min_concurrent_requests: 128,
             max_request_bytes: 256 << 20,
             max_answer_bytes: 128 << 20,
+            max_batch_streams: 512,
             max_batch_requests_in_flight: 256,
             max_streams_per_connection: 1_024,
             default_request_timeout: Duration::from_secs(2),
@@ -107,6 +111,7 @@ impl Limits {
                 "limits.min_concurrent_requests",
                 self.min_concurrent_requests,
             ),
+            ("limits.max_batch_streams", self.max_batch_streams),
             (
                 "limits.max_batch_requests_in_flight",
                 self.max_batch_requests_in_flight,

@@ -341,6 +341,11 @@ impl ClientEdge {
         &self.0.limits
     }
 
+    /// Returns the metrics of client requests.
+    pub(crate) fn metrics(&self) -> &RequestMetrics {
+        &self.0.metrics
+    }
+
     pub(crate) fn request_bytes(&self) -> &RequestBytes {
         &self.0.request_bytes
     }

@@ -100,6 +100,8 @@ pub(crate) struct RequestMetrics {
     denied: Family<DeniedLabels, Counter>,
     connections: Gauge,
     refused_connections: Counter,
+    batches: Gauge,
+    refused_batches: Counter,
     lately: Lately,
 }
 
@@ -125,6 +127,8 @@ impl RequestMetrics {
             denied: Family::default(),
             connections: Gauge::default(),
             refused_connections: Counter::default(),
+            batches: Gauge::default(),
+            refused_batches: Counter::default(),
             lately: Lately::default(),
         };
         registry.register(
@@ -161,6 +165,16 @@ impl RequestMetrics {
             "connections_refused",
             "Connections closed at once because too many were open",
             metrics.refused_connections.clone(),
+        );
+        registry.register(
+            "batch_streams",
+            "Open gRPC batch streams",
+            metrics.batches.clone(),
+        );
+        registry.register(
+            "batch_streams_refused",
+            "Batch streams refused because too many were open",
+            metrics.refused_batches.clone(),
         );
         metrics
     }
@@ -236,6 +250,16 @@ impl RequestMetrics {
     /// Counts a connection that was refused.
     pub(crate) fn refuse_connection(&self) {
         self.refused_connections.inc();
+    }
+
+    /// Counts an open batch stream until the guard is dropped.
+    pub(crate) fn open_batch(&self) -> Counted {
+        Counted::one_more(&self.batches)
+    }
+
+    /// Counts a batch stream that was refused. No request has failed by that, because each can go alone.
+    pub(crate) fn refuse_batch(&self) {
+        self.refused_batches.inc();
     }
 }
 

@@ -8,6 +8,8 @@ use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::ErrorCode;
 use annulus_proto::read_status;
+use futures::StreamExt as _;
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 
@@ -231,4 +233,38 @@ async fn a_compressed_batch_is_refused_before_anything_is_read() {
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
     let accepted = refused.metadata().get("grpc-accept-encoding");
     assert_eq!(accepted.unwrap(), "identity");
+}
+
+/// Each stream may hold a window of flow control that the node has not read.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_connections_together_have_only_so_many_batch_streams() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let end = CancellationToken::new();
+    let idle = || {
+        let ended = end.clone().cancelled_owned();
+        futures::stream::pending::<pb::BatchRequest>().take_until(ended)
+    };
+    let (mut first, mut second) = (ring.grpc(0).await, ring.grpc(0).await);
+    let mut open = Vec::new();
+    for _ in 0..512 {
+        open.push(first.batch(idle()).await.unwrap().into_inner());
+    }
+    let refused = read_status(&second.batch(idle()).await.unwrap_err());
+    assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
+    second.put(put("alone", "v")).await.unwrap();
+
+    let url = format!("http://{}/metrics", ring.addresses(0).admin);
+    let scraped = ring.http.get(url).send().await.unwrap();
+    let metrics = scraped.text().await.unwrap();
+    for line in [
+        "annulus_node_batch_streams 512",
+        "annulus_node_batch_streams_refused_total 1",
+        "annulus_node_requests_overloaded_total 0",
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line}");
+    }
+
+    end.cancel();
+    assert!(open[0].message().await.unwrap().is_none());
+    second.batch(idle()).await.unwrap();
 }

@@ -1,14 +1,18 @@
 //! The `KeyValue` service.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::coordinator::Cursor;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::key_value_server::KeyValue;
 use annulus_proto::model::{Key, RequestError};
+use annulus_proto::write_status;
 use axum::body::Body;
+use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message as _;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Request, Response, Status, Streaming};
@@ -18,6 +22,7 @@ use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::client_edge::{ClientEdge, not_found};
 use crate::server::request_bytes::RequestBytes;
+use crate::telemetry::Counted;
 
 /// The service for reads and writes by key. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -26,24 +31,51 @@ pub(crate) struct KeyValueService {
     drain: CancellationToken,
     /// Limit on the messages of all batch streams that are still arriving.
     unfinished: RequestBytes,
+    /// Free places for batch streams. Only their number bounds the data that waits unread in them.
+    places: Arc<Semaphore>,
 }
 
 impl KeyValueService {
     pub(super) fn new(edge: ClientEdge, drain: CancellationToken) -> Self {
         let bytes = edge.limits().max_request_bytes / 2;
         let unfinished = edge.request_bytes().apart(edge.limits(), bytes);
+        let places = Arc::new(Semaphore::new(edge.limits().max_batch_streams));
         Self {
             edge,
             drain,
             unfinished,
+            places,
         }
+    }
+
+    /// Takes a place for a batch stream, or returns `overloaded` if too many are open.
+    fn take_place(&self) -> Result<(OwnedSemaphorePermit, Counted), RequestError> {
+        let (limits, metrics) = (self.edge.limits(), self.edge.metrics());
+        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            metrics.refuse_batch();
+            let message = format!(
+                "{} batch streams are open (limits.max_batch_streams); use single calls, or try again later",
+                limits.max_batch_streams
+            );
+            let retry_after = limits.overload_retry_after;
+            return Err(RequestError::overloaded(message, retry_after));
+        };
+        Ok((place, metrics.open_batch()))
     }
 
     /// Answers a call of `Batch`, with [`framing`] of our own.
     pub(super) fn serve_batch(self, call: http::Request<Body>) -> http::Response<Body> {
+        let place = match self.take_place() {
+            Ok(place) => place,
+            Err(refused) => return write_status(&refused).into_http(),
+        };
         // The client enforces the deadline of the whole stream; each request has its own.
         let edge = self.edge.asked_in(call.headers(), call.extensions());
         let requests = framing::messages(call.into_body(), MAX_MESSAGE_BYTES, self.unfinished);
+        // The place is taken for as long as the body exists, and with it the unread data.
+        let requests = requests.inspect(move |_| {
+            let _ = &place;
+        });
         let rooms = StreamRooms::default();
         let answers = batch::answers(edge, requests, self.drain, rooms.clone());
         let mut response = http::Response::new(framing::body(answers));
