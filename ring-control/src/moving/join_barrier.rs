@@ -7,9 +7,9 @@
 //! While all members answer, its pod has to be ready, too. Otherwise it may have too few to compare its clock with, and
 //! then becomes ready only once it has data.
 
-use annulus_ring::{Node, Placement};
+use annulus_ring::{Node, NodeState, Placement};
 
-use crate::moving::presence::is_displaced;
+use crate::moving::presence::{is_displaced, missed_its_release};
 use crate::view::{Observed, ObservedNode};
 
 /// Checks that all live members see `joins`, that it sees them, and that its disk is there to stay. The error says what
@@ -28,6 +28,10 @@ pub(super) fn passes(ring: &Placement, observed: &Observed, joins: &Node) -> Res
         let Some(report) = observed.report_of(member) else {
             continue;
         };
+        // This member counts for no quorum, and can't see a node that its old placement does not name.
+        if member.state == NodeState::Draining && missed_its_release(report, ring) {
+            continue;
+        }
         if !report.sees.contains(&joins.id) {
             return Err(format!("{} does not see {} yet", member.name, joins.name));
         }

@@ -2,6 +2,7 @@
 
 use annulus_ring::{Node, NodeId, Placement};
 
+use crate::report::NodeReport;
 use crate::view::Observed;
 
 /// Presence of a member.
@@ -44,6 +45,12 @@ pub fn is_displaced(member: &Node) -> bool {
 pub fn is_owner(id: NodeId, ring: &Placement) -> bool {
     let index = ring.index_of(id);
     index.is_some_and(|index| !ring.is_unused(index))
+}
+
+/// Whether a node that owns nothing still holds copies, because it has not taken the recorded placement.
+pub(super) fn missed_its_release(report: &NodeReport, ring: &Placement) -> bool {
+    let is_behind = report.holds.is_some_and(|held| held.epoch < ring.epoch());
+    is_behind && report.vnodes > 0 && !is_owner(report.id, ring)
 }
 
 /// Whether the node owns every partition, so that no plan can give it another.

@@ -10,8 +10,9 @@ use annulus_ring::{
 use crate::moving::Kind;
 use crate::moving::join_barrier::{awaits_disk, passes};
 use crate::moving::losses::{Losses, elapsed, is_due};
-use crate::moving::presence::{Presence, displaced, is_displaced, is_owner, owns_all, presence};
-use crate::report::NodeReport;
+use crate::moving::presence::{
+    Presence, displaced, is_displaced, is_owner, missed_its_release, owns_all, presence,
+};
 use crate::view::{Desired, Observed, ObservedNode, Seat};
 
 /// Time that a pod must have been in a new zone before its node counts as being there. Network disks let pods change
@@ -437,14 +438,12 @@ impl TargetBuilder<'_> {
     /// Returns what a leaving member without vnodes has still to do; `None` if nothing.
     fn unfinished(&self, member: &Node) -> Option<String> {
         let name = &member.name;
-        let epoch = self.ring.epoch();
-        let is_behind = |report: &NodeReport| report.holds.is_some_and(|held| held.epoch < epoch);
         match self.observed.report_of(member) {
             Some(report) if report.hints > 0 => {
                 Some(format!("{name} has {} hints to deliver", report.hints))
             }
             // Only members get placements. Without this one, it would keep the copies of moves that were called off.
-            Some(report) if report.vnodes > 0 && is_behind(report) => Some(format!(
+            Some(report) if missed_its_release(report, self.ring) => Some(format!(
                 "{name} has not taken the placement that frees it of its copies"
             )),
             Some(_) => None,

@@ -31,6 +31,24 @@ fn a_lost_disk_and_a_silent_leaver_do_not_wait_for_each_other() {
     world.is_as_desired();
 }
 
+/// Runs the operator eight times. The fourth node answers, but takes no placement, and so sees no new member.
+fn run_without_hand_overs_to_the_fourth(world: &mut World) {
+    let offered = [name(3)].into();
+    let held = world.disk(3).holds.clone().unwrap();
+    for _ in 0..8 {
+        let mut observed = world.observed(&offered);
+        let fourth = observed.nodes.get_mut(&name(3)).unwrap();
+        let sees = &mut fourth.report.as_mut().unwrap().sees;
+        sees.retain(|id| held.node_by_id(*id).is_some());
+        if let Step::Record(placement) = next(&observed, &world.desired).step {
+            world.ring = *placement;
+            for node in 0..3 {
+                world.disk(node).holds = Some(world.ring.clone());
+            }
+        }
+    }
+}
+
 #[test]
 fn a_leaver_stays_until_it_has_heard_that_its_moves_are_called_off() {
     let mut world = World::new(3, 1);
@@ -39,22 +57,29 @@ fn a_leaver_stays_until_it_has_heard_that_its_moves_are_called_off() {
     world.rounds(8);
     let with_moves = world.disk(3).holds.clone();
     world.scale(3);
-    // The node answers, but each hand-over to it fails.
-    let offered = [name(3)].into();
-    for _ in 0..8 {
-        let plan = next(&world.observed(&offered), &world.desired);
-        if let Step::Record(placement) = plan.step {
-            world.ring = *placement;
-            for node in 0..3 {
-                world.disk(node).holds = Some(world.ring.clone());
-            }
-        }
-    }
+    run_without_hand_overs_to_the_fourth(&mut world);
     assert_eq!(world.disk(3).holds, with_moves);
     assert!(world.ring.moves().is_empty());
     assert_eq!(world.members().len(), 4, "only members get placements");
     let waits = world.moving().waits;
     assert!(waits[0].contains("has not taken"), "{waits:?}");
+    world.settle();
+    world.is_as_desired();
+}
+
+#[test]
+fn a_lost_disk_is_replaced_although_a_leaver_takes_no_placement() {
+    let mut world = World::new(3, 1);
+    world.scale(4);
+    world.idle = [name(3)].into();
+    world.rounds(8);
+    world.scale(3);
+    run_without_hand_overs_to_the_fourth(&mut world);
+    world.wipe(1);
+    world.wait(REPLACE_AFTER);
+    run_without_hand_overs_to_the_fourth(&mut world);
+    let empty = world.disk(1).id;
+    assert!(is_owner(empty, &world.ring), "{:?}", world.moving().waits);
     world.settle();
     world.is_as_desired();
 }
