@@ -36,8 +36,8 @@ struct State {
     cut_off: BTreeSet<NodeId>,
     /// Nodes that are permanently gone.
     destroyed: BTreeSet<NodeId>,
-    /// Nodes that were given up: moves continued without their copies.
-    given_up: BTreeSet<NodeId>,
+    /// Nodes that may have copies although they have left: they were given up, or got an older disk.
+    may_keep_copies: BTreeSet<NodeId>,
     tally: Tally,
 }
 
@@ -100,7 +100,7 @@ impl ApiServer {
             missing: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             destroyed: BTreeSet::new(),
-            given_up: BTreeSet::new(),
+            may_keep_copies: BTreeSet::new(),
             tally: Tally::default(),
         };
         Self {
@@ -158,14 +158,14 @@ impl ApiServer {
         }
         let lost = next.moves().iter().filter(|it| it.lost);
         let lost = lost.filter_map(|it| Some(next.node(it.remove?).id));
-        state.given_up.extend(lost);
-        // A given-up node that is a member again is removed from the set, unless it is still being given up.
+        state.may_keep_copies.extend(lost);
+        // A member gets placements, so it is removed from the set, unless it is still being given up.
         let stays = |node: &NodeId| {
             let given_up = next.moves().iter().filter(|it| it.lost);
             let mut given_up = given_up.filter_map(|it| Some(next.node(it.remove?).id));
             next.index_of(*node).is_none() || given_up.any(|one| one == *node)
         };
-        state.given_up.retain(stays);
+        state.may_keep_copies.retain(stays);
         state.version = Version(state.version.0 + 1);
         state.recorded = Arc::new(next);
         Ok(())
@@ -237,8 +237,14 @@ impl ApiServer {
         self.recorded().moves().iter().any(|it| it.lost)
     }
 
-    pub(crate) fn was_given_up(&self, node: NodeId) -> bool {
-        self.state.lock().given_up.contains(&node)
+    /// Notes that a node has got an older disk, with the placement and the copies of that time.
+    pub(crate) fn note_older_disk(&self, node: NodeId) {
+        self.state.lock().may_keep_copies.insert(node);
+    }
+
+    /// Returns whether a node that is no member may never hear that it is to delete its copies.
+    pub(crate) fn may_keep_copies(&self, node: NodeId) -> bool {
+        self.state.lock().may_keep_copies.contains(&node)
     }
 
     pub(crate) fn tally(&self) -> Tally {

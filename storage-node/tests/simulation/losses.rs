@@ -115,6 +115,7 @@ impl Faults {
         node.crash();
         node.restore(snapshot);
         self.arena.invariants.restored(node.id());
+        self.arena.api.note_older_disk(node.id());
         self.note_loss(at, false);
         self.back_at.insert(at, Instant::now() + RESTORING_TAKES);
     }

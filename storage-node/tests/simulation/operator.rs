@@ -170,8 +170,8 @@ fn is_settled(arena: &Arena) -> Result<(), String> {
                 ring.epoch()
             ));
         }
-        // A node that was given up and is no longer a member must be removed by people.
-        if !is_member && arena.api.was_given_up(node.id()) {
+        // Only members get placements, so people must remove such a node.
+        if !is_member && arena.api.may_keep_copies(node.id()) {
             continue;
         }
         let own = ring.index_of(node.id());
