@@ -31,6 +31,15 @@ fn a_lost_disk_and_a_silent_leaver_do_not_wait_for_each_other() {
     world.is_as_desired();
 }
 
+/// Returns a ring of three that a fourth node joins. Its moves have begun, and do not go on.
+fn with_moves_to_a_fourth() -> World {
+    let mut world = World::new(3, 1);
+    world.scale(4);
+    world.idle = [name(3)].into();
+    world.rounds(8);
+    world
+}
+
 /// Runs the operator eight times. The fourth node answers, but takes no placement, and so sees no new member.
 fn run_without_hand_overs_to_the_fourth(world: &mut World) {
     let offered = [name(3)].into();
@@ -51,10 +60,7 @@ fn run_without_hand_overs_to_the_fourth(world: &mut World) {
 
 #[test]
 fn a_leaver_stays_until_it_has_heard_that_its_moves_are_called_off() {
-    let mut world = World::new(3, 1);
-    world.scale(4);
-    world.idle = [name(3)].into();
-    world.rounds(8);
+    let mut world = with_moves_to_a_fourth();
     let with_moves = world.disk(3).holds.clone();
     world.scale(3);
     run_without_hand_overs_to_the_fourth(&mut world);
@@ -69,10 +75,7 @@ fn a_leaver_stays_until_it_has_heard_that_its_moves_are_called_off() {
 
 #[test]
 fn a_lost_disk_is_replaced_although_a_leaver_takes_no_placement() {
-    let mut world = World::new(3, 1);
-    world.scale(4);
-    world.idle = [name(3)].into();
-    world.rounds(8);
+    let mut world = with_moves_to_a_fourth();
     world.scale(3);
     run_without_hand_overs_to_the_fourth(&mut world);
     world.wipe(1);
