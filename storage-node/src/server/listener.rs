@@ -38,6 +38,8 @@ use self::patience::Waits;
 use self::places::Places;
 use self::socket::{SharedPatience, Socket};
 use crate::config::Limits;
+use crate::server::backlog::{Backlog, STREAM_WINDOW_BYTES};
+use crate::server::request_bytes::RequestBytes;
 use crate::server::served::Served;
 use crate::telemetry::RequestMetrics;
 
@@ -51,8 +53,6 @@ const PING_WITHIN: Duration = Duration::from_secs(20);
 const PEER_PING_EVERY: Duration = Duration::from_secs(5);
 /// Timeout for the answer to a ping on another node's connection.
 const PEER_PING_WITHIN: Duration = Duration::from_secs(5);
-/// Flow-control window of one HTTP/2 stream: bytes that may arrive before they are read.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Flow-control window of one HTTP/2 connection, over all of its streams.
 ///
 /// The window also limits the small frames that wait unread: h2 may end a connection that has more than one for every
@@ -183,6 +183,8 @@ impl Listener {
             refusals: self.refusal_log(),
             door: self.door.clone(),
             waits,
+            backlogs: (self.protocol == Protocol::Grpc)
+                .then(|| RequestBytes::new(&limits, &metrics)),
             drain: stop.drain.clone(),
         });
         let tells = self.protocol == Protocol::Http;
@@ -267,6 +269,8 @@ struct Server {
     protocol: Protocol,
     door: Door,
     waits: Waits,
+    /// Limit on the backlogs of all connections, if the port serves batch streams.
+    backlogs: Option<RequestBytes>,
     drain: CancellationToken,
 }
 
@@ -286,10 +290,12 @@ impl Server {
         let patience = SharedPatience::new(self.waits);
         // Encrypted connections gather by themselves.
         let gathers = is_plain && self.protocol == Protocol::Grpc;
-        let socket = TokioIo::new(Socket::new(stream, patience.clone(), gathers));
+        let backlog = self.backlogs.clone().map(Backlog::new);
+        let socket = Socket::new(stream, patience.clone(), backlog.clone(), gathers);
+        let socket = TokioIo::new(socket);
         let identity = caller.as_ref().map(|caller| caller.identity.clone());
         let served = self.served.for_connection();
-        let answering = Answering::new(served, patience.clone(), identity, origin);
+        let answering = Answering::new(served, patience.clone(), backlog, identity, origin);
         let mut connection = pin!(self.http.serve_connection(socket, answering));
         // The stream of another node would never end by itself.
         let of_nodes = (self.protocol == Protocol::Peer).then_some(LAST_WORDS);
@@ -416,7 +422,7 @@ async fn tell(stream: Connection, waits: Waits, answer: &str) {
     const WITHIN: Duration = Duration::from_secs(2);
     let patience = SharedPatience::new(waits);
     patience.lock().leave_body();
-    let mut socket = Socket::new(stream, patience, false);
+    let mut socket = Socket::new(stream, patience, None, false);
     let telling = async {
         socket.write_all(answer.as_bytes()).await?;
         socket.shutdown().await

@@ -6,6 +6,7 @@
 //! | [`client_edge`] | what all client protocols share: admission, deadlines, limits, metrics |
 //! | `listing` | parsing of requests that list keys |
 //! | [`request_bytes`], [`answer_bytes`] | limits on the memory for client requests and answers |
+//! | `backlog` | the limit on the memory that unread frames of batch streams keep |
 //! | [`contexts`] | signing and verifying causal contexts |
 //! | [`http`] | `/kv/…`, `/v1/data/…`, `/v1/types/…` and `/v1/keyspaces` |
 //! | [`overview`] | the state of the cluster as this node sees it, as one document |
@@ -27,6 +28,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod answer_bytes;
+mod backlog;
 pub(crate) mod client_edge;
 mod console;
 pub(crate) mod contexts;

@@ -9,6 +9,8 @@ use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::ErrorCode;
 use annulus_proto::read_status;
 use futures::StreamExt as _;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -267,4 +269,37 @@ async fn all_connections_together_have_only_so_many_batch_streams() {
     end.cancel();
     assert!(open[0].message().await.unwrap().is_none());
     second.batch(idle()).await.unwrap();
+}
+
+/// Returns a frame of HTTP/2.
+fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
+}
+
+/// Each unread frame keeps its receive buffer, though flow control counts only five bytes of it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_ends_that_fills_a_stalled_batch_with_tiny_frames() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_request_bytes = 64 << 20;
+    })
+    .await;
+    let no_window = frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
+    // In HPACK: POST, http, the host, the path and the content type.
+    let head =
+        b"\x83\x86\x01\x01a\x04\x1d/annulus.kv.v1.KeyValue/Batch\x0f\x10\x10application/grpc";
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    let opening = [preface, no_window, frame(1, 4, 1, head)].concat();
+    let mut hostile = TcpStream::connect(ring.addresses(0).grpc).await.unwrap();
+    hostile.write_all(&opening).await.unwrap();
+
+    // An empty request, and a frame of an unknown kind that fills the buffer.
+    let filled = [frame(0, 0, 1, &[0; 5]), frame(255, 0, 0, &vec![0; 16_000])].concat();
+    let mut sent = 0;
+    while hostile.write_all(&filled).await.is_ok() {
+        sent += filled.len();
+        assert!(sent < 160 << 20, "no end");
+    }
+    assert!(sent > 64 << 20, "ended after only {sent} bytes");
+    ring.grpc(0).await.put(put("k", "v")).await.unwrap();
 }

@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::timeout::timeout;
 use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held};
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
+use crate::server::backlog::Backlog;
 use crate::server::client_edge::{ClientEdge, not_found};
 use crate::server::request_bytes::RequestBytes;
 use crate::telemetry::Counted;
@@ -31,7 +32,7 @@ pub(crate) struct KeyValueService {
     drain: CancellationToken,
     /// Limit on the messages of all batch streams that are still arriving.
     unfinished: RequestBytes,
-    /// Free places for batch streams. Only their number bounds the data that waits unread in them.
+    /// Free places for batch streams. Each may have a window of unread data that no other limit counts.
     places: Arc<Semaphore>,
 }
 
@@ -71,7 +72,11 @@ impl KeyValueService {
         };
         // The client enforces the deadline of the whole stream; each request has its own.
         let edge = self.edge.asked_in(call.headers(), call.extensions());
-        let requests = framing::messages(call.into_body(), MAX_MESSAGE_BYTES, self.unfinished);
+        let (head, mut body) = call.into_parts();
+        if let Some(backlog) = head.extensions.get::<Backlog>() {
+            body = backlog.watch(body);
+        }
+        let requests = framing::messages(body, MAX_MESSAGE_BYTES, self.unfinished);
         // The place is taken for as long as the body exists, and with it the unread data.
         let requests = requests.inspect(move |_| {
             let _ = &place;

@@ -18,6 +18,8 @@ use tokio::time::Instant;
 use super::socket::SharedPatience;
 use super::unread;
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
+use crate::server::backlog::Backlog;
+use crate::server::request_bytes::STREAM;
 use crate::server::served::Served;
 
 /// Largest piece of an answer, in bytes, that is handed to HTTP/2 at a time: HTTP/2 buffers it until the client opens
@@ -31,22 +33,25 @@ const NEGLIGIBLE_BYTES: usize = 4 << 10;
 pub(super) struct Answering {
     served: Served,
     patience: SharedPatience,
+    backlog: Option<Backlog>,
     caller: Option<Arc<Identity>>,
     origin: Option<IpAddr>,
 }
 
 impl Answering {
     /// Creates the service for one connection. `caller` is the identity from the client's certificate, and `origin`
-    /// its address. Each is added to all requests as an extension, if it is given.
+    /// its address. Each is added to all requests as an extension, if it is given; `backlog` only to batch streams.
     pub(super) fn new(
         served: Served,
         patience: SharedPatience,
+        backlog: Option<Backlog>,
         caller: Option<Arc<Identity>>,
         origin: Option<IpAddr>,
     ) -> Self {
         Self {
             served,
             patience,
+            backlog,
             caller,
             origin,
         }
@@ -67,6 +72,11 @@ impl Service<Request<Incoming>> for Answering {
         }
         if let Some(origin) = self.origin {
             request.extensions_mut().insert(origin);
+        }
+        if let Some(backlog) = &self.backlog
+            && request.uri().path() == STREAM
+        {
+            request.extensions_mut().insert(backlog.clone());
         }
         Box::pin(async move {
             let is_http2 = request.version() >= Version::HTTP_2;

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep};
 
 use super::patience::{Patience, Waits};
+use crate::server::backlog::Backlog;
 
 /// Interval at which the timeouts of a connection are checked while none is running.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -63,6 +64,7 @@ impl SharedPatience {
 pub(super) struct Socket {
     stream: Gathering<Connection>,
     patience: SharedPatience,
+    backlog: Option<Backlog>,
     is_blocked: bool,
     end: End,
 }
@@ -77,11 +79,18 @@ enum End {
 }
 
 impl Socket {
-    /// Wraps a connection. `gathers`: it carries HTTP/2, whose frames are not gathered yet.
-    pub(super) fn new(stream: Connection, patience: SharedPatience, gathers: bool) -> Self {
+    /// Wraps a connection. `gathers`: it carries HTTP/2, whose frames are not gathered yet. Reading fails once
+    /// `backlog` is too large.
+    pub(super) fn new(
+        stream: Connection,
+        patience: SharedPatience,
+        backlog: Option<Backlog>,
+        gathers: bool,
+    ) -> Self {
         Self {
             stream: Gathering::new(stream, gathers),
             patience,
+            backlog,
             is_blocked: false,
             end: End::NotYet,
         }
@@ -121,6 +130,9 @@ impl AsyncRead for Socket {
         let new = &buffer.filled()[before..];
         if !new.is_empty() {
             this.patience.lock().receive(new, Instant::now());
+            if let Some(backlog) = &this.backlog {
+                backlog.receive(new.len())?;
+            }
         }
         Poll::Ready(Ok(()))
     }
