@@ -257,7 +257,7 @@ impl RequestMetrics {
         Counted::one_more(&self.batches)
     }
 
-    /// Counts a batch stream that was refused. No request has failed by that, because each can go alone.
+    /// Counts a batch stream that was refused, apart from refused requests: its client may still send each alone.
     pub(crate) fn refuse_batch(&self) {
         self.refused_batches.inc();
     }
