@@ -89,7 +89,11 @@ fn combine(combined: Combined, sets: Vec<Vec<Bytes>>) -> BTreeSet<Bytes> {
         match combined {
             Combined::Union => all.extend(set),
             Combined::Intersection => all.retain(|name| set.contains(name)),
-            Combined::Difference => all.retain(|name| !set.contains(name)),
+            Combined::Difference => {
+                for name in &set {
+                    all.remove(name);
+                }
+            }
         }
         all
     })
@@ -334,5 +338,13 @@ mod tests {
             assert_eq!(found, BTreeSet::from_iter(set(expected)), "{combined:?}");
         }
         assert_eq!(combine(Combined::Union, vec![]), BTreeSet::new());
+    }
+
+    /// One pass for each key would be 10¹⁰ steps.
+    #[test]
+    fn a_difference_does_not_pass_its_first_set_once_for_each_key() {
+        let mut sets = vec![Vec::new(); 500_000];
+        sets[0].extend((0..20_000).map(|at| Bytes::from(format!("{at:05}"))));
+        assert_eq!(combine(Combined::Difference, sets).len(), 20_000);
     }
 }

@@ -118,7 +118,11 @@ fn combine(combined: Combined, asked: &Asked, sets: Vec<Scores>) -> Scores {
     let mut all = sets.next().unwrap_or_default();
     for set in sets {
         match combined {
-            Combined::Difference => all.retain(|name, _| !set.contains_key(name)),
+            Combined::Difference => {
+                for name in set.keys() {
+                    all.remove(name);
+                }
+            }
             Combined::Intersection => all.retain(|name, score| {
                 let other = set.get(name);
                 *score = other.map_or(0.0, |other| asked.aggregate.of(*score, *other));
@@ -239,5 +243,19 @@ mod tests {
                 .collect();
             assert_eq!(found.join(" "), expected, "{combined:?} {options}");
         }
+    }
+
+    /// One pass for each key would be 10¹⁰ steps.
+    #[test]
+    fn a_difference_does_not_pass_its_first_set_once_for_each_key() {
+        let mut sets = vec![Scores::new(); 500_000];
+        sets[0].extend((0..20_000).map(|at| (Bytes::from(format!("{at:05}")), 1.0)));
+        let asked = Asked {
+            keys: Vec::new(),
+            weights: vec![1.0; sets.len()],
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+        };
+        assert_eq!(combine(Combined::Difference, &asked, sets).len(), 20_000);
     }
 }
