@@ -1,6 +1,7 @@
 //! The state that one client has set for its connection, and the commands that set or show it.
 #![allow(clippy::unnecessary_wraps, reason = "all commands have one form")]
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -341,7 +342,7 @@ pub(super) fn client(session: &mut Session, words: &Arguments) -> Answered {
 
 /// `CLIENT LIST [TYPE type] [ID id ...]`.
 fn list_clients(session: &Session, options: &mut Options<'_>) -> Answered {
-    let (mut ids, mut are_wanted) = (Vec::new(), true);
+    let (mut ids, mut are_wanted) = (BTreeSet::new(), true);
     if options.take("TYPE") {
         are_wanted = options.take("NORMAL");
         if !are_wanted {
@@ -350,7 +351,7 @@ fn list_clients(session: &Session, options: &mut Options<'_>) -> Answered {
     }
     if options.take("ID") {
         while !options.is_over() {
-            ids.push(options.count()? as u64);
+            ids.insert(options.count()? as u64);
         }
     }
     if !options.is_over() {
