@@ -313,6 +313,34 @@ async fn batches_whose_answers_are_not_taken_hold_only_so_many_bytes() {
     crate::cluster::until(async || ring.get(0, "/kv/x").await.status == 200).await;
 }
 
+/// A control character takes six bytes in JSON.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_typed_value_counts_with_the_bytes_of_its_json() {
+    let ring = with_a_large_value().await;
+    let change = json!({"string": {"set": "\0".repeat(100_000)}}).to_string();
+    let written = ring.send(0, "POST", "/v1/types/zeros", change).await;
+    assert_eq!(written.status, 200, "{written:?}");
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build_http::<Body>();
+    let ask = async |path: &str| {
+        let call = http::Request::get(format!("http://{}{path}", ring.addresses(0).http));
+        let call = call.header("accept", "application/octet-stream");
+        let call = call.body(Body::empty()).unwrap();
+        client.request(call).await.unwrap()
+    };
+    // These leave 1 MiB to large answers.
+    let mut untaken = Vec::new();
+    for _ in 0..47 {
+        untaken.push(ask("/kv/x").await);
+    }
+    let first = ask("/v1/types/zeros").await;
+    assert_eq!(first.status(), 200);
+    assert_eq!(ask("/v1/types/zeros").await.status(), 429);
+    drop((untaken, first));
+}
+
 /// Starts a node with the keys `x`, whose value has 1 MiB, and `small`. Answers may take 64 MiB.
 async fn with_a_large_value() -> Cluster {
     let ring = Cluster::start_with(1, EngineKind::Memory, |config| {

@@ -47,7 +47,7 @@ use self::error::unknown_method;
 use self::path::{Form, PathError, Target};
 use self::query::Parameters;
 use self::raw::Raw;
-use super::answer_bytes::AnswerRoom;
+use super::answer_bytes::{AnswerRoom, largest_answer};
 use super::client_edge::{Admitted, ClientEdge};
 use super::overview::Overview;
 use super::{console, unserved};
@@ -143,13 +143,16 @@ async fn list(
 }
 
 /// Returns a JSON answer whose bytes count as in memory until the client has it.
+///
+/// An answer that would never fit takes all that one answer may have.
 fn counted(edge: &ClientEdge, body: &impl serde::Serialize) -> Result<Response, RequestError> {
     let text = json::line(body);
-    let room = edge.room(text.len())?;
-    Ok(held(
-        ([(http::header::CONTENT_TYPE, raw::JSON)], text).into_response(),
-        room,
-    ))
+    let room = edge.room(text.len().min(largest_answer(edge.limits())))?;
+    Ok(held(json_answer(text), room))
+}
+
+fn json_answer(text: Vec<u8>) -> Response {
+    ([(http::header::CONTENT_TYPE, raw::JSON)], text).into_response()
 }
 
 /// Attaches the reserved memory to an answer, until the client has it.

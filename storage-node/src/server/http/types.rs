@@ -25,10 +25,8 @@ use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 
 use super::error::{HttpError, unknown_method};
-use super::json::JsonLine;
 use super::path::Target;
-use super::{body, held, query};
-use crate::server::answer_bytes::AnswerRoom;
+use super::{body, counted, held, json, json_answer, query};
 use crate::server::client_edge::{
     Admitted, ClientEdge, not_found, page_limit, update_refused, usual_expiry,
 };
@@ -82,7 +80,7 @@ impl Call {
         })
     }
 
-    async fn update(self, steps: Vec<Step>) -> Result<(Updated, Option<AnswerRoom>), RequestError> {
+    async fn update(self, steps: Vec<Step>) -> Result<Updated, RequestError> {
         let update = Update {
             keyspace: self.keyspace.name.clone(),
             steps,
@@ -91,9 +89,12 @@ impl Call {
             short_pops: false,
             deadline: self.edge.deadline(&self.admitted, self.parameters.timeout),
         };
-        self.edge
+        // The room is that of the popped bytes. An answer takes its own, because its JSON can be much longer.
+        let (updated, _) = self
+            .edge
             .update_with_room(self.admitted, &self.keyspace, update, false)
-            .await
+            .await?;
+        Ok(updated)
     }
 }
 
@@ -115,7 +116,9 @@ async fn read(
     };
     let found = call.edge.read_value(call.admitted, &call.keyspace, read);
     let (page, room) = found.await?.ok_or_else(|| not_found(Bytes::new()))?;
-    Ok(held(JsonLine(shown::value(&page)).into_response(), room))
+    // The JSON counts instead of the values: a control character takes six bytes in it.
+    drop(room);
+    counted(&call.edge, &shown::value(&page))
 }
 
 async fn change(
@@ -134,11 +137,12 @@ async fn change(
     let parts = call.edge.request_bytes().take(asked.parts_bytes());
     let _parts = parts.map_err(|parts| parts.refused)?;
     let wanted = asked.wanted;
-    let (updated, room) = call.update(asked.steps).await?;
-    match updated {
+    let edge = call.edge.clone();
+    match call.update(asked.steps).await? {
         Updated::Done(answers) => {
-            let body = shown::changed(asked.kind, &wanted, &answers);
-            Ok(room.into_iter().fold(JsonLine(body).into_response(), held))
+            let text = json::line(&shown::changed(asked.kind, &wanted, &answers));
+            let room = edge.room_up_to(text.len());
+            Ok(room.into_iter().fold(json_answer(text), held))
         }
         Updated::Refused { why, .. } => Err(update_refused(0, why)),
     }
@@ -156,7 +160,7 @@ async fn delete(
         .body_deadline(&call.admitted, call.parameters.timeout);
     body::refuse_any(content, deadline).await?;
     let step = Step::delete(call.key.clone());
-    match call.update(vec![step]).await?.0 {
+    match call.update(vec![step]).await? {
         Updated::Done(_) => Ok(StatusCode::NO_CONTENT.into_response()),
         Updated::Refused { why, .. } => Err(update_refused(0, why)),
     }
