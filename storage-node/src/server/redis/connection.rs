@@ -245,7 +245,7 @@ impl Talk {
 
     fn begin_all(&mut self) {
         if self.turns.are_held_up() {
-            return; // this is called for each packet, and a script looks at all busy keys
+            return; // this is called for each packet, and a command may have very many keys
         }
         loop {
             let next = match self.next.take() {

@@ -1,7 +1,8 @@
 //! Decides which commands of one connection run concurrently: those that share no key. A command without keys runs
 //! alone. A script may use more keys than it names, so nothing else runs in their slot. No I/O.
 
-use std::collections::HashSet;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use annulus_ring::slot_of;
 use bytes::Bytes;
@@ -10,6 +11,8 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     busy: HashSet<Bytes>,
+    /// Number of busy keys in each slot that has some.
+    busy_in: HashMap<u16, usize>,
     /// Slots of running scripts.
     slots: HashSet<u16>,
     running: usize,
@@ -28,7 +31,11 @@ impl Turns {
         };
         if may_begin {
             self.is_alone = keys.is_empty();
-            self.busy.extend(keys.iter().cloned());
+            for key in keys {
+                if self.busy.insert(key.clone()) {
+                    *self.busy_in.entry(slot_of(key)).or_default() += 1;
+                }
+            }
             self.running += 1;
         }
         self.is_held_up = !may_begin;
@@ -48,8 +55,7 @@ impl Turns {
     /// Marks a script as running if it may run beside the others. Returns whether it may.
     pub(super) fn begin_script(&mut self, keys: &[Bytes]) -> bool {
         let slots: HashSet<u16> = keys.iter().map(|key| slot_of(key)).collect();
-        let is_there = |busy: &Bytes| slots.contains(&slot_of(busy));
-        if !slots.is_empty() && self.busy.iter().any(is_there) {
+        if slots.iter().any(|slot| self.busy_in.contains_key(slot)) {
             self.is_held_up = true;
             return false;
         }
@@ -73,10 +79,16 @@ impl Turns {
     /// Marks a running command as ended.
     pub(super) fn end(&mut self, keys: &[Bytes]) {
         for key in keys {
-            self.busy.remove(key);
-            if !self.slots.is_empty() {
-                self.slots.remove(&slot_of(key)); // nothing but the script ran there
+            let slot = slot_of(key);
+            if self.busy.remove(key)
+                && let Entry::Occupied(mut count) = self.busy_in.entry(slot)
+            {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
             }
+            self.slots.remove(&slot); // nothing but the script ran there
         }
         (self.is_alone, self.is_held_up) = (false, false);
         self.running -= 1;
@@ -128,6 +140,23 @@ mod tests {
         assert!(!turns.begin(&[]));
         turns.end(&key);
         assert!(turns.begin(&[]));
+    }
+
+    /// One pass for each script would be 10⁹ steps.
+    #[test]
+    fn a_script_does_not_pass_the_keys_of_other_commands() {
+        let many = (0..20_000).map(|at| Bytes::from(format!("{{a}}{at}")));
+        let many: Vec<Bytes> = many.collect();
+        let [same, other] = ["{a}x", "b"].map(|key| [Bytes::from(key)]);
+        let mut turns = Turns::default();
+        assert!(turns.begin(&many));
+        for _ in 0..50_000 {
+            assert!(turns.begin_script(&other));
+            turns.end(&other);
+        }
+        assert!(!turns.begin_script(&same));
+        turns.end(&many);
+        assert!(turns.begin_script(&same));
     }
 
     #[test]
