@@ -15,11 +15,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::keys::{Keys, own_key};
-use super::{Bench, Mix};
+use super::{Bench, MAX_DURATION, Mix};
 use crate::clock;
 
 /// Range of the latency histograms: up to this many microseconds, with this many significant digits.
-const LONGEST_MICROS: u64 = 60_000_000;
+///
+/// At a fixed rate, a request can be late by the whole run, and then take its own time.
+const LONGEST_MICROS: u64 = 2 * MAX_DURATION.as_secs() * 1_000_000;
 const DIGITS: u8 = 3;
 
 /// Largest number of positions in the random bytes at which values begin.
@@ -305,5 +307,12 @@ mod tests {
         assert!(second >= schedule.due(1));
         sleep(Duration::from_secs(1)).await;
         assert_eq!(schedule.next().await, schedule.due(2));
+    }
+
+    #[test]
+    fn a_request_that_is_late_by_a_whole_run_counts_in_full() {
+        let mut latencies = Latencies::new();
+        latencies.record(Ok(()), Duration::from_secs(3600));
+        assert!(latencies.micros.max() >= 3_600_000_000);
     }
 }
