@@ -200,6 +200,17 @@ fn a_benchmark_fails_and_says_why_if_no_request_of_a_kind_succeeds() {
 }
 
 #[test]
+fn a_benchmark_reports_as_many_keys_as_it_has_used() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let short = "bench --mix put --keys 1 --concurrency 4 --operations 4 --warmup 1ms -o json";
+    let mut bench: Vec<&str> = short.split(' ').collect();
+    bench.extend(["--via", "endpoint", "--no-batching", "--cleanup=false"]);
+    let report = annulus(&endpoint, &bench).ok().json();
+    assert_eq!(report["keys"], 4, "{report}");
+}
+
+#[test]
 fn a_benchmark_that_wrote_nothing_names_no_keys_to_delete() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = runtime.block_on(relayed_node::start());

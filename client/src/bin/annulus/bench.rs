@@ -181,6 +181,12 @@ impl Bench {
         Ok(())
     }
 
+    /// Returns the number of keys that are used: each worker needs one of its own.
+    fn key_count(&self) -> u32 {
+        let most_workers = self.concurrency.iter().copied().max().unwrap_or(1);
+        self.keys.max(u32::from(most_workers))
+    }
+
     fn reads(&self) -> bool {
         self.mix.iter().any(|mix| *mix != Mix::Put)
     }
@@ -232,8 +238,7 @@ pub(crate) async fn run(
     let client = connect(connection, &command).await?;
     let ring = client.ring().await?;
     let cpu = ServerCpu::new(&ring)?;
-    let most_workers = command.concurrency.iter().copied().max().unwrap_or(1);
-    let keys = Keys::new(command.keys.max(u32::from(most_workers)), clock::random());
+    let keys = Keys::new(command.key_count(), clock::random());
     let job = Arc::new(Job::new(&command, client, keys));
     let mut signals = Signals::new().context("listen to signals")?;
     let report = tokio::select! {

@@ -100,7 +100,7 @@ impl Report {
         Self {
             mix: mixes.collect::<Vec<_>>().join(","),
             value_bytes: command.value_size,
-            keys: command.keys,
+            keys: command.key_count(),
             duration_seconds: command.duration.as_secs_f64(),
             rate: command.rate,
             read_consistency: command.read_consistency.map(|level| level.to_string()),
