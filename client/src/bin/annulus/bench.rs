@@ -403,7 +403,7 @@ async fn measure(command: &Bench, job: &Arc<Job>, cpu: &ServerCpu, load: Load) -
     let (took, cpu_after) = (began.elapsed(), cpu.seconds().await);
     let cpu_seconds = cpu_before
         .zip(cpu_after)
-        .map(|(before, after)| after - before);
+        .and_then(|(before, after)| server_cpu::used_between(&before, &after));
     report::runs(load.concurrency, &tally, took, cpu_seconds)
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Run {
     p999_ms: f64,
     max_ms: f64,
     /// CPU time of all nodes per request of the run, whether read or write, in microseconds; null if a node does not
-    /// report it.
+    /// report it, or reports less than before.
     server_cpu_us_per_operation: Option<f64>,
 }
 

@@ -34,17 +34,22 @@ impl ServerCpu {
         })
     }
 
-    /// Returns the CPU time of all nodes together since they started, in seconds; `None` if any node does not report
-    /// it.
-    pub(crate) async fn seconds(&self) -> Option<f64> {
+    /// Returns the CPU time of each node since it started, in seconds; `None` if any node does not report it.
+    pub(crate) async fn seconds(&self) -> Option<Vec<f64>> {
         let asked = self.urls.iter().map(|url| self.node_seconds(url));
-        join_all(asked).await.into_iter().sum()
+        join_all(asked).await.into_iter().collect()
     }
 
     async fn node_seconds(&self, url: &str) -> Option<f64> {
         let response = self.http.get(url).send().await.ok()?;
         cpu_seconds(&response.text().await.ok()?)
     }
+}
+
+/// Returns the CPU time of all nodes between two readings; `None` if a node has restarted, so that its time went back.
+pub(crate) fn used_between(before: &[f64], after: &[f64]) -> Option<f64> {
+    let used = |(before, after): (&f64, &f64)| (after >= before).then_some(after - before);
+    before.iter().zip(after).map(used).sum()
 }
 
 /// Finds the CPU time in a page of metrics.
@@ -70,5 +75,11 @@ mod tests {
         let labelled = "process_cpu_seconds_total{node=\"a\"} 1.25 1700000000\n";
         assert_eq!(cpu_seconds(labelled), Some(1.25));
         assert_eq!(cpu_seconds("annulus_node_other 7\n"), None);
+    }
+
+    #[test]
+    fn a_node_that_has_restarted_leaves_the_cpu_time_unknown() {
+        assert_eq!(used_between(&[1.0, 5.0], &[2.0, 7.0]), Some(3.0));
+        assert_eq!(used_between(&[1.0, 5.0], &[9.0, 2.0]), None);
     }
 }
