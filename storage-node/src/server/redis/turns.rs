@@ -142,15 +142,15 @@ mod tests {
         assert!(turns.begin(&[]));
     }
 
-    /// One pass for each script would be 10⁹ steps.
+    /// With one pass for each script, this would take 6 × 10¹⁰ steps, and the run of the tests would time out.
     #[test]
     fn a_script_does_not_pass_the_keys_of_other_commands() {
-        let many = (0..20_000).map(|at| Bytes::from(format!("{{a}}{at}")));
+        let many = (0..200_000).map(|at| Bytes::from(format!("{{a}}{at}")));
         let many: Vec<Bytes> = many.collect();
         let [same, other] = ["{a}x", "b"].map(|key| [Bytes::from(key)]);
         let mut turns = Turns::default();
         assert!(turns.begin(&many));
-        for _ in 0..50_000 {
+        for _ in 0..300_000 {
             assert!(turns.begin_script(&other));
             turns.end(&other);
         }

@@ -340,11 +340,11 @@ mod tests {
         assert_eq!(combine(Combined::Union, vec![]), BTreeSet::new());
     }
 
-    /// One pass for each key would be 10¹⁰ steps.
+    /// With one pass for each key, this would take 2 × 10¹¹ steps, and the run of the tests would time out.
     #[test]
     fn a_difference_does_not_pass_its_first_set_once_for_each_key() {
-        let mut sets = vec![Vec::new(); 500_000];
-        sets[0].extend((0..20_000).map(|at| Bytes::from(format!("{at:05}"))));
-        assert_eq!(combine(Combined::Difference, sets).len(), 20_000);
+        let mut sets = vec![Vec::new(); 2_000_000];
+        sets[0].extend((0..100_000).map(|at| Bytes::from(format!("{at:05}"))));
+        assert_eq!(combine(Combined::Difference, sets).len(), 100_000);
     }
 }

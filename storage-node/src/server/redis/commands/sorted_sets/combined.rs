@@ -245,17 +245,17 @@ mod tests {
         }
     }
 
-    /// One pass for each key would be 10¹⁰ steps.
+    /// With one pass for each key, this would take 2 × 10¹¹ steps, and the run of the tests would time out.
     #[test]
     fn a_difference_does_not_pass_its_first_set_once_for_each_key() {
-        let mut sets = vec![Scores::new(); 500_000];
-        sets[0].extend((0..20_000).map(|at| (Bytes::from(format!("{at:05}")), 1.0)));
+        let mut sets = vec![Scores::new(); 2_000_000];
+        sets[0].extend((0..100_000).map(|at| (Bytes::from(format!("{at:05}")), 1.0)));
         let asked = Asked {
             keys: Vec::new(),
             weights: vec![1.0; sets.len()],
             aggregate: Aggregate::Sum,
             with_scores: false,
         };
-        assert_eq!(combine(Combined::Difference, &asked, sets).len(), 20_000);
+        assert_eq!(combine(Combined::Difference, &asked, sets).len(), 100_000);
     }
 }
