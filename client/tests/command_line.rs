@@ -211,6 +211,22 @@ fn a_benchmark_reports_as_many_keys_as_it_has_used() {
 }
 
 #[test]
+fn a_benchmark_counts_the_requests_that_were_due_and_not_sent() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let put = |limit: &str| {
+        let fast = "bench --mix put --rate 1000000 --concurrency 1 --warmup 1ms -o json";
+        let mut bench: Vec<&str> = fast.split(' ').collect();
+        bench.extend(["--via=endpoint", "--no-batching", "--cleanup=false", limit]);
+        annulus(&endpoint, &bench).ok().json()["runs"][0].clone()
+    };
+    let run = put("--duration=200ms");
+    assert!(run["errors"]["not_sent"].as_u64() > Some(100_000), "{run}");
+    let run = put("--operations=4");
+    assert!(run["errors"]["not_sent"].is_null(), "{run}");
+}
+
+#[test]
 fn a_benchmark_that_wrote_nothing_names_no_keys_to_delete() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = runtime.block_on(relayed_node::start());

@@ -89,7 +89,8 @@ pub(crate) struct Bench {
     concurrency: Vec<u16>,
 
     /// Requests a second, sent whether earlier ones are answered or not. Where as many as --concurrency allows are
-    /// under way, the next ones set out late; their time counts from when they were due.
+    /// under way, the next ones set out late; their time counts from when they were due. Those that still wait at the
+    /// end count as `not_sent` among the errors.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
     rate: Option<u32>,
 
@@ -433,11 +434,14 @@ async fn run_workers(job: &Arc<Job>, load: Load, time: Duration, operations: Opt
         () = sleep(time) => {}
         () = tasks.wait() => {}
     }
+    let overdue = schedule.map_or(0, |schedule| schedule.overdue());
+    let unsent = overdue.min(job.allowed());
     stop.cancel();
     tasks.wait().await;
     let mut sum = Tally::new();
     for tally in &tallies {
         sum.add(&tally.lock());
     }
+    sum.add_unsent(unsent, load.mix);
     sum
 }

@@ -91,6 +91,11 @@ impl Job {
             .store(operations.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
+    /// Returns how many requests the run may still send.
+    pub(crate) fn allowed(&self) -> u64 {
+        self.allowed.load(Ordering::Relaxed)
+    }
+
     /// Writes one key, replacing what was last seen of it; `place` selects the value.
     pub(crate) async fn put(&self, number: u32, place: usize) -> Result<(), ClientError> {
         self.put_by(&self.client, number, place).await
@@ -195,6 +200,20 @@ impl Tally {
         self.gets.add(&other.gets);
         self.puts.add(&other.puts);
     }
+
+    /// Counts requests that were due but never sent as errors, because the latencies lack them.
+    pub(crate) fn add_unsent(&mut self, unsent: u64, mix: Mix) {
+        let gets = match mix {
+            Mix::Get => unsent,
+            Mix::Put => 0,
+            Mix::Mixed => unsent / 2,
+        };
+        for (latencies, count) in [(&mut self.gets, gets), (&mut self.puts, unsent - gets)] {
+            if count > 0 {
+                latencies.errors.insert("not_sent", count);
+            }
+        }
+    }
 }
 
 /// Schedule of a benchmark with a fixed request rate (open loop).
@@ -219,6 +238,14 @@ impl Schedule {
     fn due(&self, number: u64) -> Instant {
         let after = number as f64 / f64::from(self.per_second);
         self.began + Duration::from_secs_f64(after)
+    }
+
+    /// Returns the number of requests that were due by now, and that no worker has taken.
+    pub(crate) fn overdue(&self) -> u64 {
+        let nanos = (clock::now() - self.began).as_nanos();
+        let due = nanos * u128::from(self.per_second) / 1_000_000_000;
+        let due = u64::try_from(due).unwrap_or(u64::MAX);
+        due.saturating_sub(self.taken.load(Ordering::Relaxed))
     }
 
     /// Waits until the next request is due. Returns the time from which its latency counts: if no worker was free when
