@@ -132,9 +132,12 @@ async fn come_together(arena: &Arc<Arena>, within: Duration) -> Result<(), Broke
 /// Describes a partition that lacks writes because hints were lost, and was not compared since; `None` if there is
 /// none.
 fn marked(arena: &Arena) -> Option<String> {
+    let ring = arena.api.recorded();
+    let has_left = |node| ring.index_of(node).is_none();
     arena.cluster.nodes().iter().find_map(|node| {
-        let needed = node.repairs_needed();
-        let (partition, target) = needed.first()?;
+        // Only members get placements, so a former one never hears that another has left after it.
+        let counts = |(_, target): &(_, _)| !(has_left(node.id()) && has_left(*target));
+        let (partition, target) = node.repairs_needed().into_iter().find(counts)?;
         let here = node.name();
         Some(format!(
             "{here} has partition {partition} marked for repair at {target}"
