@@ -22,11 +22,13 @@ pub struct Limits {
     pub min_concurrent_requests: usize,
     /// Most bytes of request bodies in memory at once, over all client protocols together. More are answered
     /// `overloaded`, and batch streams are not read further. Default 256 MiB.
+    ///
+    /// The backlogs of batch streams share as many bytes again; a connection that needs more ends.
     pub max_request_bytes: usize,
     /// Most bytes of values that were read but not yet taken by clients, over all client protocols together. Further
     /// reads are answered `overloaded`. Default 128 MiB.
     pub max_answer_bytes: usize,
-    /// Most batch streams that are open at once, over all clients. Each can hold 2 MiB that the node has not read yet.
+    /// Most batch streams that are open at once, over all clients. Each can hold a backlog of 2.5 MiB.
     /// More are answered `overloaded`. Default 512.
     pub max_batch_streams: usize,
     /// Most requests of one batch stream worked on at once. The stream is not read further until one of them is

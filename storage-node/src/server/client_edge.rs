@@ -323,7 +323,7 @@ impl ClientEdge {
         coordinator.copies_of(&keyspace.name, key, deadline).await
     }
 
-    /// Reserves memory for an answer that holds no values. It must be kept until the client has the answer.
+    /// Reserves memory for an answer that is already made. It must be kept until the client has the answer.
     pub(crate) fn room(&self, bytes: usize) -> Result<AnswerRoom, RequestError> {
         self.0.answer_bytes.take(bytes)
     }
