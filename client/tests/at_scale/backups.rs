@@ -17,6 +17,9 @@ use crate::load::{
     times_beside, value,
 };
 
+/// Number of partitions of the ring that is backed up.
+const PARTITIONS: u64 = 64;
+
 /// Writes a second of the client whose latency is measured.
 const WRITES: u32 = 200;
 
@@ -40,7 +43,7 @@ struct Filled {
 impl Filled {
     async fn with(keys: u32) -> Self {
         let (dir, place) = (TempDir::new().unwrap(), other_disk());
-        let ring = DevRing::start(dir.path(), 3, &["--partitions", "64"]);
+        let ring = DevRing::start(dir.path(), 3, &["--partitions", &PARTITIONS.to_string()]);
         let began = Instant::now();
         fill(door(&ring, 1).await, 0..keys).await;
         println!("{keys} keys written in {:.0?}", began.elapsed());
@@ -112,7 +115,10 @@ impl Filled {
         let (place, began) = (self.place.path().to_str().unwrap(), Instant::now());
         ring.annulus(1, &["backup", "restore", place]).ok();
         let took = began.elapsed();
-        assert_eq!(records(&ring).await, 3 * backup["keys"].as_u64().unwrap());
+        // The restore's checkpoints, a key for each of the backup's partitions, stay until a scan removes them.
+        let (keys, found) = (backup["keys"].as_u64().unwrap(), records(&ring).await);
+        let expected = 3 * keys..=3 * (keys + PARTITIONS);
+        assert!(expected.contains(&found), "{found} of {expected:?} records");
         assert!(
             has_all(door(&ring, 1).await, self.keys).await,
             "keys differ"
@@ -178,7 +184,7 @@ async fn a_backup_and_its_restore_take_less_than_a_minute_and_only_changes_are_c
     let in_one = (0..).filter(|it| ring.locate("data", &key(*it)).0.0 == 0);
     fill(door(&filled.ring, 1).await, in_one.take(100)).await;
     let last = filled.create();
-    let pages = bytes(&last, "new_bytes") / (bytes(&second, "bytes") / 64.0);
+    let pages = bytes(&last, "new_bytes") / (bytes(&second, "bytes") / PARTITIONS as f64);
     println!(
         "copied again: {unchanged} bytes without writes, {pages:.2} pages after 100 in one page"
     );
