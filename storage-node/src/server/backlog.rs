@@ -22,7 +22,7 @@ use super::request_bytes::{RequestBytes, Room};
 
 /// Flow-control window of one HTTP/2 stream: bytes that may arrive before they are read.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// The same, as a size in memory.
+/// Flow-control window of one stream, as a size in memory.
 const WINDOW: usize = STREAM_WINDOW_BYTES as usize;
 /// Backlog in bytes that each stream may have without room: its window, and the headers of the frames in it.
 ///
@@ -74,12 +74,12 @@ struct Progress {
 /// What the reader of a stream does.
 #[derive(Default)]
 enum Reader {
-    /// Frames may wait for it.
+    /// Frames may wait for the reader.
     #[default]
     Behind,
-    /// It asks for a frame right now.
+    /// The reader asks for a frame right now.
     Asking,
-    /// It has read all frames.
+    /// The reader has read all frames.
     Waiting(Waker),
 }
 

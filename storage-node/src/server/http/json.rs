@@ -9,8 +9,13 @@ pub(super) struct JsonLine<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for JsonLine<T> {
     fn into_response(self) -> Response {
-        ([(CONTENT_TYPE, "application/json")], line(&self.0)).into_response()
+        answer(line(&self.0))
     }
+}
+
+/// Makes an answer of a text from [`line()`].
+pub(super) fn answer(text: Vec<u8>) -> Response {
+    ([(CONTENT_TYPE, "application/json")], text).into_response()
 }
 
 /// Serializes a body as JSON that ends with a newline.

@@ -148,11 +148,7 @@ async fn list(
 fn counted(edge: &ClientEdge, body: &impl serde::Serialize) -> Result<Response, RequestError> {
     let text = json::line(body);
     let room = edge.room(text.len().min(largest_answer(edge.limits())))?;
-    Ok(held(json_answer(text), room))
-}
-
-fn json_answer(text: Vec<u8>) -> Response {
-    ([(http::header::CONTENT_TYPE, raw::JSON)], text).into_response()
+    Ok(held(json::answer(text), room))
 }
 
 /// Attaches the reserved memory to an answer, until the client has it.

@@ -26,7 +26,7 @@ use http::{Method, StatusCode, Uri};
 
 use super::error::{HttpError, unknown_method};
 use super::path::Target;
-use super::{body, counted, held, json, json_answer, query};
+use super::{body, counted, held, json, query};
 use crate::server::client_edge::{
     Admitted, ClientEdge, not_found, page_limit, update_refused, usual_expiry,
 };
@@ -142,7 +142,7 @@ async fn change(
         Updated::Done(answers) => {
             let text = json::line(&shown::changed(asked.kind, &wanted, &answers));
             let room = edge.room_up_to(text.len());
-            Ok(room.into_iter().fold(json_answer(text), held))
+            Ok(room.into_iter().fold(json::answer(text), held))
         }
         Updated::Refused { why, .. } => Err(update_refused(0, why)),
     }
