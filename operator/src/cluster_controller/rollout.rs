@@ -159,11 +159,16 @@ impl<'a> Nodes<'a> {
         self.rules.paused && self.has_served_as_it_is(name)
     }
 
-    /// Whether the node may soon serve again as it is, while no machine takes a node that has its wanted revision.
+    /// Whether the node may soon serve again as it is, while no machine takes a node that has the change.
+    ///
+    /// Each pool has revisions of its own. A node of another pool counts only if a rollout has changed it.
     fn is_safer_as_it_is(&self, name: &str, revisions: &BTreeMap<String, String>) -> bool {
         let may_start = |pod| may_yet_start(pod, self.world.seen);
         let does_not_fit = |(other, has): (&String, &String)| {
-            *has == self.rules.wanted[name] && self.pod(other).is_some_and(is_unscheduled)
+            let is_on_trial = self.view(other).is_some_and(NodeView::is_on_trial);
+            let is_changed = is_on_trial && *has == self.rules.wanted[other];
+            (*has == self.rules.wanted[name] || is_changed)
+                && self.pod(other).is_some_and(is_unscheduled)
         };
         self.pod(name).is_some_and(may_start)
             && self.has_served_as_it_is(name)

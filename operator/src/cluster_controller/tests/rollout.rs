@@ -684,16 +684,31 @@ async fn a_pod_that_waits_a_while_for_a_machine_gets_no_spec_that_found_none() {
     let lab = Lab::ready(3).await;
     let first = lab.first_with_another_image().await;
     let other = lab.pods().into_iter().find(|it| *it != first).unwrap();
-    lab.unschedule(&first);
-    lab.unschedule(&other);
-    let mut pod = lab.api.get("pods", &other).unwrap();
+    follows_after_ten_minutes(&lab, &first, &other).await;
+}
+
+#[tokio::test]
+async fn a_pod_that_waits_a_while_gets_no_spec_that_found_no_machine_in_another_pool() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.pools.push(fixtures::pool("fast", 1)));
+    lab.run_until("Ready").await;
+    let first = lab.first_with_another_image().await;
+    assert_eq!(first, "orders-default-0");
+    follows_after_ten_minutes(&lab, &first, "orders-fast-0").await;
+}
+
+/// Checks when the node `other` gets `node:2`, if no machine takes its new pod, nor that of `first`, which has it.
+async fn follows_after_ten_minutes(lab: &Lab, first: &str, other: &str) {
+    lab.unschedule(first);
+    lab.unschedule(other);
+    let mut pod = lab.api.get("pods", other).unwrap();
     pod["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
     lab.api.put("pods", pod);
     // In the end it gets the spec, because the first node may lack a machine for reasons of its own.
     for (seconds, image) in [(0, "node:1"), (599, "node:1"), (1, "node:2")] {
         pass(seconds);
         lab.run().await.unwrap();
-        let node = lab.api.get("kvnodes", &other).unwrap();
+        let node = lab.api.get("kvnodes", other).unwrap();
         assert_eq!(node["spec"]["image"], image, "after {seconds} s more");
     }
 }
