@@ -1,7 +1,6 @@
 //! The CronJob for backups: it exists if the spec asks for backups, and is deleted otherwise.
 //!
-//! Its status tells whether backups fail. Leaves to the alert `AnnulusBackupMissing`: a schedule for which Kubernetes
-//! makes no Job at all.
+//! Its status tells whether backups fail, or get no Job. Leaves to Kubernetes: the exact times of a schedule.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
@@ -63,17 +62,46 @@ struct Jobs {
     succeeded: Option<Timestamp>,
     /// Whether a scheduled one has not ended yet.
     is_active: bool,
+    /// Time by which the next one is due at the latest, if that is known.
+    next_by: Option<Timestamp>,
+    /// Whether no further one is to be made.
+    is_suspended: bool,
 }
 
 impl Jobs {
     fn of(schedule: &CronJob) -> Self {
         let status = schedule.status.clone().unwrap_or_default();
+        let scheduled = status.last_schedule_time.map(|time| time.0);
+        let succeeded = status.last_successful_time.map(|time| time.0);
+        let created = schedule.metadata.creation_timestamp.as_ref();
+        let last = scheduled.max(succeeded).or(created.map(|time| time.0));
+        let spec = schedule.spec.as_ref();
+        let gap = spec.and_then(|spec| longest_gap(&spec.schedule));
         Self {
-            scheduled: status.last_schedule_time.map(|time| time.0),
-            succeeded: status.last_successful_time.map(|time| time.0),
+            scheduled,
+            succeeded,
             is_active: status.active.is_some_and(|jobs| !jobs.is_empty()),
+            next_by: last.and_then(|last| last.checked_add(gap?).ok()),
+            is_suspended: spec.is_some_and(|spec| spec.suspend == Some(true)),
         }
     }
+
+    /// Returns whether Kubernetes should have made a further Job by this time.
+    fn lacks_one_at(&self, time: Timestamp) -> bool {
+        !self.is_active && self.next_by.is_some_and(|next_by| next_by <= time)
+    }
+}
+
+/// Returns a span in which a schedule is due at least once; `None` if it leaves out months, or has another form.
+fn longest_gap(schedule: &str) -> Option<SignedDuration> {
+    let fields: Vec<&str> = schedule.split_whitespace().collect();
+    let days = match fields[..] {
+        [_, _, "*", "*", "*"] | ["@hourly" | "@daily" | "@midnight"] => 1,
+        [_, _, "*", "*", _] | ["@weekly"] => 7,
+        [_, _, _, "*", _] | ["@monthly"] => 62, // a month may lack the day
+        _ => return None,
+    };
+    Some(SignedDuration::from_hours(24 * days))
 }
 
 /// Returns since when a backup has been due, and none has ended well; `None` if none is due.
@@ -90,7 +118,10 @@ pub(super) fn backup_due_since(cluster: &KVCluster, world: &ObservedCluster) -> 
         let begun = world.seen.checked_sub(SEEN_WITHIN).ok();
         jobs.scheduled.max(jobs.succeeded).max(begun)
     } else {
-        jobs.scheduled.filter(|due| Some(*due) > jobs.succeeded)
+        // A Job that is lacking counts from now, because its schedule may just have been resumed or changed.
+        let is_lacking = !jobs.is_suspended && jobs.lacks_one_at(world.seen);
+        let failed = jobs.scheduled.filter(|due| Some(*due) > jobs.succeeded);
+        failed.or(is_lacking.then_some(world.seen))
     };
     noted.filter(|due| Some(*due) >= jobs.succeeded).or(latest)
 }
@@ -111,13 +142,19 @@ pub(super) fn state_of_backups(
     let is_missing = |due: &Timestamp| {
         // Jobs don't overlap, so the one that was due is over if a later one has begun.
         let is_over = !jobs.is_active || jobs.scheduled > Some(*due);
-        is_over || world.seen.duration_since(*due) >= ENDS_WITHIN
+        (is_over && !jobs.lacks_one_at(*due)) || world.seen.duration_since(*due) >= ENDS_WITHIN
     };
     if let Some(due) = due_since.filter(is_missing) {
         let name = schedule.name_any();
-        let text = format!(
-            "a backup was due at {due}, and none has ended well since: see the Jobs of the CronJob {name}"
-        );
+        let text = if jobs.lacks_one_at(due) {
+            format!(
+                "a backup was due by {due}, and Kubernetes has made no Job for it: see why with `kubectl describe cronjob {name}`"
+            )
+        } else {
+            format!(
+                "a backup was due at {due}, and none has ended well since: see the Jobs of the CronJob {name}"
+            )
+        };
         return Some((Reason::BackupMissing, text));
     }
     let text = match jobs.succeeded {

@@ -363,3 +363,47 @@ async fn a_backup_that_begins_when_its_schedule_is_resumed_has_time_to_end() {
         assert_eq!(failing, status, "{hour}");
     }
 }
+
+#[tokio::test]
+async fn a_backup_for_which_no_job_is_made_is_shown_until_one_ends_well() {
+    let lab = with_schedule().await;
+    for (hour, status) in [(27, "False"), (38, "False"), (39, "True")] {
+        let failing = failing_at(&lab, hour, (2, Some(3), false)).await;
+        assert_eq!(failing, status, "{hour}");
+    }
+    let message = lab.message("BackupsFailing");
+    assert!(message.contains("has made no Job"), "{message}");
+    assert_eq!(failing_at(&lab, 40, (26, Some(3), true)).await, "True");
+    assert_eq!(failing_at(&lab, 41, (26, Some(41), false)).await, "False");
+}
+
+#[tokio::test]
+async fn a_schedule_that_has_never_had_a_job_is_late_by_its_own_period() {
+    for (schedule, days) in [("@daily", 1), ("0 2 * * 0", 7), ("0 2 31 * *", 62)] {
+        let lab = Lab::ready(3).await;
+        ask(&lab, &json!({"to": "s3://backups", "schedule": schedule}));
+        lab.run().await.unwrap();
+        let mut made = lab.api.get("cronjobs", "orders-backup").unwrap();
+        let created = CLOCK.get() - SignedDuration::from_hours(days * 24 - 1);
+        made["metadata"]["creationTimestamp"] = json!(created.to_string());
+        lab.api.put("cronjobs", made);
+        for (hours, status) in [(0, "False"), (12, "False"), (12, "True")] {
+            pass(hours * HOUR);
+            lab.run().await.unwrap();
+            assert_eq!(lab.condition("BackupsFailing").0, status, "{schedule}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_suspended_schedule_misses_no_job_and_gets_time_for_one_when_it_is_resumed() {
+    let lab = with_schedule().await;
+    ask(&lab, &json!({"to": "s3://backups", "suspended": true}));
+    for hour in [50, 100] {
+        assert_eq!(failing_at(&lab, hour, (2, Some(3), false)).await, "False");
+    }
+    ask(&lab, &json!({"to": "s3://backups"}));
+    assert_eq!(failing_at(&lab, 101, (2, Some(3), false)).await, "False");
+    assert_eq!(failing_at(&lab, 102, (98, Some(3), true)).await, "False");
+    assert_eq!(failing_at(&lab, 103, (98, Some(3), false)).await, "True");
+}
