@@ -12,6 +12,7 @@ ARG BASE
 FROM ${BASE} AS annulus
 LABEL org.opencontainers.image.vendor="Annulus" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY licences/ /usr/share/doc/annulus/
 USER 65532:65532
 
 FROM annulus AS node

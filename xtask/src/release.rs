@@ -55,7 +55,7 @@ fn build(prebuilt_rocksdb: bool) -> Command {
     build
 }
 
-/// Packs the programs without their debug information, and the licence.
+/// Packs the programs without their debug information, their licence, and those of the code of others in them.
 fn pack_programs(folder: &Path) -> Result<()> {
     let name = format!("annulus-{VERSION}-{ARCH}-linux");
     let packed = folder.join(&name);
@@ -68,6 +68,8 @@ fn pack_programs(folder: &Path) -> Result<()> {
         execute(strip.arg(target().join("release").join(program)))?;
     }
     copy(&root().join("LICENSE"), &packed.join("LICENSE"))?;
+    let licences = fs::File::create(packed.join("THIRD-PARTY.txt"))?;
+    execute(Command::new(root().join("xtask/licences")).stdout(licences))?;
     let mut tar = Command::new("tar");
     tar.args(["--owner=0", "--group=0", "--sort=name", "-czf"]);
     execute(

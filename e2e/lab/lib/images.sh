@@ -75,9 +75,11 @@ D
 # The base has what a Rust program with C++ inside needs, and nothing to log in with. It is made
 # of this host's own packages, because binaries that were built here need at least this C library.
 context_of_base() {
-  local root=$1/root packages=$1/packages package status
+  local root=$1/root packages=$1/packages package status gcc
   mkdir -p "$root"/{etc/ssl/certs,tmp,usr/bin,var/lib/dpkg/status.d} "$packages"
-  (cd "$packages" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 libstdc++6 ca-certificates)
+  # The copyright file of GCC's libraries is in a package of its own, to which they link.
+  gcc=$(dpkg-query -W -f '${Depends}\n' libgcc-s1 | grep -Eo 'gcc-[0-9]+-base' | sort -u)
+  (cd "$packages" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 libstdc++6 "$gcc" ca-certificates)
   for package in "$packages"/*.deb; do
     dpkg-deb -x "$package" "$root"
     # Where distroless images name their packages, and so where scanners look.
@@ -86,6 +88,7 @@ context_of_base() {
     dpkg-deb -I "$package" md5sums >"$status.md5sums"
   done
   cp -L /etc/os-release "$root/etc/"
+  cp -R /usr/share/common-licenses "$root/usr/share/" # the copyright files refer to these
   cat "$root"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
   rm -rf "$root"/usr/share/{ca-certificates,man,lintian,gcc,gdb} "$root"/usr/sbin "$root"/usr/lib/*/gconv "$root"/etc/ld.so.conf.d
   find "$root/usr/share/doc" -type f ! -name copyright -delete
