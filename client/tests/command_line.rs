@@ -134,6 +134,36 @@ fn options_that_a_benchmark_refuses_are_wrong_usage() {
     }
 }
 
+/// Fails unless each command line is refused as wrong usage, with a message that names the option.
+fn assert_refused(lines: &[(&str, &str)]) {
+    let state = tempfile::tempdir().unwrap();
+    for (line, option) in lines {
+        let ended = Command::new(env!("CARGO_BIN_EXE_annulus"))
+            .args(line.split(' '))
+            .env("ANNULUS_ENDPOINT", "127.0.0.1:1")
+            .env("XDG_STATE_HOME", state.path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(2), "{line}: {said}");
+        assert!(said.contains(option), "{line}: {said}");
+    }
+}
+
+#[test]
+fn an_option_that_belongs_to_another_command_is_refused() {
+    assert_refused(&[
+        ("drain node-2 --endpoint orders", "--endpoint"),
+        ("--from-secret app move cancel", "--from-secret"),
+        ("dev remove node-2 --timeout 1m", "--timeout"),
+        ("dev --nodes 5 add", "--nodes"),
+        ("dev --secure remove node-2", "--secure"),
+        ("ring --key k plan --nodes 4", "--key"),
+        // These options count, so the command gets as far as looking for the ring.
+        ("-o json dev --data-dir /nosuch add", "ring in /nosuch"),
+    ]);
+}
+
 #[test]
 fn a_wrong_endpoint_is_named() {
     let dir = tempfile::tempdir().unwrap();

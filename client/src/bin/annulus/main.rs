@@ -37,6 +37,7 @@ mod signals;
 mod status;
 mod text;
 mod typed;
+mod unused;
 mod versions;
 mod when;
 
@@ -52,7 +53,7 @@ use crate::exit::Exit;
 
 fn main() -> ExitCode {
     let command = Args::command().bin_name(usage_name(std::env::args_os().next().as_deref()));
-    let matches = command.try_get_matches();
+    let matches = command.try_get_matches().and_then(unused::refuse);
     let args = match matches.and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => args,
         Err(error) => unless_glued(error, std::env::args_os()).exit(),
