@@ -88,6 +88,11 @@ fn a_value_is_read_changed_and_written_back() {
     );
     assert_eq!(run(&["delete", "new", "--context", "null"]).code, 3);
     run(&["put", "new", "v", "--context", "null"]).ok();
+    let sloppy = run(&["delete", "new", "--keyspace", "types", "--sloppy"]);
+    assert!(
+        sloppy.code == 2 && sloppy.stderr.contains("--sloppy"),
+        "{sloppy:?}"
+    );
 
     run(&["put", "new", "w", "--blind", "--ttl", "1h"]).ok();
     let new = run(&["get", "new", "-o", "json"]).ok().json();
@@ -161,6 +166,22 @@ fn an_option_that_belongs_to_another_command_is_refused() {
         ("ring --key k plan --nodes 4", "--key"),
         // These options count, so the command gets as far as looking for the ring.
         ("-o json dev --data-dir /nosuch add", "ring in /nosuch"),
+    ]);
+}
+
+#[test]
+fn an_option_that_the_others_leave_without_effect_is_refused() {
+    let read = "--read-consistency";
+    assert_refused(&[
+        ("put k v --blind --read-consistency all", read),
+        ("put k v --context null --read-consistency all", read),
+        ("put k v --if-absent --read-consistency all", read),
+        ("put k 1 --keyspace data --read-consistency all", read),
+        ("delete k --context null --read-consistency all", read),
+        ("bench --mix put --read-consistency all", read),
+        ("bench --mix put --hot 50", "--hot"),
+        ("bench --mix get --hot-writes 50", "--hot-writes"),
+        ("ring --keyspace data", "--key <"),
     ]);
 }
 

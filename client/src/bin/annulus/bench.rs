@@ -179,6 +179,14 @@ impl Bench {
         if self.add && self.reads() {
             return Err("--add measures writes alone: give --mix put as well".to_owned());
         }
+        if !self.reads() && (self.hot > 0 || self.read_consistency.is_some()) {
+            return Err(
+                "--hot and --read-consistency are for reads, and --mix put has none".to_owned(),
+            );
+        }
+        if self.hot_writes > 0 && self.mix.iter().all(|mix| *mix == Mix::Get) {
+            return Err("--hot-writes is for writes, and --mix get has none".to_owned());
+        }
         Ok(())
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct Delete {
     context: Option<Seen>,
 
     /// Replicas that the read of a delete without context asks.
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", conflicts_with = "context")]
     read_consistency: Option<Consistency>,
 
     /// Replicas that must hold the delete: one, quorum, all, local_quorum, a number, or each_quorum: a quorum at every site.

@@ -71,6 +71,15 @@ pub(crate) struct Put {
     when: When,
 }
 
+impl Put {
+    /// Returns whether the key is read before it is written.
+    fn reads_first(&self) -> bool {
+        let says_what_was_seen = self.context.is_some() || self.when.condition().is_some();
+        // No read is needed in `data`: the last write wins, whatever it has seen.
+        !(self.blind || says_what_was_seen || self.key.keyspace == KeyspaceName::data())
+    }
+}
+
 #[derive(Serialize)]
 struct Answer {
     keyspace: String,
@@ -86,6 +95,10 @@ pub(crate) async fn run(
     format: Format,
     command: Put,
 ) -> anyhow::Result<Exit> {
+    if command.read_consistency.is_some() && !command.reads_first() {
+        let why = "--read-consistency: nothing is read with --blind, --context or a condition, or in keyspace data";
+        return Err(UsageError(why.to_owned()).into());
+    }
     let value = read_value(&command.value)?;
     if command.key.keyspace == KeyspaceName::data()
         && serde_json::from_slice::<serde::de::IgnoredAny>(&value).is_err()
@@ -149,9 +162,7 @@ async fn write(
         condition: command.when.condition(),
         ..PutOptions::of(keyspace.clone())
     };
-    // No read is needed in `data`: the last write wins, whatever it has seen.
-    let says_what_was_seen = command.context.is_some() || without_reading.condition.is_some();
-    if command.blind || says_what_was_seen || keyspace == KeyspaceName::data() {
+    if !command.reads_first() {
         let writing = client.put(key, value, &without_reading).await?;
         return Ok((writing, 0));
     }

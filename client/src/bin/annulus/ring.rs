@@ -28,7 +28,7 @@ pub(crate) struct Ring {
     key: Option<Key>,
 
     /// The key's keyspace.
-    #[arg(long, default_value = "kv", value_name = "NAME", value_parser = KeyspaceName::new)]
+    #[arg(long, default_value = "kv", value_name = "NAME", value_parser = KeyspaceName::new, requires = "key")]
     keyspace: KeyspaceName,
 
     #[command(subcommand)]

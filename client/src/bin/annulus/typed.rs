@@ -141,6 +141,13 @@ pub(crate) async fn delete_any(
 ) -> Result<Removal, ClientError> {
     let is_plain = options.context.is_none() && options.condition.is_none();
     match client.delete(key, options).await {
+        Err(mut refusal) if options.sloppy && has_types(&refusal) => {
+            refusal.message = format!(
+                "sloppy: the values of keyspace {} have types",
+                options.keyspace
+            );
+            return Err(refusal);
+        }
         Err(refusal) if is_plain && has_types(&refusal) => {}
         done => return done,
     }
