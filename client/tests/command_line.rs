@@ -186,6 +186,21 @@ fn an_option_that_the_others_leave_without_effect_is_refused() {
 }
 
 #[test]
+fn a_benchmark_reports_only_times_that_it_has_measured() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let short = "bench --mix put --concurrency 1 --operations 3 --duration 1h --warmup 1ms -o json";
+    let mut bench: Vec<&str> = short.split(' ').collect();
+    bench.extend(["--via", "endpoint", "--no-batching"]);
+    bench.extend(["--keyspace", relayed_node::UNWRITABLE]);
+    let report = annulus(&endpoint, &bench).json();
+    let (seconds, run) = (&report["duration_seconds"], &report["runs"][0]);
+    assert!(seconds.as_f64().unwrap() < 60.0, "{report}");
+    assert_eq!(&run["duration_seconds"], seconds, "{report}");
+    assert!(run["p50_ms"].is_null() && run["max_ms"].is_null(), "{run}");
+}
+
+#[test]
 fn a_wrong_endpoint_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 1, &[]);

@@ -106,7 +106,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     operations: Option<u64>,
 
-    /// The size of values.
+    /// The size of values; --add writes none.
     #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = text::bytes)]
     value_size: usize,
 
@@ -280,10 +280,14 @@ async fn measure_all(
         prepare(connection, command, job).await?;
     }
     let mut report = Report::new(command);
+    let limit = command
+        .operations
+        .map(|most| format!(", or {most} requests"));
+    let limit = limit.unwrap_or_default();
     for &mix in &command.mix {
         for &concurrency in &command.concurrency {
             say(format_args!(
-                "measuring with {concurrency} at once for {:?}",
+                "measuring with {concurrency} at once for {:?}{limit}",
                 command.duration
             ));
             let load = Load {
@@ -291,7 +295,7 @@ async fn measure_all(
                 concurrency,
                 rate: command.rate,
             };
-            report.runs.extend(measure(command, job, cpu, load).await);
+            report.record(measure(command, job, cpu, load).await);
         }
     }
     Ok(report)

@@ -16,14 +16,16 @@ use crate::output;
 pub(crate) struct Report {
     /// What was measured, separated by commas.
     mix: String,
+    /// Size of the values; 0 if writes add to numbers.
     value_bytes: usize,
     keys: u32,
+    /// Time that the longest run took.
     duration_seconds: f64,
     /// Requests sent per second; null: workers send the next request as soon as one is answered.
     rate: Option<u32>,
     read_consistency: Option<String>,
     write_consistency: Option<String>,
-    pub(crate) runs: Vec<Run>,
+    runs: Vec<Run>,
 }
 
 /// Results for one kind of request in one run.
@@ -37,11 +39,14 @@ pub(crate) struct Run {
     /// One of the failures.
     #[serde(skip)]
     failure: Option<ClientError>,
+    /// Time that the run took, without its warm-up.
+    duration_seconds: f64,
     operations_per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
-    p999_ms: f64,
-    max_ms: f64,
+    /// Median latency of the requests that succeeded. This and the next three are null if none did.
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+    p999_ms: Option<f64>,
+    max_ms: Option<f64>,
     /// CPU time of all nodes per request of the run, whether read or write, in microseconds; null if a node does not
     /// report it, or reports less than before.
     server_cpu_us_per_operation: Option<f64>,
@@ -73,18 +78,20 @@ fn run(
     cpu: Option<f64>,
 ) -> Run {
     let micros = &latencies.micros;
-    let quantile = |quantile| micros.value_at_quantile(quantile) as f64 / 1e3;
+    let millis = |value: u64| (!micros.is_empty()).then_some(value as f64 / 1e3);
+    let quantile = |quantile| millis(micros.value_at_quantile(quantile));
     Run {
         concurrency,
         operation,
         operations: micros.len(),
         errors: latencies.errors.clone(),
         failure: latencies.failure.clone(),
+        duration_seconds: took.as_secs_f64(),
         operations_per_second: micros.len() as f64 / took.as_secs_f64().max(f64::MIN_POSITIVE),
         p50_ms: quantile(0.5),
         p99_ms: quantile(0.99),
         p999_ms: quantile(0.999),
-        max_ms: micros.max() as f64 / 1e3,
+        max_ms: millis(micros.max()),
         server_cpu_us_per_operation: cpu,
     }
 }
@@ -99,13 +106,21 @@ impl Report {
         });
         Self {
             mix: mixes.collect::<Vec<_>>().join(","),
-            value_bytes: command.value_size,
+            value_bytes: if command.add { 0 } else { command.value_size },
             keys: command.key_count(),
-            duration_seconds: command.duration.as_secs_f64(),
+            duration_seconds: 0.0,
             rate: command.rate,
             read_consistency: command.read_consistency.map(|level| level.to_string()),
             write_consistency: command.write_consistency.map(|level| level.to_string()),
             runs: Vec::new(),
+        }
+    }
+
+    /// Adds the results of one run.
+    pub(crate) fn record(&mut self, runs: Vec<Run>) {
+        for run in runs {
+            self.duration_seconds = self.duration_seconds.max(run.duration_seconds);
+            self.runs.push(run);
         }
     }
 
@@ -154,14 +169,15 @@ impl Run {
             .iter()
             .map(|(code, count)| format!("{count} {code}"))
             .collect();
+        let millis = |ms: Option<f64>| ms.map_or_else(|| "n/a".to_owned(), |ms| format!("{ms:.2}"));
         [
             self.concurrency.to_string(),
             self.operation.to_owned(),
             format!("{:.0}", self.operations_per_second),
-            format!("{:.2}", self.p50_ms),
-            format!("{:.2}", self.p99_ms),
-            format!("{:.2}", self.p999_ms),
-            format!("{:.2}", self.max_ms),
+            millis(self.p50_ms),
+            millis(self.p99_ms),
+            millis(self.p999_ms),
+            millis(self.max_ms),
             self.server_cpu_us_per_operation
                 .map_or_else(|| "n/a".to_owned(), |micros| format!("{micros:.0}")),
             if errors.is_empty() {
@@ -193,8 +209,8 @@ mod tests {
             ("put", 1000, 8)
         );
         assert!((run.operations_per_second - 500.0).abs() < 0.1);
-        assert!((run.p50_ms - 5.0).abs() < 0.05, "{}", run.p50_ms);
-        assert!((run.p99_ms - 9.9).abs() < 0.05, "{}", run.p99_ms);
+        assert!((run.p50_ms.unwrap() - 5.0).abs() < 0.05, "{run:?}");
+        assert!((run.p99_ms.unwrap() - 9.9).abs() < 0.05, "{run:?}");
         assert!((run.server_cpu_us_per_operation.unwrap() - 100.0).abs() < 0.1);
         assert_eq!(run.row()[8], "2 timeout");
     }
