@@ -65,12 +65,13 @@ pub(crate) struct Dev {
     /// Zones that the nodes of a new ring are spread over, in turn. All processes share one machine,
     /// which is one zone, and the shares of one zone's nodes are equal. With more zones, copies go
     /// to different zones first, so zones with unequal numbers of nodes make unequal shares.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(layout::MAX_NODES)))]
-    zones: u16,
+    /// By default what the ring has, else 1. Members never change their zones.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(layout::MAX_NODES)))]
+    zones: Option<u16>,
 
-    /// Partitions of a new ring: a power of two. They can't be changed later.
-    #[arg(long, value_name = "N", default_value_t = PARTITIONS, value_parser = partitions)]
-    partitions: u32,
+    /// Partitions of a new ring: a power of two, 256 by default. They can't be changed later.
+    #[arg(long, value_name = "N", value_parser = partitions)]
+    partitions: Option<u32>,
 
     /// Node i's first port is 100·i above this; what the ring had before, else 9600.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
@@ -200,6 +201,7 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     let _lock = lock::Lock::take(&unnumbered.lock_file())?;
     let ring = files::read_ring(&unnumbered.ring_file())?;
     let nodes = first_nodes(ring.as_ref(), &unnumbered, command.nodes)?;
+    let shape = shape_of(ring.as_ref(), command.zones, command.partitions)?;
     let most = nodes.iter().max().map_or(1, |last| last + 1);
     let had = ring.as_ref().and_then(layout::base_port_of);
     let base_port = command.base_port.or(had);
@@ -225,13 +227,38 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     } else {
         layout
     };
-    let shape = Shape {
-        zones: command.zones,
-        partitions: command.partitions,
-    };
     Driver::new(layout, (nodes, shape), program, (now, security))
         .run(command.respawn)
         .await
+}
+
+/// Returns the shape that is asked for; what is left out is as the ring has it.
+fn shape_of(
+    ring: Option<&Placement>,
+    zones: Option<u16>,
+    partitions: Option<u32>,
+) -> Result<Shape, UsageError> {
+    let existing = ring.map(|ring| ring.partitions().get());
+    if let Some((existing, asked)) = existing.zip(partitions)
+        && existing != asked
+    {
+        return Err(UsageError(format!(
+            "--partitions: the directory holds a ring of {existing} partitions, not {asked}, and they can't be \
+             changed; leave the option out, or give another --data-dir"
+        )));
+    }
+    let members = ring.into_iter().flat_map(Placement::nodes);
+    let numbers = members.filter_map(|node| node.zone.0.strip_prefix('z')?.parse::<u16>().ok());
+    let had = numbers.max().filter(|had| *had > 0);
+    if let Some((had, asked)) = had.zip(zones)
+        && had != asked
+    {
+        say("hint: the ring's nodes stay in their zones; --zones counts for those that are added");
+    }
+    Ok(Shape {
+        zones: zones.or(had).unwrap_or(1),
+        partitions: partitions.or(existing).unwrap_or(PARTITIONS),
+    })
 }
 
 /// Returns the nodes to start: those of the ring and those that will join it; for a new ring, the requested number.
@@ -346,6 +373,15 @@ async fn check_ports(
 mod tests {
     use super::*;
     use crate::dev::fixtures::founded;
+
+    #[test]
+    fn a_ring_keeps_its_shape_when_it_is_started_again() {
+        let ring = founded(4);
+        let shape = shape_of(Some(&ring), None, None).unwrap();
+        assert_eq!(shape.zones, 3, "the next node would go to the first zone");
+        assert!(shape_of(Some(&ring), Some(3), Some(PARTITIONS)).is_ok());
+        assert!(shape_of(Some(&ring), None, Some(16)).is_err());
+    }
 
     #[test]
     fn the_nodes_of_a_ring_are_found_by_its_directory() {
