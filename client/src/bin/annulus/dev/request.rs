@@ -28,6 +28,12 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     let layout = Layout::new(&data_dir(dir)?, 1, layout::MAX_NODES).map_err(UsageError)?;
     let ring = ring_of(&layout)?;
     let now = wanted::read(&layout.wanted_file())?.unwrap_or_else(|| Wanted::of(&ring));
+    if let Request::Remove(name) | Request::Drain(name) = request
+        && let Err(why) = now.known(name)
+    {
+        say(format_args!("error: {why}"));
+        return Ok(Exit::NotFound);
+    }
     let reached = wanted::read(&layout.reached_file())?;
     let copies = usize::from(ring.replication_factor().get());
     let members = Wanted::of(&ring).nodes.into_iter();
@@ -108,6 +114,17 @@ fn has_begun(ring: &Placement, before: RingEpoch, wanted: &Wanted) -> bool {
 mod tests {
     use super::*;
     use crate::dev::fixtures::founded;
+
+    #[tokio::test]
+    async fn a_node_that_the_ring_lacks_is_not_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path(), 9600, 4).unwrap();
+        files::write_ring(&layout.ring_file(), &founded(4)).unwrap();
+        for request in [Request::Remove("node-9".into()), Request::Drain("x".into())] {
+            let exit = ask(Some(dir.path().to_owned()), &request).await.unwrap();
+            assert_eq!(exit, Exit::NotFound);
+        }
+    }
 
     #[tokio::test]
     async fn a_node_that_has_ended_and_is_leaving_is_not_the_one_that_is_added() {

@@ -95,7 +95,8 @@ impl Wanted {
         Ok((self, told))
     }
 
-    fn known(&self, name: &str) -> Result<NodeOrdinal, UsageError> {
+    /// Returns the node with this name, if it is wanted.
+    pub(super) fn known(&self, name: &str) -> Result<NodeOrdinal, UsageError> {
         let node = ordinal_of(name).filter(|node| self.nodes.contains(node));
         node.ok_or_else(|| UsageError(format!("the local ring has no {name}")))
     }
