@@ -1,6 +1,6 @@
 //! Backups in a folder of this machine or of a shared disk.
 
-use std::fs::{self, DirEntry};
+use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
@@ -105,14 +105,19 @@ impl Folder {
     }
 }
 
-/// Makes a folder unless it exists. A new one beside the backups gets their owner, where that is allowed.
+/// Makes a folder durably unless it exists. A new one beside the backups gets their owner, where that is allowed.
 ///
 /// Only root can restore the backups of another user, and their `--keep` has to read and remove the notices of that.
 fn make(root: &Path, folder: &Path) -> io::Result<()> {
     let is_new_at_top = folder.parent() == Some(root) && !folder.exists();
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+    let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
     fs::create_dir_all(folder)?;
     if is_new_at_top && let Ok(backups) = fs::metadata(root.join(BACKUPS)) {
         let _ = lchown(folder, Some(backups.uid()), None); // only root may give files away
+    }
+    for made in missing {
+        File::open(made.join(".."))?.sync_all()?; // the name of a folder is stored in its parent
     }
     Ok(())
 }
