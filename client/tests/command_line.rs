@@ -249,6 +249,20 @@ fn a_cluster_behind_one_forwarded_port_can_be_looked_at_and_measured() {
 }
 
 #[test]
+fn a_silent_node_is_given_as_long_as_the_timeout_says() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(relayed_node::start());
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let admin = format!("--admin={}", silent.local_addr().unwrap());
+    // On a machine that stalls, the endpoint may not answer in time either.
+    dev_process::eventually("the node is given up after that time", || {
+        let node = ["node", "node-1", &admin, "--timeout=300ms", "-o", "json"];
+        let said = annulus(&endpoint, &node).stdout;
+        said.contains("no answer within 300ms")
+    });
+}
+
+#[test]
 fn a_benchmark_fails_and_says_why_if_no_request_of_a_kind_succeeds() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = runtime.block_on(relayed_node::start());

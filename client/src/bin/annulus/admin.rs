@@ -21,8 +21,8 @@ use tonic::{Request, Response, Status};
 /// Largest number of nodes that are asked concurrently.
 const MAX_AT_ONCE: usize = 32;
 
-/// Timeout for one node's answer.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a connection to a node, and the default for its answer.
+pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time after which a silent connection is probed with a ping.
 const PING_AFTER: Duration = Duration::from_secs(10);
@@ -95,48 +95,53 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
 }
 
 /// Returns a node's status, or why there is none.
-pub(crate) async fn status(address: &str) -> Result<GetStatusResponse, String> {
+pub(crate) async fn status(address: &str, within: Duration) -> Result<GetStatusResponse, String> {
     let mut client = client(address).map_err(|error| format!("{error:#}"))?;
-    answer_to(client.get_status(GetStatusRequest {})).await
+    answer_to(client.get_status(GetStatusRequest {}), within).await
 }
 
 /// Waits for a node's answer, or says why there is none.
 async fn answer_to<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
+    within: Duration,
 ) -> Result<T, String> {
-    match timeout(NODE_TIMEOUT, call).await {
+    match timeout(within, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.message().is_empty() => Err(status.code().to_string()),
         Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err("no answer".to_owned()),
+        Err(_) => Err(format!("no answer within {within:?}")),
     }
 }
 
 /// Returns a node's report on its moves, or why there is none.
-pub(crate) async fn moves(address: &str) -> Result<GetMovesResponse, String> {
+pub(crate) async fn moves(address: &str, within: Duration) -> Result<GetMovesResponse, String> {
     let mut client = client(address).map_err(|error| format!("{error:#}"))?;
-    answer_to(client.get_moves(GetMovesRequest {})).await
+    answer_to(client.get_moves(GetMovesRequest {}), within).await
 }
 
 /// Returns a node's hot keys, or why it did not report them.
-pub(crate) async fn hot_keys(address: &str, caller: &Caller) -> Result<Vec<HotKey>, String> {
+pub(crate) async fn hot_keys(
+    address: &str,
+    caller: &Caller,
+    within: Duration,
+) -> Result<Vec<HotKey>, String> {
     let channel = channel(address, caller).map_err(|error| format!("{error:#}"))?;
     let mut client = AdminClient::with_interceptor(channel, caller.clone());
-    let answer = answer_to(client.list_hot_keys(ListHotKeysRequest {})).await?;
+    let answer = answer_to(client.list_hot_keys(ListHotKeysRequest {}), within).await?;
     Ok(answer.hot_keys)
 }
 
 /// Returns a node's vnodes, or why it did not list them.
-pub(crate) async fn vnodes(address: &str) -> Result<Vec<Vnode>, String> {
+pub(crate) async fn vnodes(address: &str, within: Duration) -> Result<Vec<Vnode>, String> {
     let mut client = client(address).map_err(|error| format!("{error:#}"))?;
-    let answer = answer_to(client.list_vnodes(ListVnodesRequest {})).await?;
+    let answer = answer_to(client.list_vnodes(ListVnodesRequest {}), within).await?;
     Ok(answer.vnodes)
 }
 
 /// Returns the partitions whose copies on this node do not answer reads.
-pub(crate) async fn unsound(address: &str) -> BTreeSet<PartitionId> {
+pub(crate) async fn unsound(address: &str, within: Duration) -> BTreeSet<PartitionId> {
     // Without an answer, it went away since: the next look shows that.
-    let vnodes = vnodes(address).await.unwrap_or_default();
+    let vnodes = vnodes(address, within).await.unwrap_or_default();
     let silent = vnodes.iter().filter(|vnode| !vnode.serving);
     let ids = silent.filter_map(|vnode| u16::try_from(vnode.partition).ok());
     ids.map(PartitionId).collect()
@@ -145,8 +150,9 @@ pub(crate) async fn unsound(address: &str) -> BTreeSet<PartitionId> {
 /// Returns every node of the placement with its status, sorted by name.
 pub(crate) async fn statuses(
     placement: &Placement,
+    within: Duration,
 ) -> Vec<(Node, Result<GetStatusResponse, String>)> {
-    ask_all(placement, status).await
+    ask_all(placement, |address| status(address, within)).await
 }
 
 /// Asks every node at its admin address. Returns the nodes with their answers, sorted by name.

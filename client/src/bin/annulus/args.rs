@@ -109,12 +109,20 @@ pub(crate) struct Connection {
     local: OnceLock<Option<dev::LocalUser>>,
 
     /// The longest time for one request, retries included, such as 500ms or 2s; a bare number is
-    /// seconds.
-    #[arg(long, global = true, help_heading = GLOBAL, default_value = "5s", value_name = "TIME", value_parser = text::duration)]
-    pub(crate) timeout: Duration,
+    /// seconds. By default 5s, and 2s for what `status`, `node`, `hot` and `ring plan` ask of each node.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = text::duration)]
+    timeout: Option<Duration>,
 }
 
+/// Default of `--timeout` for requests to the cluster.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl Connection {
+    /// Returns how long a single node may take to report on itself.
+    pub(crate) fn node_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(admin::NODE_TIMEOUT)
+    }
+
     /// A client that sends its requests to the endpoint: for a single request nothing is won by
     /// looking for an owner first, and only the endpoint may be reachable.
     pub(crate) async fn client(&self) -> anyhow::Result<Client> {
@@ -185,14 +193,15 @@ impl Connection {
     /// The client's options.
     pub(crate) fn options(&self, routing: Routing) -> Result<ClientOptions, UsageError> {
         let defaults = ClientOptions::default();
+        let timeout = self.timeout.unwrap_or(REQUEST_TIMEOUT);
         let attempt_timeout = match routing {
             Routing::Owner => defaults.attempt_timeout,
             // No other node could take over, and a large value may need all of the time.
-            Routing::Endpoint => self.timeout,
+            Routing::Endpoint => timeout,
         };
         Ok(ClientOptions {
             routing,
-            timeout: self.timeout,
+            timeout,
             attempt_timeout,
             tls: self.tls()?,
             login: self.login()?,

@@ -45,7 +45,11 @@ pub(crate) async fn run(connection: &Connection, format: Format, _: &Hot) -> any
     let placement = connection.client().await?.ring().await?;
     let caller = connection.caller()?;
     let (mut said, mut silent) = (Vec::new(), Vec::new());
-    let answers = admin::ask_all(&placement, |address| admin::hot_keys(address, &caller)).await;
+    let within = connection.node_timeout();
+    let answers = admin::ask_all(&placement, |address| {
+        admin::hot_keys(address, &caller, within)
+    })
+    .await;
     for (Node { name: node, .. }, answer) in answers {
         match answer {
             Ok(hot) => said.push((node, hot)),

@@ -1,6 +1,7 @@
 //! Progress of vnode moves, from the placement and from the nodes' reports.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use annulus_proto::admin::v1::GetMovesResponse;
 use annulus_ring::{Node, NodeId, Placement, Stage, plan};
@@ -46,12 +47,14 @@ pub(crate) struct Arrival {
 }
 
 /// Asks the nodes about their moves; `None` if nothing moves.
-pub(crate) async fn under_way(placement: &Placement) -> Option<Moves> {
+pub(crate) async fn under_way(placement: &Placement, within: Duration) -> Option<Moves> {
     if placement.moves().is_empty() {
         return None;
     }
-    let answers = admin::ask_all(placement, admin::moves).await.into_iter();
-    let reports = answers.filter_map(|(node, report)| Some((node.id, report.ok()?)));
+    let answers = admin::ask_all(placement, |address| admin::moves(address, within)).await;
+    let reports = answers
+        .into_iter()
+        .filter_map(|(node, report)| Some((node.id, report.ok()?)));
     Some(gather(placement, &reports.collect()))
 }
 

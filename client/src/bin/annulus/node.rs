@@ -78,7 +78,7 @@ pub(crate) async fn run(
         .index_of(node.id)
         .expect("it was found in this placement");
     let address = command.admin.as_ref().unwrap_or(&node.addresses.admin);
-    let report = admin::status(address).await;
+    let report = admin::status(address, connection.node_timeout()).await;
     if report.is_err() {
         say(format_args!(
             "hint: {} does not answer at {address}: it is down, or can't be reached from here. Then forward its \

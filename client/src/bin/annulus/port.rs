@@ -86,7 +86,7 @@ async fn is_for_clients(address: &str) -> bool {
 /// Returns the purpose of the port, with the node's client address if the node reports it. `None` if no node listens
 /// there.
 async fn purpose(address: &str) -> Option<(Purpose, Option<String>)> {
-    if let Ok(status) = admin::status(address).await {
+    if let Ok(status) = admin::status(address, admin::NODE_TIMEOUT).await {
         return Some((Purpose::Admin, clients_port(address, &status.node_id).await));
     }
     if speaks_http(address).await {

@@ -76,7 +76,7 @@ pub(crate) async fn run(
     let placement = client.ring().await?;
     match (command.command, command.key) {
         (Some(RingCommand::Plan(command)), _) => {
-            return plan::run(&placement, format, &command).await;
+            return plan::run(&placement, format, &command, connection.node_timeout()).await;
         }
         (None, Some(key)) => {
             let Some(keyspace) = stored_name(&client, &command.keyspace).await? else {

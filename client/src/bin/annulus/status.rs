@@ -214,8 +214,9 @@ async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> 
 async fn look(connection: &Connection) -> anyhow::Result<Status> {
     let client = connection.client().await?;
     let placement = client.ring().await?;
-    let moves = moves::under_way(&placement).await;
-    let answers = admin::statuses(&placement).await;
+    let within = connection.node_timeout();
+    let moves = moves::under_way(&placement, within).await;
+    let answers = admin::statuses(&placement, within).await;
     let asked = connection.endpoint().await?;
     let mut nodes: Vec<NodeStatus> = answers
         .iter()
@@ -232,7 +233,8 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
     // A node of an earlier version does not have this call.
     let state = client.state().await.unwrap_or_default();
     let health = if answers.iter().any(|(_, answer)| answer.is_ok()) {
-        let standings = answers.iter().zip(&nodes).map(standing);
+        let standings = answers.iter().zip(&nodes);
+        let standings = standings.map(|node| standing(node, within));
         Health::of(&placement, &join_all(standings).await)
     } else {
         told::fill(&mut nodes, &state);
@@ -262,11 +264,14 @@ async fn standing<'a>(
         &'a (Node, Result<GetStatusResponse, String>),
         &'a NodeStatus,
     ),
+    within: Duration,
 ) -> NodeHealth<'a> {
     let status = answer.as_ref().ok();
     let status = status.filter(|status| status.node_id == node.id.to_string());
     let unsound = match status {
-        Some(status) if status.vnodes_unsound > 0 => admin::unsound(&node.addresses.admin).await,
+        Some(status) if status.vnodes_unsound > 0 => {
+            admin::unsound(&node.addresses.admin, within).await
+        }
         _ => BTreeSet::new(),
     };
     let peers = status.iter().flat_map(|status| &status.peers);

@@ -48,7 +48,7 @@ pub(super) async fn connect(connection: &Connection) -> anyhow::Result<Client> {
 async fn wait_for_nodes(placement: &Placement) -> anyhow::Result<()> {
     let (mut for_any, mut for_all) = (Wait::up_to(PATIENCE), Wait::up_to(OTHERS_WITHIN));
     loop {
-        let statuses = admin::statuses(placement).await;
+        let statuses = admin::statuses(placement, admin::NODE_TIMEOUT).await;
         let silent = statuses.iter().find_map(|(node, status)| {
             let (name, address, why) = (&node.name, &node.addresses.admin, status.as_ref().err()?);
             Some(format!("{name} does not answer at {address} ({why})"))
@@ -115,7 +115,7 @@ impl Cluster for Reached {
         &'a self,
         node: &'a Node,
     ) -> LocalBoxFuture<'a, Result<GetStatusResponse, String>> {
-        Box::pin(admin::status(&node.addresses.admin))
+        Box::pin(admin::status(&node.addresses.admin, admin::NODE_TIMEOUT))
     }
 
     fn connect(&self, node: &Node) -> anyhow::Result<Channel> {

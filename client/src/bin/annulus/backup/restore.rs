@@ -240,7 +240,7 @@ async fn vnodes_at(
     let (name, address) = (&node.name, &node.addresses.admin);
     let is_judged = |vnode: &&Vnode| vnode.serving || vnode.damaged || vnode.rebuilding.is_some();
     loop {
-        let why = match admin::vnodes(address).await {
+        let why = match admin::vnodes(address, admin::NODE_TIMEOUT).await {
             Ok(vnodes) => {
                 let judged = vnodes.iter().filter(is_judged).count();
                 if judged >= owned {

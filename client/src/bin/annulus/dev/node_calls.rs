@@ -23,10 +23,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a node's status report, with the progress of its moves if `of_moves`; `None` if it does not answer.
 pub(super) async fn report(address: &str, of_moves: bool) -> Option<Report> {
-    let status = timeout(REPORT_TIMEOUT, admin::status(address))
-        .await
-        .ok()?
-        .ok()?;
+    let status = admin::status(address, REPORT_TIMEOUT).await.ok()?;
     Some(Report {
         serving: status.phase() == NodePhase::Serving,
         reads_placements: status.reads_placements,

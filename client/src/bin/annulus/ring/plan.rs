@@ -2,6 +2,7 @@
 //! least. Nothing is changed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use annulus_ring::{
     Capacity, Node, NodeAddresses, NodeId, NodeState, Placement, Transfer, Zone, plan,
@@ -64,6 +65,7 @@ pub(super) async fn run(
     placement: &Placement,
     format: Format,
     command: &Plan,
+    within: Duration,
 ) -> anyhow::Result<Exit> {
     let copies = placement.replication_factor().get();
     if command.nodes < u16::from(copies) {
@@ -74,15 +76,15 @@ pub(super) async fn run(
         .into());
     }
     let mut answer = answer(placement, usize::from(command.nodes))?;
-    let each = bytes_per_vnode(placement).await;
+    let each = bytes_per_vnode(placement, within).await;
     answer.estimate = each.map(|each| estimate(&answer.moves, each, command.bytes_per_second));
     output::print(format, &answer, |answer| table(placement, answer))?;
     Ok(Exit::Done)
 }
 
 /// Returns the average size of a vnode in bytes, over the nodes that answer; `None` if none does.
-async fn bytes_per_vnode(placement: &Placement) -> Option<u64> {
-    let statuses = admin::statuses(placement).await;
+async fn bytes_per_vnode(placement: &Placement, within: Duration) -> Option<u64> {
+    let statuses = admin::statuses(placement, within).await;
     let reports = statuses
         .iter()
         .filter_map(|(_, status)| status.as_ref().ok());
