@@ -71,6 +71,16 @@ fn no_owners_are_named_for_a_keyspace_that_does_not_exist() {
 }
 
 #[test]
+fn a_keyspace_that_exists_is_not_said_to_be_created() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    for said in ["created", "exists already"] {
+        let answer = ring.annulus(1, &["keyspace", "create", "orders"]).ok();
+        assert!(answer.stderr.contains(said), "{answer:?}");
+    }
+}
+
+#[test]
 fn a_value_is_read_changed_and_written_back() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);

@@ -156,8 +156,16 @@ pub(crate) async fn run(
                 ..create.rules.into()
             };
             let client = connection.client().await?;
+            // A node's answer is the same whether or not the keyspace is new. Only the wording depends on this list.
+            let before = client.keyspaces().await.unwrap_or_default();
             let created = client.create_keyspace(&create.name, rules).await;
-            done(format, created.map_err(refusal)?, "created");
+            let created = created.map_err(refusal)?;
+            let what = if before.iter().any(|there| there.name == created.name) {
+                "exists already, with these rules"
+            } else {
+                "created"
+            };
+            done(format, created, what);
             Ok(Exit::Done)
         }
         KeyspaceCommand::Set(set) => {
