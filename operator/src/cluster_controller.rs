@@ -8,6 +8,7 @@
 
 mod accept;
 mod admitted;
+mod adoption;
 mod ailments;
 mod amend;
 mod apply;

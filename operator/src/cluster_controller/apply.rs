@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use crate::cluster_controller::admitted::Admitted;
+use crate::cluster_controller::adoption::check_adoption;
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
@@ -474,6 +475,12 @@ impl<'a> Applier<'a> {
             .as_deref()
             .is_some_and(|live| covers(live, desired) || is_admitted(live))
         {
+            return live;
+        }
+        let has_owner = |object: &K| !object.owner_references().is_empty();
+        let adopts = has_owner(desired) && live.as_deref().is_some_and(|live| !has_owner(live));
+        if adopts && let Err(error) = check_adoption(self.cluster, self.client).await {
+            errors.push(error);
             return live;
         }
         match apply_over(&self.api::<K>(), live.as_deref(), desired).await {

@@ -19,6 +19,7 @@ use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 use uuid::Builder;
 
+use crate::cluster_controller::adoption::check_adoption;
 use crate::cluster_controller::apply::{
     delete, delete_unchanged, described, patch_params, post_params,
 };
@@ -306,6 +307,9 @@ async fn record<N>(
     world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
+    if matches!(world.ring, RingView::Recorded { owned: false, .. }) {
+        check_adoption(cluster, &context.client).await?;
+    }
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &cluster.namespace);
     let mut ring = build::ring(cluster, &placement);
     let params = post_params();

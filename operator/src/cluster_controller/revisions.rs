@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use kube::api::{Api, Patch};
 use serde_json::{Value, json};
 
+use crate::cluster_controller::adoption::check_adoption;
 use crate::cluster_controller::apply::{
     Created, create, delete, described, patch_params, refuse_foreign,
 };
@@ -110,6 +111,10 @@ impl Revisions {
         let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
         for (_, map) in self.0.values() {
             if map.owner_references().is_empty() {
+                if let Err(error) = check_adoption(cluster, &context.client).await {
+                    errors.push(error);
+                    return;
+                }
                 let owner = json!({"ownerReferences": [cluster_owner(cluster)]});
                 errors.extend(add_metadata(&maps, map, &owner).await.err());
             }

@@ -6,6 +6,17 @@ use k8s_openapi::api::core::v1::Secret;
 use super::*;
 use crate::crd::Encryption;
 
+/// Kinds of objects that have the cluster as their owner.
+const ORPHANED: [&str; 7] = [
+    "kvrings",
+    "kvnodes",
+    "persistentvolumeclaims",
+    "services",
+    "configmaps",
+    "serviceaccounts",
+    "poddisruptionbudgets",
+];
+
 impl Lab {
     /// Deletes the cluster and creates it again at once, before anything is garbage-collected.
     fn make_anew(&self) {
@@ -29,21 +40,19 @@ impl Lab {
         lab
     }
 
-    /// Deletes the cluster with `--cascade=orphan`, and creates it again with this uid.
-    fn orphan_and_make_anew(&self, uid: &str) {
-        for kind in [
-            "kvrings",
-            "kvnodes",
-            "services",
-            "configmaps",
-            "serviceaccounts",
-            "poddisruptionbudgets",
-        ] {
+    /// Takes the owner from the cluster's objects, as `--cascade=orphan` does.
+    fn orphan(&self) {
+        for kind in ORPHANED {
             for mut object in self.api.all::<Value>(kind) {
                 object["metadata"]["ownerReferences"].take();
                 self.api.put(kind, object);
             }
         }
+    }
+
+    /// Deletes the cluster with `--cascade=orphan`, and creates it again with this uid.
+    fn orphan_and_make_anew(&self, uid: &str) {
+        self.orphan();
         let mut cluster = self.api.get("kvclusters", "orders").unwrap();
         cluster["metadata"]["uid"] = json!(uid);
         cluster["metadata"]["creationTimestamp"] = json!("1969-01-01T00:00:00Z");
@@ -229,6 +238,24 @@ async fn a_run_for_the_old_cluster_gives_the_new_one_no_status() {
     lab.make_anew();
     let _ = reconcile(old, context).await;
     assert_eq!(lab.cluster().status, None);
+}
+
+#[tokio::test]
+async fn a_run_that_has_missed_the_deletion_takes_no_orphan_back() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run_until("Ready").await;
+    let counts = || ORPHANED.map(|kind| (kind, lab.api.all::<Value>(kind).len()));
+    let (before, old) = (counts(), Arc::new(lab.cluster()));
+    let mut ending = lab.api.get("kvclusters", "orders").unwrap();
+    ending["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+    lab.api.put("kvclusters", ending);
+    lab.orphan();
+    let _ = Box::pin(reconcile(old.clone(), Arc::new(lab.context()))).await;
+    lab.api.remove("kvclusters", "orders");
+    let _ = Box::pin(reconcile(old, Arc::new(lab.context()))).await;
+    lab.collect_garbage();
+    assert_eq!(counts(), before);
 }
 
 impl Lab {
