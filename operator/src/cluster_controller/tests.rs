@@ -140,6 +140,19 @@ impl Lab {
         result
     }
 
+    /// Runs this many times. Every run must succeed.
+    async fn run_times(&self, times: usize) {
+        for _ in 0..times {
+            self.run().await.unwrap();
+        }
+    }
+
+    /// Runs the reconcile loop once, whether or not it fails. No kubelet starts a pod or changes its status.
+    async fn run_without_kubelet(&self) {
+        let (cluster, context) = (Arc::new(self.cluster()), Arc::new(self.context()));
+        let _ = Box::pin(reconcile(cluster, context)).await;
+    }
+
     async fn run_until(&self, condition: &str) {
         for _ in 0..12 {
             let _ = self.run().await;

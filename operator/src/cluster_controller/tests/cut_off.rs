@@ -97,9 +97,7 @@ async fn a_cut_off_node_follows_a_corrected_spec_though_requests_need_every_copy
         if copies > 1 {
             lab.run_without_victim().await;
         }
-        for _ in 0..8 {
-            lab.run().await.unwrap();
-        }
+        lab.run_times(8).await;
         assert_eq!(lab.images(), ["node:1", "node:1", "node:2"], "{copies}");
     }
 }
@@ -110,8 +108,6 @@ async fn no_node_is_restarted_while_all_are_cut_off() {
     let before = lab.uids();
     lab.isolate(&['0', '1', '2']);
     lab.set_image("node:2");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.uids(), before);
 }

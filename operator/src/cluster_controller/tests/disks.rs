@@ -133,9 +133,7 @@ async fn file_systems_that_grow_with_a_restart_get_one_after_the_other() {
     }
     let after = lab.uids();
     assert!(after.iter().all(|uid| !before.contains(uid)));
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.uids(), after, "once is enough");
 }
 
@@ -149,9 +147,7 @@ async fn full_disks_grow_by_themselves_step_by_step_and_never_beyond_the_most() 
     assert_eq!(lab.api.take_events(), [told]);
     // As long as the disks have not grown, no further step follows, even if a later run decides anew.
     lab.api.take_log();
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.sizes(), ["12Gi"; 3]);
     assert_eq!(
         (lab.api.take_log(), lab.api.take_events()),
@@ -276,9 +272,7 @@ async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow
     lab.every_disk(&json!({"conditions": [waits]}));
     let before = lab.uids();
     pass(420);
-    for _ in 0..6 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(6).await;
     let after = lab.uids();
     assert_eq!(after[..3], before[..3]);
     assert_ne!(after[3], before[3]);

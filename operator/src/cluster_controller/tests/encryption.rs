@@ -155,9 +155,7 @@ async fn clients_alone_can_be_encrypted_and_find_whom_to_believe() {
 
     let pods = lab.uids();
     ask(ClientEncryption::Required);
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert!(all_are(Clients::Require), "{:?}", lab.issues());
     assert_eq!(lab.uids(), pods, "nobody was restarted");
     let service = lab.api.get("services", "orders").unwrap();
@@ -215,9 +213,7 @@ async fn the_former_authority_counts_for_as_long_as_people_keep_it() {
     keep(true);
     lab.run_until_encryption_is("AuthorityChanging").await;
     lab.run_until_encryption_is("AuthorityAnnounced").await;
-    for _ in 0..5 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(5).await;
     assert!(all_are_on(1), "{:?}", lab.issues());
     assert_eq!(lab.condition("Encrypted").0, "True");
     for (wish, reason) in [
@@ -397,9 +393,7 @@ async fn a_restored_secret_brings_no_replaced_authority_back() {
             lab.api.remove("secrets", &name);
         }
         pass(60);
-        for _ in 0..6 {
-            lab.run().await.unwrap();
-        }
+        lab.run_times(6).await;
         assert!(!published().contains(&leaked));
         lab.api.put("secrets", backup);
         lab.api.take_events();

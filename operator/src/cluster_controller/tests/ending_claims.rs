@@ -28,9 +28,7 @@ async fn no_node_is_restarted_whose_disk_would_go_with_its_pod() {
     let before = lab.uids();
     lab.pods().iter().for_each(|name| lab.end_claim(name));
     lab.set_image("node:2");
-    for _ in 0..8 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(8).await;
     assert_eq!(lab.uids(), before);
     let deleted = ("True".to_owned(), "ClaimDeleted".to_owned());
     assert_eq!(lab.condition("Degraded"), deleted);
@@ -47,9 +45,7 @@ async fn a_deleted_claim_holds_up_no_other_node() {
         let before = lab.uids();
         lab.end_claim("orders-default-0");
         lab.set_image("node:2");
-        for _ in 0..12 {
-            lab.run().await.unwrap();
-        }
+        lab.run_times(12).await;
         let after = lab.uids();
         let is_same = before
             .iter()
@@ -73,16 +69,13 @@ async fn a_pod_that_has_ended_goes_with_its_disk_only_while_all_others_serve() {
         pod["metadata"]["creationTimestamp"] = json!(is_new.then_some("1970-01-01T00:00:00Z"));
         lab.api.put("pods", pod);
     }
-    // The kubelet does not run here, because it would start the pods again.
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     assert!(lab.api.get("pods", dead).is_some());
     lab.api.put("pods", serving);
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     assert!(lab.api.get("pods", dead).is_none());
     assert!(lab.api.remove(CLAIMS, dead));
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     let replaced = ("True".to_owned(), "NodeReplaced".to_owned());
     assert_eq!(lab.condition("Degraded"), replaced);
 }
@@ -107,7 +100,7 @@ async fn keeps_the_pod_that_has_ended(lab: &Lab) {
     let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
     pod["status"] = json!({"phase": "Failed", "reason": "Terminated"});
     lab.api.put("pods", pod);
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     assert!(lab.api.get("pods", "orders-default-0").is_some());
 }
 

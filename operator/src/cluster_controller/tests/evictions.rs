@@ -184,9 +184,7 @@ async fn nobody_may_go_while_a_lost_disk_is_copied() {
     let lab = Lab::ready(3).await;
     lab.api.remove("persistentvolumeclaims", "orders-default-1");
     lab.api.remove("pods", "orders-default-1");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     let (status, message) = lab.disruption().await;
     assert_eq!(status, "False");
     assert!(message.contains("another disk"), "{message}");

@@ -358,9 +358,7 @@ async fn what_people_would_ask_about_makes_one_event_each() {
     let lab = Lab::ready(3).await;
     lab.api.take_events();
     lab.set_image("node:2");
-    for _ in 0..16 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(16).await;
     let told = lab.api.take_events();
     for reason in ["RollingOut", "RolloutFinished"] {
         assert_eq!(count(&told, reason), 1, "{reason}: {told:#?}");
@@ -374,9 +372,7 @@ async fn what_people_would_ask_about_makes_one_event_each() {
     for reason in ["ScalingOut", "OperationFinished"] {
         assert_eq!(count(&told, reason), 1, "{reason}: {told:#?}");
     }
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.api.take_events(), Vec::<String>::new());
 }
 

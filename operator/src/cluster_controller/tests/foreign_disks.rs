@@ -94,9 +94,7 @@ async fn a_member_on_a_disk_of_another_ring_is_stopped_until_it_has_another_clai
     lab.give_another_ring(NODES[2]);
     lab.runs_only(&NODES[..2]).await;
     lab.api.remove(CLAIMS, NODES[2]);
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.pods(), NODES);
     assert_eq!(lab.condition("Degraded").1, "NodeReplaced");
 }
@@ -173,9 +171,7 @@ async fn pods_that_name_a_ring_without_disks_are_made_anew_once() {
     }
     lab.run().await.unwrap();
     lab.give_another_ring("orders");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     let before = lab.uids();
     lab.runs_only(&NODES).await;
     assert_eq!(lab.ready_pods(), NODES);

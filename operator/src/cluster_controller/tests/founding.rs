@@ -136,7 +136,7 @@ async fn the_claim_of_a_node_that_never_said_it_is_empty_is_kept() {
     let silent = |node: &FakeNode| node.name != "orders-default-4";
     lab.nodes.0.lock().retain(|_, node| silent(node));
     lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     for node in ["orders-default-3", "orders-default-4"] {
         assert!(lab.api.get("kvnodes", node).is_none(), "{node}");
     }

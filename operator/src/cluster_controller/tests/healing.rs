@@ -65,7 +65,7 @@ async fn an_evicted_pod_makes_room_for_the_next() {
     let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
     pod["status"] = json!({"phase": "Failed", "reason": "Evicted"});
     lab.api.put("pods", pod);
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     assert_eq!(
         lab.condition("Degraded"),
         ("True".into(), "NodesNotReady".into())
@@ -80,9 +80,7 @@ async fn a_lost_disk_degrades_and_founds_nothing() {
     let before = lab.ring().unwrap().spec;
     lab.api.remove("pods", "orders-default-0");
     lab.api.remove("persistentvolumeclaims", "orders-default-0");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(
         lab.condition("Degraded"),
         ("True".into(), "NodeReplaced".into())

@@ -279,9 +279,7 @@ impl Lab {
         let lab = Self::ready(3).await;
         let before = lab.ring().unwrap();
         lab.make_anew_with("main", 3);
-        for _ in 0..4 {
-            lab.run().await.unwrap();
-        }
+        lab.run_times(4).await;
         assert!(lab.ring().is_none(), "an empty ring was founded");
         (lab, before)
     }
@@ -337,9 +335,7 @@ impl Lab {
     /// Makes the cluster anew with three nodes in this pool, and runs until it has read the ring from their disks.
     async fn rebuild_from(&self, pool: &str) {
         self.make_anew_with(pool, 3);
-        for _ in 0..5 {
-            self.run().await.unwrap();
-        }
+        self.run_times(5).await;
         assert!(self.ring().is_some());
     }
 }
@@ -347,9 +343,7 @@ impl Lab {
 #[tokio::test]
 async fn a_cluster_made_anew_while_a_pool_leaves_asks_for_that_pool() {
     let lab = Lab::with_a_renamed_pool().await;
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.members().len(), 6);
     lab.rebuild_from("fast").await;
     assert_eq!(lab.condition("Stalled").1, "PoolMissing");

@@ -184,9 +184,7 @@ async fn a_clock_that_was_set_back_holds_no_replacement_up() {
     let lab = Lab::ready(4).await;
     lab.api.remove("pods", "orders-default-1");
     lab.api.remove("persistentvolumeclaims", "orders-default-1");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     pass(-YEAR);
     lab.run().await.unwrap();
     pass(900);
@@ -199,9 +197,7 @@ async fn a_clock_that_was_set_forward_gives_no_disk_up() {
     let lab = Lab::ready(4).await;
     lab.api.remove("pods", "orders-default-1");
     lab.api.remove("persistentvolumeclaims", "orders-default-1");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     set_clock(3600);
     for _ in 0..6 {
         lab.run().await.unwrap();
@@ -218,9 +214,7 @@ async fn a_plan_waits_for_its_approval() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.approval = Approval::Manual);
     lab.scale(4);
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     let plan = lab.operation().plan.unwrap();
     // There is only one other node in the fourth node's zone, and it holds a copy of everything.
     assert_eq!(plan.moves, Some(128));
@@ -261,9 +255,7 @@ async fn an_approval_that_nobody_needs_is_left_alone() {
 async fn figures_are_written_every_five_seconds_and_epochs_once_a_run() {
     let lab = Lab::ready(3).await;
     lab.scale(4);
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.operation().phase, "Moving");
     for node in lab.nodes.0.lock().values() {
         let takes_part = ["orders-default-0", "orders-default-3"].contains(&node.name.as_str());
@@ -329,9 +321,7 @@ async fn a_destroyed_disk_that_the_ring_does_not_have_is_told() {
     let lab = Lab::ready(4).await;
     lab.api.remove("pods", "orders-default-1");
     lab.api.remove("persistentvolumeclaims", "orders-default-1");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     let node = lab.api.all::<KVNode>("kvnodes").remove(1);
     let (empty, mistyped) = (node.spec.node_id.unwrap(), Uuid::max());
     let name = |ids: String| {
@@ -404,9 +394,7 @@ async fn a_lost_disk_that_is_named_beside_one_that_answers_is_replaced_at_once()
     let lost = lab.identity_of_member("orders-default-1");
     lab.api.remove("pods", "orders-default-1");
     lab.api.remove("persistentvolumeclaims", "orders-default-1");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     lab.name_as_destroyed(&format!("{live}, {lost}"));
     lab.settle().await;
     assert_eq!(lab.identity_of_member("orders-default-0"), live);
@@ -420,9 +408,7 @@ async fn a_disk_does_not_count_as_destroyed_while_its_pod_is_ready() {
     let before = lab.ring().unwrap().spec;
     lab.every_node(|node| node.is_silent = node.name == "orders-default-0");
     lab.name_as_destroyed(&lab.identity_of_member("orders-default-0"));
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.ring().unwrap().spec, before);
     assert!(
         lab.named_as_destroyed().is_some(),

@@ -308,9 +308,7 @@ async fn a_machine_that_goes_before_its_node_has_joined_is_named_too() {
     lab.run().await.unwrap();
     lab.api.remove("nodes", "m3");
     lab.api.remove("pods", NODE);
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     let status = lab.api.get("kvnodes", NODE).unwrap()["status"].take();
     assert!(status["machineGoneSince"].is_string(), "{status}");
     let problem = status["problem"].as_str().unwrap();

@@ -190,14 +190,10 @@ async fn restarts_wait_for_a_third_copy_but_not_for_ever() {
         }
     }
     pass(599);
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.uids()[..2], members);
     pass(1);
-    for _ in 0..12 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(12).await;
     assert_eq!(lab.images(), ["node:2"; 3], "that may free a machine");
 }
 

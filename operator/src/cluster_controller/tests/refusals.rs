@@ -80,7 +80,7 @@ async fn objects_of_somebody_else_are_left_alone() {
         theirs["metadata"]["uid"] = json!("uid-1000");
         lab.api.put(plural, theirs);
         let theirs = lab.api.get(plural, name);
-        let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+        lab.run_without_kubelet().await;
         assert_eq!(lab.api.get(plural, name), theirs, "{plural}/{name}");
         assert_eq!(
             lab.condition("Stalled"),
@@ -315,7 +315,7 @@ async fn a_pod_in_which_nothing_runs_follows_the_spec() {
         pod["status"] = status;
         lab.api.put("pods", pod);
         lab.edit(|cluster| cluster.spec.image = Some("node:2".into()));
-        let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+        lab.run_without_kubelet().await;
         assert!(lab.api.get("pods", "orders-default-0").is_none());
         assert!(
             lab.api.get("pods", "orders-default-1").is_some(),
@@ -352,7 +352,7 @@ async fn a_pod_that_its_machine_refuses_is_replaced_after_a_while() {
     lab.api.put("pods", pod);
     for (seconds, is_there) in [(29, true), (1, false)] {
         pass(seconds);
-        let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+        lab.run_without_kubelet().await;
         assert_eq!(lab.api.get("pods", POD).is_some(), is_there);
         let message = lab.message("Degraded");
         assert!(message.contains("OutOfcpu: too many pods"), "{message}");

@@ -12,9 +12,7 @@ impl Lab {
         lab.set_image("node:1");
         lab.run_until("Ready").await;
         lab.set_image("broken:1");
-        for _ in 0..8 {
-            lab.run().await.unwrap();
-        }
+        lab.run_times(8).await;
         lab
     }
 
@@ -96,7 +94,7 @@ impl Lab {
         pod["metadata"]["creationTimestamp"] = json!(CLOCK.get().to_string());
         pod["status"] = json!({"phase": "Failed", "reason": "SysctlForbidden"});
         self.api.put("pods", pod);
-        let _ = reconcile(Arc::new(self.cluster()), Arc::new(self.context())).await;
+        self.run_without_kubelet().await;
     }
 
     pub(super) fn set_image(&self, image: &str) {
@@ -240,7 +238,7 @@ async fn a_node_whose_pod_is_refused_follows_a_corrected_spec_though_another_is_
     lab.set_image("node:3");
     lab.refuse_pod(&name).await;
     assert!(lab.api.get("pods", &name).is_none());
-    let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+    lab.run_without_kubelet().await;
     let pod = lab.api.get("pods", &name).unwrap();
     assert_eq!(pod["spec"]["containers"][0]["image"], "node:3");
 }
@@ -274,9 +272,7 @@ async fn a_paused_rollout_touches_no_further_node() {
         cluster.spec.rollout.paused = true;
         cluster.spec.rollout.restart = Some("now".into());
     });
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.uids(), before);
     lab.edit(|cluster| cluster.spec.rollout.paused = false);
     lab.run_until("Ready").await;
@@ -296,9 +292,7 @@ async fn the_same_amount_written_otherwise_restarts_nobody() {
     lab.run_until("Ready").await;
     let before = lab.uids();
     write("1");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.condition("Ready").0, "True");
     assert_eq!(lab.uids(), before);
     write("2");
@@ -312,9 +306,7 @@ async fn where_every_copy_is_always_needed_nodes_are_restarted_all_the_same() {
     lab.edit(|cluster| cluster.spec.consistency.write = "all".into());
     lab.run_until("Ready").await;
     lab.set_image("node:2");
-    for _ in 0..12 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(12).await;
     assert_eq!(lab.images(), ["node:2"; 3]);
 }
 
@@ -324,9 +316,7 @@ async fn a_pod_that_kubernetes_refuses_costs_no_node() {
     let before = lab.uids();
     lab.api.refuse("pods", 422);
     lab.set_image("node:2");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.uids(), before);
     assert_eq!(lab.condition("Stalled").0, "True");
     // A pod that is lost in the meantime comes back as soon as the spec is correct.
@@ -347,9 +337,7 @@ async fn while_another_node_is_away_a_corrected_spec_is_followed_all_the_same() 
     // The pod's machine is gone, and no other machine takes it.
     lab.unschedule(&well.unwrap().name_any());
     lab.set_image("node:1");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert!(!lab.live_pods().iter().any(broken));
 }
 
@@ -380,8 +368,7 @@ async fn follows_though_another_is_away(corrected: &str) {
     lab.set_image(corrected);
     for (seconds, is_there) in [(599, true), (1, false)] {
         pass(seconds);
-        // The kubelet does not run here, because it would make the pods ready.
-        let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+        lab.run_without_kubelet().await;
         let is_left = lab.api.get("pods", &late).is_some();
         assert_eq!(is_left, is_there, "{corrected}");
     }
@@ -407,9 +394,7 @@ async fn a_restart_while_paused_changes_nothing() {
     lab.edit(|cluster| cluster.spec.rollout.paused = true);
     lab.set_image("node:2");
     lab.api.remove("pods", "orders-default-1");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert!(!lab.images().contains(&"node:2".to_owned()));
 }
 
@@ -419,9 +404,7 @@ async fn while_a_node_mends_its_copies_no_other_is_made_anew() {
     let before = lab.uids();
     lab.every_node(|node| node.mending = 7 * u32::from(node.name.ends_with("-1")));
     lab.set_image("node:2");
-    for _ in 0..8 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(8).await;
     // The node that repairs copies may be restarted itself, because the others have all that it has.
     let after = lab.uids();
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));
@@ -444,9 +427,7 @@ async fn pods_go_by_evictions_and_when_the_budget_allows_one() {
     };
     allow(0);
     lab.set_image("node:2");
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.uids(), before);
     allow(1);
     lab.api.take_requests();
@@ -472,8 +453,7 @@ async fn pods_that_start_after_a_power_cut_stay_though_the_spec_has_changed() {
     lab.nodes.0.lock().clear();
     lab.set_image("node:2");
     for _ in 0..3 {
-        // The kubelet does not run here, because it would start the pods.
-        let _ = reconcile(Arc::new(lab.cluster()), Arc::new(lab.context())).await;
+        lab.run_without_kubelet().await;
     }
     assert_eq!(lab.uids(), before);
     lab.run_until("Ready").await;
@@ -490,9 +470,7 @@ async fn a_container_that_restarts_in_place_reads_what_it_read_before() {
         cluster.spec.rollout.paused = true;
         cluster.spec.consistency.read = "one".into();
     });
-    for _ in 0..2 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(2).await;
     assert_eq!(lab.condition("Ready").1, "RollingOut", "the edit is seen");
     assert_eq!(read(), before);
 }
@@ -537,9 +515,7 @@ async fn a_node_that_waits_for_the_copies_of_its_lost_disk_halts_no_rollout() {
     let name = lab.first_with_another_image().await;
     lab.api.remove("pods", &name);
     lab.api.remove("persistentvolumeclaims", &name);
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     let mut pod = lab.api.get("pods", &name).unwrap();
     pod["status"]["conditions"][0]["lastTransitionTime"] = json!(CLOCK.get().to_string());
     lab.api.put("pods", pod);
@@ -584,9 +560,7 @@ async fn a_pod_that_waits_for_a_machine_while_paused_stays_as_it_is() {
     lab.edit(|cluster| cluster.spec.rollout.paused = true);
     lab.set_image("node:2");
     lab.unschedule("orders-default-1");
-    for _ in 0..3 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(3).await;
     assert_eq!(lab.images(), ["node:1"; 3]);
 }
 
@@ -617,9 +591,7 @@ async fn a_node_on_an_empty_disk_keeps_no_change_from_a_node_that_hangs() {
     let (empty, hanging) = ("orders-default-0", "orders-default-1");
     lab.api.remove("pods", empty);
     lab.api.remove("persistentvolumeclaims", empty);
-    for _ in 0..4 {
-        lab.run().await.unwrap();
-    }
+    lab.run_times(4).await;
     assert_eq!(lab.first_with_another_image().await, empty);
     let mut pod = lab.api.get("pods", hanging).unwrap();
     pod["status"]["conditions"] = json!([{

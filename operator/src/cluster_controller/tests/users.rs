@@ -18,14 +18,8 @@ impl Lab {
     async fn with_users() -> Self {
         let lab = Self::encrypted();
         lab.run_until("Ready").await;
-        lab.run_often().await;
+        lab.run_times(3).await;
         lab
-    }
-
-    async fn run_often(&self) {
-        for _ in 0..3 {
-            self.run().await.unwrap();
-        }
     }
 
     fn user(&self, name: &str) -> KVUser {
@@ -131,7 +125,7 @@ async fn a_password_counts_until_the_one_after_the_next() {
     let mut passwords = Vec::new();
     for rotation in 0..3 {
         lab.write_user("cart", rotation);
-        lab.run_often().await;
+        lab.run_times(3).await;
         passwords.push(lab.environment("cart").unwrap()["ANNULUS_PASSWORD"].clone());
     }
     let known = passwords.iter().map(|it| lab.know("cart", it));
@@ -155,7 +149,7 @@ async fn a_user_is_ready_when_all_nodes_that_serve_know() {
     assert!(!status.ready && status.problem.unwrap().contains("orders-default-0"));
     assert!(lab.environment("cart").is_none());
     silence(false);
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert!(lab.user("cart").status.unwrap().ready);
     assert!(lab.environment("cart").is_some());
 }
@@ -170,7 +164,7 @@ async fn a_user_that_no_cluster_knows_is_told_why() {
     };
     refuse_users(("orders", "shop"), "there is none", &lab.context()).await;
     assert_eq!(problem(), "there is none");
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert!(lab.user("orders-app").status.unwrap().ready);
     lab.edit(|cluster| {
         cluster.spec.tls = serde_json::from_value(json!({"clients": "Disabled"})).unwrap();
@@ -205,7 +199,7 @@ async fn a_cluster_that_an_earlier_operator_left_plain_stays_so_even_without_its
             let status = cluster.status.as_mut().unwrap();
             status.accepted_spec = is_remembered.then(|| json!(cluster.spec));
         });
-        lab.run_often().await;
+        lab.run_times(3).await;
         assert_eq!(lab.condition("Encrypted").1, "ConnectionsPlain");
         let mut written = lab.api.take_log();
         written.retain(|write| !write.contains("kvclusters"));
@@ -229,7 +223,7 @@ async fn a_certificate_is_renewed_each_month_and_revoked_like_a_password() {
     let write = async |rotation| {
         let spec = json!({"password": false, "certificate": true, "rotation": rotation});
         lab.write_user_with("cart", spec);
-        lab.run_often().await;
+        lab.run_times(3).await;
         lab.certificate("cart")
     };
     let (first, first_counts) = write(0).await;
@@ -253,14 +247,14 @@ async fn nodes_learn_the_keys_that_tokens_are_signed_by() {
     let lab = Lab::with_users().await;
     let accounts = json!([{"name": "cart"}, {"namespace": "web", "name": "front"}]);
     lab.write_user_with("cart", json!({"serviceAccounts": accounts}));
-    lab.run_often().await;
+    lab.run_times(3).await;
     let status = lab.user("cart").status.unwrap();
     assert!(!status.ready && status.problem.unwrap().contains("openid"));
     assert!(lab.user("orders-app").status.unwrap().ready);
     for key in ["first", "second"] {
         lab.sign_tokens_by(key);
         set_clock(61);
-        lab.run_often().await;
+        lab.run_times(3).await;
         let issuer = lab.told().token_issuer.unwrap();
         assert_eq!(issuer.audience, "annulus.dev/shop/orders");
         assert_eq!(issuer.keys, [json!({"kid": key}).to_string()]);
@@ -280,7 +274,7 @@ async fn a_service_account_is_the_oldest_user_that_names_it() {
         user["metadata"]["creationTimestamp"] = json!(format!("{year}-01-01T00:00:00Z"));
         lab.api.put("kvusers", user);
     }
-    lab.run_often().await;
+    lab.run_times(3).await;
     let users = lab.told().users.into_iter();
     let with_tokens = users.filter(|user| !user.token_subjects.is_empty());
     assert_eq!(
@@ -301,7 +295,7 @@ async fn a_user_gets_no_secret_while_nodes_speak_no_tls() {
         cluster.spec.tls = serde_json::from_value(tls).unwrap();
     });
     lab.write_user("checkout", 0);
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert_eq!(lab.environment("checkout"), None);
     assert!(!lab.user("checkout").status.unwrap().ready);
 }
@@ -325,7 +319,7 @@ async fn terms_that_were_never_recorded_are_taken_back() {
     assert!(!all_ask_for_logins(&lab));
     lab.api.refuse_nothing();
     ask("Authenticated");
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert!(all_ask_for_logins(&lab));
 }
 
@@ -355,7 +349,7 @@ async fn no_user_takes_the_place_of_a_context_key() {
     lab.api.remove("secrets", "orders-context-key");
     for name in ["orders-context-key", "carts-context-key"] {
         lab.write_user(name, 0);
-        lab.run_often().await;
+        lab.run_times(3).await;
         assert!(lab.environment(name).is_none(), "{name}");
         let status = lab.user(name).status.unwrap();
         assert!(!status.ready && status.problem.unwrap().contains("another name"));
@@ -393,10 +387,10 @@ async fn applications_keep_the_authority_while_a_node_shows_its_certificate() {
         cluster.spec.rollout.paused = true;
         cluster.spec.tls = serde_json::from_value(json!({"clientSecret": "own"})).unwrap();
     });
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert!(has_authority());
     lab.edit(|cluster| cluster.spec.rollout.paused = false);
     lab.settle().await;
-    lab.run_often().await;
+    lab.run_times(3).await;
     assert!(!has_authority());
 }
