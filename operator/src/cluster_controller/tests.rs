@@ -323,6 +323,23 @@ impl Lab {
         }
     }
 
+    fn delete_pod_and_claim(&self, name: &str) {
+        self.api.remove("pods", name);
+        self.api.remove("persistentvolumeclaims", name);
+    }
+
+    /// Lets a running pod say that it is not ready. It lasts for one run.
+    fn show_not_ready(&self, name: &str) {
+        let mut pod = self.api.get("pods", name).unwrap();
+        pod["status"]["conditions"][0]["status"] = json!("False");
+        self.api.put("pods", pod);
+    }
+
+    /// Returns the image that a node's KVNode names. Its pod may still have another one.
+    fn given_image(&self, name: &str) -> Value {
+        self.api.get("kvnodes", name).unwrap()["spec"]["image"].clone()
+    }
+
     fn ring(&self) -> Option<KVRing> {
         self.api.all("kvrings").pop()
     }

@@ -26,9 +26,7 @@ impl Lab {
 
     /// Runs the reconcile loop once, while the victim's pod is not ready.
     async fn run_without_victim(&self) {
-        let mut pod = self.api.get("pods", VICTIM).unwrap();
-        pod["status"]["conditions"][0]["status"] = json!("False");
-        self.api.put("pods", pod);
+        self.show_not_ready(VICTIM);
         self.run().await.unwrap();
     }
 }

@@ -191,7 +191,6 @@ async fn a_pod_that_stays_for_its_disk_keeps_no_change_from_a_node_that_crashes(
     for name in [kept, crashing] {
         lab.show_crashes(kept);
         lab.crash(name).await;
-        let node = lab.api.get("kvnodes", name).unwrap();
-        assert_eq!(node["spec"]["image"], "node:2", "{name}");
+        assert_eq!(lab.given_image(name), "node:2", "{name}");
     }
 }

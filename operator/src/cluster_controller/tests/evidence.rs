@@ -6,6 +6,15 @@ use super::*;
 use crate::node_client::Room;
 
 impl Lab {
+    /// Returns a cluster of three nodes with one copy of each key, whose spec has just asked for three.
+    async fn from_one_copy_to_three() -> Self {
+        let lab = Self::new(3);
+        lab.edit(|cluster| cluster.spec.replication_factor = 1);
+        lab.run_until("Ready").await;
+        lab.edit(|cluster| cluster.spec.replication_factor = 3);
+        lab
+    }
+
     /// Cuts the nodes with these numbers off from all others, and returns the cluster's summary after a run.
     async fn cut_off(&self, numbers: &[char]) -> String {
         let nodes: Vec<FakeNode> = self.nodes.0.lock().values().cloned().collect();
@@ -274,9 +283,7 @@ async fn others_tell_of_a_node_whose_disk_hangs() {
         node.is_silent = node.id == hung;
         node.health.hung = BTreeSet::from([hung]);
     });
-    let mut pod = lab.api.get("pods", "orders-default-2").unwrap();
-    pod["status"]["conditions"][0]["status"] = json!("False");
-    lab.api.put("pods", pod);
+    lab.show_not_ready("orders-default-2");
     lab.run().await.unwrap();
     let message = lab.message("Degraded");
     assert_eq!(message, "not serving: orders-default-2 (its disk hangs)");
@@ -289,9 +296,7 @@ async fn a_node_that_is_not_ready_for_its_clock_gives_the_clock_as_the_reason() 
     lab.api.take_events();
     lab.every_node(|node| node.health.clock_wrong = node.name.ends_with("-1"));
     let reasons = async || {
-        let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
-        pod["status"]["conditions"][0]["status"] = json!("False");
-        lab.api.put("pods", pod);
+        lab.show_not_ready("orders-default-1");
         lab.run().await.unwrap();
         ["Ready", "Degraded"].map(|kind| lab.condition(kind).1)
     };
@@ -325,9 +330,7 @@ async fn a_zone_in_which_no_node_serves_is_named() {
 async fn a_zone_whose_nodes_answer_is_not_away_while_they_get_ready() {
     let lab = Lab::ready(6).await;
     for name in ["orders-default-1", "orders-default-4"] {
-        let mut pod = lab.api.get("pods", name).unwrap();
-        pod["status"]["conditions"][0]["status"] = json!("False");
-        lab.api.put("pods", pod);
+        lab.show_not_ready(name);
     }
     lab.run().await.unwrap();
     assert_eq!(lab.condition("Degraded").1, "NodesNotReady");
@@ -461,10 +464,7 @@ async fn a_silent_node_that_most_members_miss_does_not_serve_though_its_pod_is_r
 
 #[tokio::test]
 async fn a_partition_is_judged_by_the_owners_that_it_has_while_it_is_to_get_more() {
-    let lab = Lab::new(3);
-    lab.edit(|cluster| cluster.spec.replication_factor = 1);
-    lab.run_until("Ready").await;
-    lab.edit(|cluster| cluster.spec.replication_factor = 3);
+    let lab = Lab::from_one_copy_to_three().await;
     for _ in 0..3 {
         lab.run().await.unwrap();
         assert_eq!(lab.condition("Available").0, "True");
@@ -483,10 +483,7 @@ async fn the_stricter_of_read_and_write_decides_whether_the_cluster_is_available
 
 #[tokio::test]
 async fn copies_that_are_still_to_be_made_crowd_no_zone() {
-    let lab = Lab::new(3);
-    lab.edit(|cluster| cluster.spec.replication_factor = 1);
-    lab.run_until("Ready").await;
-    lab.edit(|cluster| cluster.spec.replication_factor = 3);
+    let lab = Lab::from_one_copy_to_three().await;
     for _ in 0..3 {
         lab.run().await.unwrap();
         assert_eq!(lab.condition("TopologySatisfied").1, "ZonesSpread");
@@ -516,10 +513,7 @@ async fn only_a_cluster_that_had_a_ring_warns_of_nodes_that_do_not_serve() {
 
 #[tokio::test]
 async fn copies_that_are_still_to_be_made_are_blamed_on_no_node() {
-    let lab = Lab::new(3);
-    lab.edit(|cluster| cluster.spec.replication_factor = 1);
-    lab.run_until("Ready").await;
-    lab.edit(|cluster| cluster.spec.replication_factor = 3);
+    let lab = Lab::from_one_copy_to_three().await;
     for _ in 0..10 {
         lab.run().await.unwrap();
         if lab.condition("FullyReplicated").1 == "CopiesMissing" {
@@ -533,9 +527,7 @@ async fn copies_that_are_still_to_be_made_are_blamed_on_no_node() {
 #[tokio::test]
 async fn copies_that_are_not_compared_in_time_are_told() {
     let lab = Lab::ready(3).await;
-    for node in lab.nodes.0.lock().values_mut() {
-        node.comparisons_overdue = u32::from(node.name.ends_with("-1"));
-    }
+    lab.every_node(|node| node.comparisons_overdue = u32::from(node.name.ends_with("-1")));
     lab.run().await.unwrap();
     assert_eq!(
         lab.condition("CopiesCompared"),

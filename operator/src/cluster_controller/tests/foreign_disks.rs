@@ -196,12 +196,11 @@ async fn swapped_disks_without_a_placement_stall_the_cluster_and_stop_nobody() {
 #[tokio::test]
 async fn a_stopped_node_keeps_no_change_from_a_node_that_crashes() {
     let lab = Lab::ready(3).await;
-    let given = |name: &str| lab.api.get("kvnodes", name).unwrap()["spec"]["image"].clone();
     lab.give_another_ring(NODES[2]);
     lab.runs_only(&NODES[..2]).await;
     lab.set_image("node:2");
     lab.runs_only(&NODES[..2]).await;
-    assert_eq!(given(NODES[2]), "node:2");
+    assert_eq!(lab.given_image(NODES[2]), "node:2");
     lab.crash(NODES[0]).await;
-    assert_eq!(given(NODES[0]), "node:2");
+    assert_eq!(lab.given_image(NODES[0]), "node:2");
 }

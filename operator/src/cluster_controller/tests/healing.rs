@@ -78,8 +78,7 @@ async fn an_evicted_pod_makes_room_for_the_next() {
 async fn a_lost_disk_degrades_and_founds_nothing() {
     let lab = Lab::ready(3).await;
     let before = lab.ring().unwrap().spec;
-    lab.api.remove("pods", "orders-default-0");
-    lab.api.remove("persistentvolumeclaims", "orders-default-0");
+    lab.delete_pod_and_claim("orders-default-0");
     lab.run_times(4).await;
     assert_eq!(
         lab.condition("Degraded"),

@@ -142,8 +142,7 @@ async fn a_lost_disk_is_replaced_when_its_time_is_over() {
         .unwrap()
         .id
         .clone();
-    lab.api.remove("pods", "orders-default-1");
-    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    lab.delete_pod_and_claim("orders-default-1");
     for _ in 0..6 {
         lab.run().await.unwrap();
         pass(30);
@@ -182,8 +181,7 @@ async fn a_clock_that_was_set_back_holds_no_replacement_up() {
     const YEAR: i64 = 365 * 24 * 3600;
     pass(YEAR);
     let lab = Lab::ready(4).await;
-    lab.api.remove("pods", "orders-default-1");
-    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    lab.delete_pod_and_claim("orders-default-1");
     lab.run_times(3).await;
     pass(-YEAR);
     lab.run().await.unwrap();
@@ -195,8 +193,7 @@ async fn a_clock_that_was_set_back_holds_no_replacement_up() {
 #[tokio::test]
 async fn a_clock_that_was_set_forward_gives_no_disk_up() {
     let lab = Lab::ready(4).await;
-    lab.api.remove("pods", "orders-default-1");
-    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    lab.delete_pod_and_claim("orders-default-1");
     lab.run_times(3).await;
     set_clock(3600);
     for _ in 0..6 {
@@ -281,9 +278,7 @@ async fn a_node_that_does_nothing_for_its_moves_is_named() {
     let lab = Lab::ready(3).await;
     lab.scale(4);
     lab.run().await.unwrap();
-    for node in lab.nodes.0.lock().values_mut() {
-        node.idle = node.name == "orders-default-3";
-    }
+    lab.every_node(|node| node.idle = node.name == "orders-default-3");
     for _ in 0..8 {
         lab.run().await.unwrap();
         pass(5);
@@ -319,8 +314,7 @@ async fn an_annotated_node_is_emptied() {
 #[tokio::test]
 async fn a_destroyed_disk_that_the_ring_does_not_have_is_told() {
     let lab = Lab::ready(4).await;
-    lab.api.remove("pods", "orders-default-1");
-    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    lab.delete_pod_and_claim("orders-default-1");
     lab.run_times(4).await;
     let node = lab.api.all::<KVNode>("kvnodes").remove(1);
     let (empty, mistyped) = (node.spec.node_id.unwrap(), Uuid::max());
@@ -392,8 +386,7 @@ async fn a_lost_disk_that_is_named_beside_one_that_answers_is_replaced_at_once()
     let lab = Lab::ready(4).await;
     let live = lab.identity_of_member("orders-default-0");
     let lost = lab.identity_of_member("orders-default-1");
-    lab.api.remove("pods", "orders-default-1");
-    lab.api.remove("persistentvolumeclaims", "orders-default-1");
+    lab.delete_pod_and_claim("orders-default-1");
     lab.run_times(4).await;
     lab.name_as_destroyed(&format!("{live}, {lost}"));
     lab.settle().await;

@@ -205,9 +205,7 @@ async fn a_new_node_that_fails_with_what_a_member_serves_with_holds_up_no_rollou
 #[tokio::test]
 async fn a_member_that_does_not_serve_gets_what_may_mend_it_though_a_new_node_fails() {
     let (lab, _) = Lab::with_a_new_node("node:2").await;
-    let mut pod = lab.api.get("pods", "orders-default-1").unwrap();
-    pod["status"]["conditions"][0]["status"] = json!("False");
-    lab.api.put("pods", pod);
+    lab.show_not_ready("orders-default-1");
     lab.run_beside(&waiting("ImagePullBackOff"), 2).await;
     assert_eq!(lab.images()[1], "node:2");
 }

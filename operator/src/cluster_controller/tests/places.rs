@@ -105,8 +105,7 @@ async fn a_zone_that_was_recorded_wrong_is_set_right_in_the_ring() {
 async fn a_new_disk_counts_in_the_zone_where_it_came_up() {
     let lab = Lab::ready(4).await;
     assert_eq!(lab.zones()[NODE], "a");
-    lab.api.remove("pods", NODE);
-    lab.api.remove("persistentvolumeclaims", NODE);
+    lab.delete_pod_and_claim(NODE);
     lab.run().await.unwrap();
     lab.place(NODE, "m1");
     for _ in 0..4 {

@@ -205,9 +205,7 @@ async fn no_copy_moves_to_a_node_whose_pod_is_not_ready() {
         lab.run().await.unwrap();
         assert_eq!(lab.condition("Available").1, "QuorumAvailable");
         for name in &nodes_of("fast")[..2] {
-            let mut pod = lab.api.get("pods", name).unwrap();
-            pod["status"]["conditions"][0]["status"] = json!("False");
-            lab.api.put("pods", pod);
+            lab.show_not_ready(name);
         }
     }
     lab.settle_in_service().await;

@@ -241,8 +241,7 @@ async fn a_write_that_always_fails_holds_no_replacement_up() {
     let lab = Lab::ready(4).await;
     lab.api.refuse("services", 500);
     lab.api.remove("services", "orders");
-    lab.api.remove("pods", POD);
-    lab.api.remove("persistentvolumeclaims", POD);
+    lab.delete_pod_and_claim(POD);
     let lost = lab.ring().unwrap().spec.nodes;
     for _ in 0..80 {
         let _ = lab.run().await;

@@ -513,8 +513,7 @@ async fn a_rollout_that_is_set_back_is_not_over_before_its_node_serves_again() {
 async fn a_node_that_waits_for_the_copies_of_its_lost_disk_halts_no_rollout() {
     let lab = Lab::ready(3).await;
     let name = lab.first_with_another_image().await;
-    lab.api.remove("pods", &name);
-    lab.api.remove("persistentvolumeclaims", &name);
+    lab.delete_pod_and_claim(&name);
     lab.run_times(3).await;
     let mut pod = lab.api.get("pods", &name).unwrap();
     pod["status"]["conditions"][0]["lastTransitionTime"] = json!(CLOCK.get().to_string());
@@ -550,8 +549,7 @@ async fn a_pod_that_waits_for_a_machine_follows_no_node_that_hangs() {
     let other = lab.pods().into_iter().find(|it| *it != first).unwrap();
     lab.unschedule(&other);
     lab.run().await.unwrap();
-    let other = lab.api.get("kvnodes", &other).unwrap();
-    assert_eq!(other["spec"]["image"], "node:1");
+    assert_eq!(lab.given_image(&other), "node:1");
 }
 
 #[tokio::test]
@@ -568,7 +566,6 @@ async fn a_pod_that_waits_for_a_machine_while_paused_stays_as_it_is() {
 async fn a_pod_that_never_ends_keeps_no_change_from_a_node_that_crashes() {
     let lab = Lab::ready(3).await;
     let (away, crashing) = ("orders-default-0", "orders-default-1");
-    let given = |name: &str| lab.api.get("kvnodes", name).unwrap()["spec"]["image"].clone();
     let mut pod = lab.api.get("pods", away).unwrap();
     let due = CLOCK.get() + SignedDuration::from_secs(60);
     pod["metadata"]["deletionTimestamp"] = json!(due.to_string());
@@ -576,21 +573,24 @@ async fn a_pod_that_never_ends_keeps_no_change_from_a_node_that_crashes() {
     lab.every_node(|node| node.is_silent = node.name == away);
     lab.set_image("node:2");
     lab.run().await.unwrap();
-    assert_eq!(given(away), "node:2");
+    assert_eq!(lab.given_image(away), "node:2");
     // Its machine is down, so the pod stays however often it is deleted.
     lab.api.put("pods", pod);
     lab.crash(crashing).await;
-    assert_eq!(given(crashing), "node:1", "the other may start any moment");
+    assert_eq!(
+        lab.given_image(crashing),
+        "node:1",
+        "the other may start any moment"
+    );
     lab.crash(crashing).await;
-    assert_eq!(given(crashing), "node:2");
+    assert_eq!(lab.given_image(crashing), "node:2");
 }
 
 #[tokio::test]
 async fn a_node_on_an_empty_disk_keeps_no_change_from_a_node_that_hangs() {
     let lab = Lab::ready(3).await;
     let (empty, hanging) = ("orders-default-0", "orders-default-1");
-    lab.api.remove("pods", empty);
-    lab.api.remove("persistentvolumeclaims", empty);
+    lab.delete_pod_and_claim(empty);
     lab.run_times(4).await;
     assert_eq!(lab.first_with_another_image().await, empty);
     let mut pod = lab.api.get("pods", hanging).unwrap();
@@ -601,8 +601,7 @@ async fn a_node_on_an_empty_disk_keeps_no_change_from_a_node_that_hangs() {
     lab.every_node(|node| node.is_silent = node.name == hanging);
     pass(600);
     lab.run().await.unwrap();
-    let node = lab.api.get("kvnodes", hanging).unwrap();
-    assert_eq!(node["spec"]["image"], "node:2");
+    assert_eq!(lab.given_image(hanging), "node:2");
 }
 
 #[tokio::test]
@@ -632,23 +631,21 @@ async fn a_pod_that_never_started_on_a_machine_that_is_down_keeps_no_change_from
     lab.run().await.unwrap();
     lab.api.put("pods", pod);
     lab.crash(crashing).await;
-    let node = lab.api.get("kvnodes", crashing).unwrap();
-    assert_eq!(node["spec"]["image"], "node:2");
+    assert_eq!(lab.given_image(crashing), "node:2");
 }
 
 #[tokio::test]
 async fn a_node_whose_eviction_has_failed_keeps_no_change_from_pods_that_cannot_run() {
     let lab = Lab::ready(3).await;
-    let given = |name: &str| lab.api.get("kvnodes", name).unwrap()["spec"]["image"].clone();
     let pod = lab.api.get("pods", "orders-default-0").unwrap();
     lab.set_image("node:2");
     lab.run().await.unwrap();
-    assert_eq!(given("orders-default-0"), "node:2");
+    assert_eq!(lab.given_image("orders-default-0"), "node:2");
     lab.api.put("pods", pod);
     lab.unschedule("orders-default-1");
     lab.unschedule("orders-default-2");
     lab.run().await.unwrap();
-    assert_eq!(given("orders-default-1"), "node:2");
+    assert_eq!(lab.given_image("orders-default-1"), "node:2");
 }
 
 #[tokio::test]
@@ -680,7 +677,6 @@ async fn follows_after_ten_minutes(lab: &Lab, first: &str, other: &str) {
     for (seconds, image) in [(0, "node:1"), (599, "node:1"), (1, "node:2")] {
         pass(seconds);
         lab.run().await.unwrap();
-        let node = lab.api.get("kvnodes", other).unwrap();
-        assert_eq!(node["spec"]["image"], image, "after {seconds} s more");
+        assert_eq!(lab.given_image(other), image, "after {seconds} s more");
     }
 }
