@@ -234,7 +234,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
     let state = client.state().await.unwrap_or_default();
     let health = if answers.iter().any(|(_, answer)| answer.is_ok()) {
         let standings = answers.iter().zip(&nodes);
-        let standings = standings.map(|node| standing(node, within));
+        let standings = standings.map(|(answer, shown)| standing(answer, shown, within));
         Health::of(&placement, &join_all(standings).await)
     } else {
         told::fill(&mut nodes, &state);
@@ -260,10 +260,8 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
 
 /// Derives how a node takes part from its answer and from the status that is shown of it.
 async fn standing<'a>(
-    ((node, answer), shown): (
-        &'a (Node, Result<GetStatusResponse, String>),
-        &'a NodeStatus,
-    ),
+    (node, answer): &'a (Node, Result<GetStatusResponse, String>),
+    shown: &NodeStatus,
     within: Duration,
 ) -> NodeHealth<'a> {
     let status = answer.as_ref().ok();

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use annulus_proto::admin::v1::{
-    GetMovesRequest, GetPlacementRequest, GetStatusResponse, InstallAccessRequest,
-    InstallPlacementRequest, Liveness, NodePhase,
+    GetPlacementRequest, GetStatusResponse, InstallAccessRequest, InstallPlacementRequest,
+    Liveness, NodePhase,
 };
 use annulus_ring::{MoveReport, NodeId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport, NodeReport};
@@ -61,10 +61,7 @@ fn read(status: &GetStatusResponse) -> Option<NodeReport> {
 }
 
 async fn moves(address: &str) -> Option<MovesReport> {
-    let mut client = admin::client(address).ok()?;
-    let asked = client.get_moves(GetMovesRequest {});
-    let answer = timeout(REPORT_TIMEOUT, asked).await.ok()?.ok()?;
-    let answer = answer.into_inner();
+    let answer = admin::moves(address, REPORT_TIMEOUT).await.ok()?;
     let progress = |report: MoveReport| MoveProgress {
         report,
         expected_bytes: 0,
