@@ -1,8 +1,6 @@
 # A node: its link, its containerd, kubelet and kube-proxy; its loss and its return.
 # shellcheck shell=bash
 
-node_directory() { echo "$STATE/n$1"; }
-
 containerd_socket() { echo "$STATE/n$1/run/containerd.sock"; }
 
 ctr_of() { # N ARGUMENTS...
