@@ -57,7 +57,7 @@ inheritedMetadata: {}
 # all certificates; `keepFormerAuthority`, which makes that wait for applications.
 # When empty, a new cluster has `nodes: Required` and `clients: Authenticated`, and one that runs stays as it is.
 tls: {}
-# -- Other clusters that hold the same keyspaces: name, keyspaces, others, service. None when empty.
+# -- Other clusters that hold the same keyspaces: name, keyspaces, others, join, homes, service. None when empty.
 sites: {}
 # -- Backups that are made again and again: to, schedule, keep, maxBytesPerSecond, encrypted, verifyEvery, resources, suspended. None when empty.
 backup: {}

@@ -337,3 +337,32 @@ fn alerts_lead_to_what_is_to_be_done() {
         assert!(link.is_null(), "no address is known, but there is {link}");
     }
 }
+
+/// Returns the paths of the fields of a CRD's schema that the schema of a chart's values refuses.
+fn fields_refused(path: &str, field: &Value, value: &Value, chart: &Value) -> Vec<String> {
+    let shared = value["$ref"].as_str();
+    let value = shared.map_or(value, |it| chart.pointer(&it[1..]).unwrap());
+    if field["items"].is_object() {
+        return fields_refused(path, &field["items"], &value["items"], chart);
+    }
+    let mut paths = Vec::new();
+    for (name, field) in field["properties"].as_object().into_iter().flatten() {
+        let (path, inner) = (format!("{path}.{name}"), &value["properties"][name]);
+        if inner.is_null() && value["additionalProperties"] == false {
+            paths.push(path);
+        } else {
+            paths.extend(fields_refused(&path, field, inner, chart));
+        }
+    }
+    paths
+}
+
+#[test]
+fn the_values_may_have_every_field_of_a_cluster() {
+    let crd: Value = serde_yaml::from_str(include_str!("../../crds/kvclusters.yaml")).unwrap();
+    let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let chart = include_str!("../../charts/annulus-cluster/values.schema.json");
+    let chart: Value = serde_json::from_str(chart).unwrap();
+    // `nodes` is what `kubectl scale` sets.
+    assert_eq!(fields_refused("spec", spec, &chart, &chart), ["spec.nodes"]);
+}
