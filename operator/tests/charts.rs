@@ -366,3 +366,31 @@ fn the_values_may_have_every_field_of_a_cluster() {
     // `nodes` is what `kubectl scale` sets.
     assert_eq!(fields_refused("spec", spec, &chart, &chart), ["spec.nodes"]);
 }
+
+#[test]
+#[ignore = "needs helm: HELM_BIN"]
+fn names_that_look_like_numbers_or_truth_values_stay_text() {
+    let set = "watchNamespaces={2024},serviceAccount.name=7,priorityClassName=1000";
+    let more =
+        "monitoring.enabled=true,metrics.service.enabled=true,podDisruptionBudget.enabled=true";
+    let arguments = ["--namespace", "1234", "--set-string", set, "--set", more];
+    let operator = rendered("annulus-operator", &arguments);
+    let pod = &only(&operator, "Deployment")["spec"]["template"]["spec"];
+    assert_eq!(pod["serviceAccountName"], "7");
+    assert_eq!(pod["priorityClassName"], "1000");
+    let arguments = [
+        "--namespace",
+        "1234",
+        "--set",
+        "networkPolicy.enabled=true",
+        "--set-string",
+        "name=true",
+    ];
+    let cluster = rendered("annulus-cluster", &arguments);
+    assert_eq!(only(&cluster, "KVCluster")["metadata"]["name"], "true");
+    for object in operator.iter().chain(&cluster) {
+        let metadata = &object["metadata"];
+        assert!(metadata["name"].is_string(), "{metadata}");
+        assert!(!metadata["namespace"].is_number(), "{metadata}");
+    }
+}

@@ -1,11 +1,11 @@
 apiVersion: annulus.dev/v1alpha1
 kind: KVCluster
 metadata:
-  name: {{ default .Release.Name .Values.name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ default .Release.Name .Values.name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: annulus
-    app.kubernetes.io/instance: {{ default .Release.Name .Values.name }}
+    app.kubernetes.io/instance: {{ default .Release.Name .Values.name | quote }}
     app.kubernetes.io/managed-by: {{ .Release.Service }}
     helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
     {{- with .Values.labels }}

@@ -3,15 +3,15 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: annulus
-    app.kubernetes.io/instance: {{ $name }}
+    app.kubernetes.io/instance: {{ $name | quote }}
     app.kubernetes.io/managed-by: {{ .Release.Service }}
 spec:
   podSelector:
-    matchLabels: {annulus.dev/cluster: {{ $name }}, app.kubernetes.io/component: node}
+    matchLabels: {annulus.dev/cluster: {{ $name | quote }}, app.kubernetes.io/component: node}
   policyTypes: [Ingress]
   ingress:
     # Clients.
@@ -30,7 +30,7 @@ spec:
         - {port: 9603}
       from:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: annulus, app.kubernetes.io/instance: {{ $name }}}
+            matchLabels: {app.kubernetes.io/name: annulus, app.kubernetes.io/instance: {{ $name | quote }}}
     # The operator, and who collects metrics.
     - ports:
         - {port: 9603}

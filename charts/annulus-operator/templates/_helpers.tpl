@@ -19,7 +19,7 @@
 
 {{- define "annulus-operator.selector" -}}
 app.kubernetes.io/name: {{ include "annulus-operator.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "annulus-operator.labels" -}}

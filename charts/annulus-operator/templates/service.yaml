@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "annulus-operator.fullname" . }}-metrics
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "annulus-operator.labels" . | nindent 4 }}
   {{- with .Values.metrics.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}

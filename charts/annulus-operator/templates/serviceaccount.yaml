@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "annulus-operator.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "annulus-operator.serviceAccount" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "annulus-operator.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
