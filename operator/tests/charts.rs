@@ -394,3 +394,15 @@ fn names_that_look_like_numbers_or_truth_values_stay_text() {
         assert!(!metadata["namespace"].is_number(), "{metadata}");
     }
 }
+
+#[test]
+#[ignore = "needs helm: HELM_BIN"]
+fn an_optional_map_may_be_null() {
+    let cluster = rendered("annulus-cluster", &["--set", "tls=null"]);
+    assert!(only(&cluster, "KVCluster")["spec"]["tls"].is_null());
+    let set = "monitoring.enabled=true,monitoring.labels=null,monitoring.dashboardLabels=null";
+    let operator = rendered("annulus-operator", &["--set", set]);
+    let labels = &only(&operator, "ConfigMap")["metadata"]["labels"];
+    assert_eq!(labels["app.kubernetes.io/instance"], "annulus");
+    assert!(labels["grafana_dashboard"].is_null());
+}

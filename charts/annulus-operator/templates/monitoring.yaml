@@ -1,5 +1,5 @@
 {{- if .Values.monitoring.enabled }}
-{{- $labels := merge (dict) .Values.monitoring.labels (include "annulus-operator.labels" . | fromYaml) }}
+{{- $labels := merge (dict) (default (dict) .Values.monitoring.labels) (include "annulus-operator.labels" . | fromYaml) }}
 {{- $name := include "annulus-operator.fullname" . }}
 {{- $alerts := .Files.Get "files/monitoring/alerts.yaml" | fromYaml }}
 {{- $docs := .Values.monitoring.docs | default "" | trimSuffix "/" }}
@@ -61,7 +61,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboard
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- toYaml (merge (dict) .Values.monitoring.dashboardLabels $labels) | nindent 4 }}
+  labels: {{- toYaml (merge (dict) (default (dict) .Values.monitoring.dashboardLabels) $labels) | nindent 4 }}
 data:
   annulus.json: {{ .Files.Get "files/monitoring/dashboard.json" | toJson }}
 {{- end }}
