@@ -406,3 +406,15 @@ fn an_optional_map_may_be_null() {
     assert_eq!(labels["app.kubernetes.io/instance"], "annulus");
     assert!(labels["grafana_dashboard"].is_null());
 }
+
+#[test]
+#[ignore = "needs helm: HELM_BIN"]
+fn a_long_name_leaves_room_for_the_service_of_the_metrics() {
+    let set = format!(
+        "metrics.service.enabled=true,fullnameOverride={}",
+        "a".repeat(63)
+    );
+    let objects = rendered("annulus-operator", &["--set", &set]);
+    let name = &only(&objects, "Service")["metadata"]["name"];
+    assert!(name.as_str().unwrap().len() <= 63, "{name}");
+}

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "annulus-operator.fullname" . }}-metrics
+  name: {{ include "annulus-operator.fullname" . | trunc 55 | trimSuffix "-" }}-metrics
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "annulus-operator.labels" . | nindent 4 }}
   {{- with .Values.metrics.service.annotations }}
