@@ -48,6 +48,9 @@ pub struct LockOptions {
     pub keyspace: KeyspaceName,
     /// Time after which others can get the lock when its holder no longer renews it. At least
     /// [`LOCK_MIN_TTL_SECONDS`], default 15 s.
+    ///
+    /// Choose 10 s or more if the lock must outlast a node that hangs. Below 7 s, the time for a renewal is over before
+    /// the default [attempt timeout](crate::ClientOptions::attempt_timeout), so no other node is tried.
     pub ttl: TimeToLive,
     /// Name of the holder, for people who look at the key.
     pub holder: String,
