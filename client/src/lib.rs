@@ -9,6 +9,9 @@
 //! values ([`Types`]) have no such id: those that would do harm twice are not retried. An error says `rejected` only if
 //! no attempt can have taken effect.
 //!
+//! Cancellation: a write whose future is dropped may still take effect, as if its outcome were `unknown`. Limit a
+//! request with the `timeout` of its options instead: only then does the client learn to avoid a node that hangs.
+//!
 //! Leaves to others: placement (`annulus-ring`), the wire (`annulus-proto`), quorums (the nodes).
 //!
 //! ```no_run

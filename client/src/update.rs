@@ -46,6 +46,8 @@ impl Client {
     /// conflict it reads and merges again, [`UPDATE_MAX_ROUNDS`] times at most, so `merge` may be called more than
     /// once. If the outcome of a write is `unknown`, the update fails: the value may have been written.
     ///
+    /// In `lww` keyspaces there are no siblings: of two concurrent updates, both succeed and one is lost.
+    ///
     /// In `strong` keyspaces (whose owners agree on each change), a concurrent write causes such a conflict. Only if
     /// there was no value yet, a concurrent first write is replaced: to be the first, write with
     /// [`PutOptions::condition`](crate::PutOptions::condition).
