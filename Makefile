@@ -52,7 +52,7 @@ bench: deps ## Run the benchmarks and print their figures
 faults: deps ## Run five real nodes under faults for ten minutes and judge what they did: make faults MINUTES=60
 	cargo xtask faults $(if $(MINUTES),--minutes $(MINUTES))
 
-release: deps ## Build programs, images, charts, bills of materials and checksums into target/release-files; half an hour
+release: deps ## Build programs, images, charts, bills of materials and checksums into target/release-files; over an hour on two cores
 	cargo xtask release
 
 deps: ## Install what a Debian machine with Rust and Go lacks, and fetch a prebuilt RocksDB once
