@@ -21,8 +21,13 @@ pub(crate) fn refuse(matches: ArgMatches) -> Result<ArgMatches, clap::Error> {
 }
 
 fn why_unused(matches: &ArgMatches) -> Option<String> {
-    let (program, (name, of_command)) = (Args::command(), matches.subcommand()?);
-    if OF_LOCAL_RING.contains(&name) {
+    let (name, of_command) = matches.subcommand()?;
+    let (is_local, inner) = (OF_LOCAL_RING.contains(&name), of_command.subcommand_name());
+    if !is_local && inner.is_none() {
+        return None;
+    }
+    let program = Args::command();
+    if is_local {
         let mut options = program.get_arguments().filter_map(|it| given(it, matches));
         if let Some(option) = options.find(|option| OF_CLUSTER.contains(option)) {
             return Some(format!(
@@ -30,7 +35,7 @@ fn why_unused(matches: &ArgMatches) -> Option<String> {
             ));
         }
     }
-    let inner = of_command.subcommand_name()?;
+    let inner = inner?;
     let options = program.find_subcommand(name)?.get_arguments();
     let mut own = options.filter(|it| !it.is_global_set());
     let option = own.find_map(|it| given(it, of_command))?;
