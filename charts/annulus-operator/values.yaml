@@ -50,6 +50,9 @@ rbac:
 crds:
   # -- Install and update the CRDs. They stay when the chart is uninstalled.
   install: true
+  # -- With the CRDs, install an admission policy that refuses to delete a KVCluster while that would still delete
+  # claims whose pool says whenDeleted: Retain.
+  deletionGuard: true
 
 serviceAccount:
   # -- Create the service account.

@@ -156,6 +156,19 @@ fn crds_are_kept_and_can_be_left_out() {
 
 #[test]
 #[ignore = "needs helm: HELM_BIN"]
+fn the_deletion_guard_comes_with_the_crds_and_can_be_left_out() {
+    let objects = rendered("annulus-operator", &[]);
+    let policy = only(&objects, "ValidatingAdmissionPolicy");
+    let binding = only(&objects, "ValidatingAdmissionPolicyBinding");
+    assert_eq!(binding["spec"]["policyName"], policy["metadata"]["name"]);
+    for value in ["crds.install=false", "crds.deletionGuard=false"] {
+        let without = rendered("annulus-operator", &["--set", value]);
+        assert!(of_kind(&without, "ValidatingAdmissionPolicy").is_empty());
+    }
+}
+
+#[test]
+#[ignore = "needs helm: HELM_BIN"]
 fn a_namespaced_operator_gets_no_right_elsewhere() {
     let arguments = [
         "--set",

@@ -1,5 +1,5 @@
-//! A cluster that is deleted and recreated at once reuses the disks that were kept, and so its ring. While it runs,
-//! only one node at a time can be evicted.
+//! A cluster that is deleted and recreated at once reuses the disks that were kept, and so its ring. The deletion can't
+//! overtake a change to `whenDeleted: Retain`. While the cluster runs, only one node at a time can be evicted.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use kube::{
     Api,
     api::{DeleteParams, EvictParams},
 };
+use serde_json::json;
 
 const KEYS: usize = 200;
 const KEYS_PER_SECOND: u32 = 200;
@@ -31,10 +32,7 @@ async fn a_cluster_made_anew_has_the_keys_of_the_old_one() -> Result<()> {
         assert_eq!(account.acknowledged.len(), KEYS);
         let before = (ring_id(&namespace).await?, key_id(&namespace).await?);
 
-        let clusters = annulus_api(&namespace, "KVCluster");
-        clusters
-            .delete("orders", &DeleteParams::background())
-            .await?;
+        delete_right_after_a_change_to_retain(&cluster).await?;
         let cluster = KvCluster::create(&namespace, &three_nodes("orders")).await?;
         cluster.await_ready(FOUNDING).await?;
 
@@ -47,6 +45,42 @@ async fn a_cluster_made_anew_has_the_keys_of_the_old_one() -> Result<()> {
         })
         .await?;
         one_node_at_a_time(&namespace, &cluster).await
+    })
+    .await
+}
+
+/// Lets the cluster own its claims, takes that back, and deletes the cluster as soon as Kubernetes allows it.
+async fn delete_right_after_a_change_to_retain(cluster: &KvCluster) -> Result<()> {
+    let pool = |policy: &str| {
+        let storage = json!({"size": "1Gi", "whenDeleted": policy});
+        json!({"name": "default", "nodes": 3, "storage": storage})
+    };
+    let set = |pools| cluster.patch(json!({"spec": {"pools": pools}}));
+    let clusters = annulus_api(cluster.namespace(), "KVCluster");
+    let delete = async |how: DeleteParams| clusters.delete("orders", &how).await.map(drop);
+
+    set(json!([pool("Delete")])).await?;
+    eventually("the claims have an owner", NOTICE, || async {
+        let status = cluster.status().await?;
+        ensure!(status["poolsWithOwnedClaims"][0] == "default", "{status}");
+        Ok(())
+    })
+    .await?;
+    delete(DeleteParams::background().dry_run()).await?;
+
+    // The operator refuses so many nodes, and with them the change to `Retain`.
+    let large = |name: &str| json!({"name": name, "nodes": 1000});
+    set(json!([pool("Retain"), large("a"), large("b")])).await?;
+    for how in [DeleteParams::background(), DeleteParams::foreground()] {
+        let refusal = delete(how).await.err().context("it was deleted")?;
+        let is_explained = refusal.to_string().contains("would be deleted with");
+        ensure!(is_explained, "{refusal}");
+    }
+    delete(DeleteParams::orphan().dry_run()).await?;
+
+    set(json!([pool("Retain")])).await?;
+    eventually("the cluster can be deleted", NOTICE, || async {
+        Ok(delete(DeleteParams::background()).await?)
     })
     .await
 }

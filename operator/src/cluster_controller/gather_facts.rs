@@ -20,6 +20,7 @@ use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
+use crate::cluster_controller::kept_claims::pools_with_owned_claims;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
 use crate::cluster_controller::pod_state::{
@@ -130,6 +131,7 @@ pub(crate) fn gather_facts(
         accepted: round.accepted.clone(),
         site_joining: valid.and_then(|valid| site_joining(cluster, valid, world)),
         disk_sizes: disk_sizes(world),
+        pools_with_owned_claims: pools_with_owned_claims(cluster, valid, world),
         joining: joining(ring, &nodes),
         moving: explained_moving(cluster, round, &problems),
         silent: silent(world),

@@ -1,9 +1,12 @@
-//! Keeps the claims of nodes that have left from being deleted with the cluster, once their pool says `Retain`.
+//! Keeps claims from being deleted with the cluster, once their pool says `Retain`.
 //!
-//! No node has such a claim, so it is not applied any more, and would keep the owner that it got under `Delete`. It is
-//! never given an owner: a claim that was kept may hold the data of an older cluster.
+//! The claim of a node that has left is not applied any more, and would keep the owner that it got under `Delete`. It
+//! is never given an owner: a claim that was kept may hold the data of an older cluster.
+//!
+//! The status names the pools whose claims still have the owner. An admission policy in the operator's chart compares
+//! them with the spec, and refuses a deletion that comes too early.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, Patch};
@@ -14,7 +17,31 @@ use crate::cluster_controller::apply::{described, patch_params};
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
-use crate::crd::RetentionPolicy;
+use crate::crd::{KVCluster, RetentionPolicy};
+use crate::names::POOL_LABEL;
+
+/// Returns the pools with claims that the cluster owns, or is about to own.
+pub(super) fn pools_with_owned_claims(
+    cluster: &KVCluster,
+    valid: Option<&ValidCluster>,
+    world: &ObservedCluster,
+) -> BTreeSet<String> {
+    let is_cluster = |uid: &String| Some(uid) == cluster.metadata.uid.as_ref();
+    let views = world.nodes.values().filter(|view| !view.claim_ends());
+    let seen = views
+        .filter_map(|view| view.claim.as_deref())
+        .filter(|claim| {
+            claim
+                .owner_references()
+                .iter()
+                .any(|it| is_cluster(&it.uid))
+        })
+        .filter_map(|claim| claim.labels().get(POOL_LABEL));
+    // The watch does not show an owner yet that this run has written.
+    let pools = valid.iter().flat_map(|valid| &valid.pools);
+    let asked = pools.filter(|(_, pool)| pool.storage.when_deleted == RetentionPolicy::Delete);
+    seen.chain(asked.map(|(name, _)| name)).cloned().collect()
+}
 
 /// Removes the cluster from the owners of the claims that are to outlive it, and that no node of `seats` has.
 pub(super) async fn release_kept_claims(

@@ -1,6 +1,6 @@
 //! The facts that a cluster's status is made from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::RingEpoch;
 use annulus_ring_control::{Availability, MachineSpread, Moving, Phase, ZoneSpread};
@@ -67,6 +67,8 @@ pub(crate) struct Facts {
     pub(crate) accepted: Option<Value>,
     /// Size of the claims in each pool, by the pool's name.
     pub(crate) disk_sizes: BTreeMap<String, String>,
+    /// Pools with claims that Kubernetes would delete with the cluster.
+    pub(crate) pools_with_owned_claims: BTreeSet<String>,
     /// Events to publish for what the run did.
     pub(crate) events: Vec<(Reason, String)>,
 }

@@ -977,6 +977,13 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              poolsWithOwnedClaims:
+                description: |-
+                  Pools with claims that Kubernetes would delete with the cluster. A pool stays listed after a change of
+                  `whenDeleted` to `Retain` until none of its claims names the cluster as its owner.
+                items:
+                  type: string
+                type: array
               ready:
                 default: ''
                 description: '`<readyNodes>/<nodes>`.'

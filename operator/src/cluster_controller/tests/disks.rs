@@ -254,6 +254,30 @@ async fn a_kept_claim_outlives_the_cluster_once_the_spec_says_so() {
 }
 
 #[tokio::test]
+async fn the_status_names_a_pool_for_as_long_as_its_claims_would_go_with_the_cluster() {
+    let lab = Lab::ready(3).await;
+    let named = || lab.cluster().status.unwrap().pools_with_owned_claims;
+    assert!(named().is_empty());
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run().await.unwrap();
+    assert_eq!(named(), ["default"]);
+    lab.edit(|cluster| {
+        cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Retain;
+        cluster.spec.partitions += 1;
+    });
+    lab.run_times(2).await;
+    assert_eq!(named(), ["default"], "the pools are refused");
+    lab.edit(|cluster| cluster.spec.partitions -= 1);
+    // The fake API server keeps the fields that an apply leaves out.
+    for mut claim in lab.api.all::<Value>("persistentvolumeclaims") {
+        claim["metadata"]["ownerReferences"] = json!([]);
+        lab.api.put("persistentvolumeclaims", claim);
+    }
+    lab.run().await.unwrap();
+    assert!(named().is_empty());
+}
+
+#[tokio::test]
 async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.nodes = Some(4));
