@@ -12,4 +12,4 @@ spec:
   certificate: true
   serviceAccounts:                  # their tokens need the audience annulus.dev/<namespace>/orders
   - {namespace: web, name: checkout}
-  rotation: 0                       # another number makes another password and certificate
+  rotation: 0                       # a higher number makes another password and certificate

@@ -209,6 +209,12 @@ async fn users_may_do_what_they_are_granted(cluster: &KvCluster) -> Result<()> {
         });
         passwords.push(next.await?);
     }
+    let reverted = Patch::Merge(json!({"spec": {"rotation": null}}));
+    let reverted = users
+        .patch("cart", &PatchParams::default(), &reverted)
+        .await;
+    let refusal = reverted.err().context("the rotation went back")?;
+    ensure!(refusal.to_string().contains("cannot go down"), "{refusal}");
     let url = format!("{door}/kv/greeting");
     for (user, expected) in passwords.iter().zip([401, 200, 200]) {
         let (status, _) = ask(&user.client(PATIENCE)?, Method::GET, url.clone()).await?;

@@ -27,7 +27,9 @@ use serde::{Deserialize, Serialize};
         type_ = "date",
         json_path = ".metadata.creationTimestamp"
     ),
-    printcolumn(name = "Problem", type_ = "string", json_path = ".status.problem")
+    printcolumn(name = "Problem", type_ = "string", json_path = ".status.problem"),
+    validation = Rule::new("self.spec.rotation >= oldSelf.spec.rotation")
+        .message("spec.rotation cannot go down, and is 0 when absent: an earlier number would make revoked passwords and certificates valid again")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KVUserSpec {
@@ -46,8 +48,8 @@ pub struct KVUserSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub service_accounts: Vec<UserAccount>,
-    /// Another number makes another password and certificate. Those of the number before count as well, so that applications can change
-    /// over; after a leak, count up by two.
+    /// A higher number makes another password and certificate. Those of the number before count as well, so that applications can change
+    /// over; after a leak, count up by two. The number cannot go down.
     #[serde(default)]
     #[schemars(range(max = u32::MAX))]
     pub rotation: u32,

@@ -437,3 +437,15 @@ fn what_the_api_server_stores_of_a_spec_can_be_read() {
         serde_json::from_value::<kvuser::KVUserSpec>(spec("kvusers.yaml")).unwrap();
     }
 }
+
+#[test]
+fn a_rotation_does_not_go_back_to_revoked_passwords() {
+    let user = |rotation: u32| {
+        let spec = json!({"cluster": "orders", "rotation": rotation});
+        KVUser::new("cart", serde_json::from_value(spec).unwrap())
+    };
+    for (rotation, is_accepted) in [(0, false), (1, false), (2, true), (u32::MAX, true)] {
+        let outcome = validate_cel_update(&user(rotation), &user(2));
+        assert_eq!(outcome.is_ok(), is_accepted, "{rotation}: {outcome:?}");
+    }
+}

@@ -75,8 +75,8 @@ spec:
               rotation:
                 default: 0
                 description: |-
-                  Another number makes another password and certificate. Those of the number before count as well, so that applications can change
-                  over; after a leak, count up by two.
+                  A higher number makes another password and certificate. Those of the number before count as well, so that applications can change
+                  over; after a leak, count up by two. The number cannot go down.
                 maximum: 4294967295.0
                 minimum: 0.0
                 type: integer
@@ -125,6 +125,9 @@ spec:
         - spec
         title: KVUser
         type: object
+        x-kubernetes-validations:
+        - message: 'spec.rotation cannot go down, and is 0 when absent: an earlier number would make revoked passwords and certificates valid again'
+          rule: self.spec.rotation >= oldSelf.spec.rotation
     served: true
     storage: true
     subresources:
