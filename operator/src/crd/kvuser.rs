@@ -1,7 +1,6 @@
 //! `KVUser`: somebody who may read or write in a cluster.
 //!
 //! People make them; the operator answers with a Secret of the same name, and has all nodes know them.
-#![expect(clippy::duplicated_attributes, reason = "columns are alike")]
 
 use kube::CustomResource;
 use schemars::JsonSchema;
