@@ -230,6 +230,9 @@ impl Gossip {
     /// Does what is due once per interval: judges suspects, and returns the messages to send.
     pub fn tick(&mut self, now: Duration, facts: NodeFacts) -> Vec<Action> {
         self.ticks += 1;
+        if self.knows_members && self.members.len() == 0 {
+            self.health.better(); // there is nobody whose answer could do that
+        }
         self.notice_sleep(now);
         self.stand_back(facts.disk == DiskState::Hung);
         self.say(facts);
@@ -469,6 +472,21 @@ mod tests {
         assert!(gossip.take_notices().is_empty(), "it may just have ended");
         gossip.learn_of_itself(OTHER, &heard, Duration::from_secs(9));
         assert_eq!(gossip.take_notices(), [Notice::Doubled(OTHER)]);
+    }
+
+    #[test]
+    fn the_only_node_of_a_ring_gets_healthy_again_after_a_pause() {
+        let (facts, options) = (NodeFacts::default(), GossipOptions::default());
+        let interval = options.interval;
+        let mut gossip = Gossip::new(OWN, facts, options, 7);
+        gossip.set_members([OWN]);
+        gossip.tick(Duration::ZERO, facts);
+        gossip.tick(interval * 20, facts);
+        assert_eq!(gossip.local_health(), 8);
+        for round in 21..=28 {
+            gossip.tick(interval * round, facts);
+        }
+        assert_eq!(gossip.local_health(), 0);
     }
 
     #[test]
