@@ -129,6 +129,15 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusDiskSlow",alertstate="firing"})'
         eval_time: 20m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusDiskSlow: one that reads slowly gets further chances'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_node_disk_slow{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '1x1 0x1 1x1 0x1 1x1 0x1 1x1 0x1 1x1 0x1 1x1 0x1'}
+      - {series: 'annulus_node_disk_slow{namespace="shop",kvcluster="well",pod="well-0"}', values: '0x4 1x11 0x800'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (max_over_time(ALERTS{alertname="AnnulusDiskSlow",alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
   - name: 'AnnulusClockWrong: nodes that have just started compare clocks first'
     interval: 1m
     input_series:

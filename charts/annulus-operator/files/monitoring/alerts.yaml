@@ -82,8 +82,9 @@ groups:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} has lost or damaged data'
           description: 'A disk has lost or damaged what was on it, or fails to write. It is mended from the other copies. Replace this disk, and touch no other meanwhile.'
       - alert: AnnulusDiskSlow
-        expr: annulus_node_disk_slow == 1
-        for: 15m
+        # A node that is asked last may read too little to measure. Its disk then counts as normal for a minute or two.
+        expr: max_over_time(annulus_node_disk_slow[5m]) == 1
+        for: 20m
         labels: {severity: warning}
         annotations:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} takes ten times as long as the others'''
