@@ -63,6 +63,17 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusStalled",alertstate="firing"})'
         eval_time: 10m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusUnavailable, AnnulusStalled and AnnulusCopiesNotSpread name the cluster, and not the pod of the operator'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Available",pod="operator-0"}', values: '0x40'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Degraded",pod="operator-0"}', values: '1x40'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Stalled",pod="operator-0"}', values: '1x40'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="TopologySatisfied",pod="operator-0"}', values: '1 0x40'}
+    promql_expr_test:
+      - expr: 'count by (namespace, kvcluster, pod) (ALERTS{alertname=~"AnnulusUnavailable|AnnulusStalled|AnnulusCopiesNotSpread",alertstate="firing"})'
+        eval_time: 35m
+        exp_samples: [{labels: '{namespace="shop",kvcluster="bad"}', value: 3}]
   - name: 'AnnulusDegraded: nor is a node that restarts'
     interval: 1m
     input_series:

@@ -9,7 +9,8 @@ groups:
         # While a cluster is being founded it is not available either, but not degraded.
         # Nor is a site that joins, and it has no clients yet. A node without a placement does not know whether its site has joined.
         expr: |
-          annulus_operator_cluster_condition{condition="Available"} == 0 and on (namespace, kvcluster) annulus_operator_cluster_condition{condition="Degraded"} == 1
+          max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Available"}) == 0
+            and on (namespace, kvcluster) annulus_operator_cluster_condition{condition="Degraded"} == 1
             unless on (namespace, kvcluster) min by (namespace, kvcluster) (annulus_node_site_joining and annulus_node_ring_epoch > 0) == 1
         for: 1m
         labels: {severity: critical}
@@ -34,7 +35,7 @@ groups:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} requests a second are refused because there are too many'
           description: 'Nodes refuse requests because too many are worked on. If it is one node, look at its disk and machine; if all, add nodes, or have clients ask less.'
       - alert: AnnulusStalled
-        expr: annulus_operator_cluster_condition{condition="Stalled"} == 1
+        expr: max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Stalled"}) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -58,7 +59,9 @@ groups:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: a node or a disk is missing, or something is wrong with one'
           description: 'Requests go on, and writes that are missed are kept. See why the node or its disk is away. Lose no further node.'
       - alert: AnnulusCopiesNotSpread
-        expr: annulus_operator_cluster_condition{condition="TopologySatisfied"} == 0 and on (namespace, kvcluster) max_over_time(annulus_operator_cluster_condition{condition="TopologySatisfied"}[7d]) == 1
+        expr: |
+          max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="TopologySatisfied"}) == 0
+            and on (namespace, kvcluster) max_over_time(annulus_operator_cluster_condition{condition="TopologySatisfied"}[7d]) == 1
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -256,7 +259,7 @@ groups:
           summary: No operator looks after some or all of the clusters
           description: 'No operator works, or nothing that it does succeeds. Clusters serve as before, but nothing heals or changes them. Look at the operator''s pod and its log, above all for refused rights. Restarting it touches no node.'
       - alert: AnnulusMetricsMissing
-        expr: annulus_operator_cluster_condition{condition="Available"} == 1 unless on (namespace, kvcluster) annulus_node_ring_epoch
+        expr: max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Available"}) == 1 unless on (namespace, kvcluster) annulus_node_ring_epoch
         for: 15m
         labels: {severity: warning}
         annotations:
