@@ -72,7 +72,7 @@ impl ConditionType {
     fn meaning(self) -> &'static str {
         match self {
             Self::Ready => {
-                "All nodes serve and reach each other, and the cluster is as its spec asks."
+                "All nodes serve and reach each other, and the cluster is as its spec asks. A change of spec.tls may still be under way: see Encrypted."
             }
             Self::Reconciling => "The operator is working towards the spec.",
             Self::Stalled => {
@@ -173,7 +173,7 @@ reasons! {
     QuorumAvailable, Normal, "Every partition can serve its default quorum.", "None needed.";
     QuorumLost, Warning, "Some partitions have too few serving copies for the default quorum.", "Bring back the nodes that the message names. Requests with a lower consistency may still succeed.";
     AllCopies, Silent, "Every copy of every partition serves.", "None needed.";
-    CopiesMissing, Silent, "Some partitions have fewer serving copies than replicationFactor.", "Bring back the nodes that the message names.";
+    CopiesMissing, Silent, "Some partitions have fewer serving copies than replicationFactor.", "Bring back the nodes that the message names. If it says that copies are made, wait.";
     NodeReplaced, Warning, "The disk of a node was lost: an empty node runs in its place. The other copies of its data are intact, and are copied to it after spec.replaceAfter.", "Do not delete further claims. If the message says what holds the replacement up, see to that; to have it replaced at once, name its identity in the annotation annulus.dev/destroyed-disks.";
     ClaimDeleted, Warning, "The claim of a node that runs was deleted. Kubernetes keeps the disk until the pod is deleted, whoever deletes it. The operator restarts no such node, and lets none be evicted. If the pod ends by itself, the operator replaces it while all others are well.", "Take one node at a time, and only while all others are well. Delete no pod in any other way. With more nodes than copies, annotate the KVNode with annulus.dev/drain=true: once it is empty it gets another disk, and the annotation can go. Otherwise delete the pod: its copies are made anew after spec.replaceAfter.";
     OutOfMemory, Warning, "A node was killed because it reached its memory limit, or its machine had no memory left. Kubernetes starts it again. The problem of its KVNode says so for ten minutes.", "Raise the request and the limit for [memory](manifest.md#memory) in pools[].resources, both to the same value of at least 2Gi.";
@@ -245,7 +245,7 @@ pub(crate) fn conditions_page() -> String {
     let mut page = String::from(
         "# Conditions and events of a KVCluster\n\n\
          <!-- Generated from operator/src/status/reason.rs by `cargo xtask generate`. -->\n\n\
-         Every condition is always there. It is `Unknown` while the nodes that could tell do not answer. `Ready`, `Reconciling` and `Stalled` are as kstatus \
+         Until an operator has looked at the cluster, there is only `Ready`. From then on, every condition is there. It is `Unknown` while the nodes that could tell do not answer. `Ready`, `Reconciling` and `Stalled` are as kstatus \
          reads them, so `kubectl wait`, Helm and GitOps tools understand them.\n\n\
          ## Conditions\n\n| type | true means |\n|---|---|\n",
     );
