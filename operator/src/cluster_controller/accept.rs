@@ -159,9 +159,10 @@ fn go_back(part: Part, cluster: &mut KVCluster, last: Option<&KVClusterSpec>) ->
 }
 
 /// Returns a spec with the part's default value. `None` if the part has no default: only the user knows which nodes the
-/// cluster is to have.
+/// cluster is to have. And without its `sites`, a new site would serve before it has the data, and one that continues with
+/// old disks would remove tombstones that the others lack.
 fn default_of(part: Part) -> Option<KVClusterSpec> {
-    if matches!(part, Part::Ring | Part::Everything) {
+    if matches!(part, Part::Ring | Part::Sites | Part::Everything) {
         return None;
     }
     serde_json::from_value(json!({"pools": []})).ok()
@@ -271,6 +272,17 @@ mod tests {
         cluster.spec.partitions = 100;
         let refused = accept(&cluster, &fixtures::defaults()).err();
         assert!(matches!(refused, Some(InvalidSpec::Number { .. })));
+    }
+
+    #[test]
+    fn a_new_cluster_whose_sites_are_refused_does_not_run_without_them() {
+        let mut cluster = fixtures::cluster(3);
+        cluster.spec.tls = serde_json::from_value(json!({"nodes": "Required"})).unwrap();
+        let fra = json!({"name": "fra", "addresses": ["a:1"], "authority": "no certificate"});
+        let sites = json!({"name": "zrh", "join": true, "others": [fra]});
+        cluster.spec.sites = serde_json::from_value(sites).unwrap();
+        let refused = accept(&cluster, &fixtures::defaults()).err();
+        assert_eq!(refused.as_ref().map(part_of), Some(Part::Sites));
     }
 
     #[test]
