@@ -174,8 +174,19 @@ fn an_option_that_belongs_to_another_command_is_refused() {
         ("dev --nodes 5 add", "--nodes"),
         ("dev --secure remove node-2", "--secure"),
         ("ring --key k plan --nodes 4", "--key"),
-        // These options count, so the command gets as far as looking for the ring.
-        ("-o json dev --data-dir /nosuch add", "ring in /nosuch"),
+        // This option counts, so the command gets as far as looking for the ring.
+        ("dev --data-dir /nosuch add", "ring in /nosuch"),
+    ]);
+}
+
+#[test]
+fn a_command_that_prints_no_answer_refuses_a_format() {
+    assert_refused(&[
+        ("lock k -o json -- true", "--output"),
+        ("completion bash -o yaml", "--output"),
+        ("-o json dev add", "--output"),
+        ("drain node-2 --output json", "--output"),
+        ("move cancel -o json", "--output"),
     ]);
 }
 

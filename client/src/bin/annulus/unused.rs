@@ -12,6 +12,9 @@ const OF_LOCAL_RING: [&str; 3] = ["dev", "drain", "move"];
 /// Options that say which cluster is asked, and how.
 const OF_CLUSTER: [&str; 4] = ["endpoint", "ca", "from-secret", "timeout"];
 
+/// Commands that print no answer, so that there is nothing to format.
+const WITHOUT_ANSWER: [&str; 5] = ["lock", "completion", "dev", "drain", "move"];
+
 /// Passes the arguments on, unless one of them would have no effect.
 pub(crate) fn refuse(matches: ArgMatches) -> Result<ArgMatches, clap::Error> {
     match why_unused(&matches) {
@@ -22,6 +25,12 @@ pub(crate) fn refuse(matches: ArgMatches) -> Result<ArgMatches, clap::Error> {
 
 fn why_unused(matches: &ArgMatches) -> Option<String> {
     let (name, of_command) = matches.subcommand()?;
+    let has_format = matches.value_source("output") == Some(ValueSource::CommandLine);
+    if has_format && WITHOUT_ANSWER.contains(&name) {
+        return Some(format!(
+            "--output: `annulus {name}` prints no answer that could be formatted; leave the option out"
+        ));
+    }
     let (is_local, inner) = (OF_LOCAL_RING.contains(&name), of_command.subcommand_name());
     if !is_local && inner.is_none() {
         return None;
