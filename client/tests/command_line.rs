@@ -408,6 +408,29 @@ fn a_site_that_is_joining_is_not_available() {
     });
 }
 
+/// Starts `annulus status --watch` with pipes as its outputs.
+fn watch(endpoint: &str, more: &[&str]) -> std::process::Child {
+    Command::new(env!("CARGO_BIN_EXE_annulus"))
+        .args(["--endpoint", endpoint, "status", "--watch"])
+        .args(more)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
+#[test]
+fn each_watched_status_is_a_yaml_document_of_its_own() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(reporting_nodes::start(&[], State::default()));
+    let mut watching = watch(&endpoint, &["-o", "yaml"]);
+    let stdout = BufReader::new(watching.stdout.take().unwrap());
+    let first = stdout.lines().next();
+    watching.kill().unwrap();
+    watching.wait().unwrap();
+    assert_eq!(first.unwrap().unwrap(), "---");
+}
+
 /// Returns what bash suggests for the last of these words.
 fn offered(words: &[&str]) -> Vec<String> {
     let script = r#"

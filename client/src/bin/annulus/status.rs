@@ -186,7 +186,9 @@ async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> 
             now.go_on_from(before);
         }
         before.clone_from(&status.moves);
-        let is_read = if format != Format::Table {
+        let is_read = if format == Format::Yaml {
+            output::write(b"---\n")? && output::print(format, &status, table)?
+        } else if format == Format::Json {
             output::print(format, &status, table)?
         } else if std::io::stdout().is_terminal() {
             output::write(format!("{CLEAR}{}\n", table(&status)).as_bytes())?
