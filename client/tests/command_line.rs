@@ -431,6 +431,16 @@ fn each_watched_status_is_a_yaml_document_of_its_own() {
     assert_eq!(first.unwrap().unwrap(), "---");
 }
 
+#[test]
+fn wrong_usage_ends_a_watch() {
+    let mut watching = watch("127.0.0.1:1", &["--ca", "/nosuch"]);
+    let stderr = BufReader::new(watching.stderr.take().unwrap());
+    // A watch that goes on says the same again.
+    let said: Vec<_> = stderr.lines().take(2).collect();
+    watching.kill().unwrap();
+    assert_eq!(watching.wait().unwrap().code(), Some(2), "{said:?}");
+}
+
 /// Returns what bash suggests for the last of these words.
 fn offered(words: &[&str]) -> Vec<String> {
     let script = r#"

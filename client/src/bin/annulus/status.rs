@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::admin;
 use crate::args::Connection;
-use crate::exit::Exit;
+use crate::exit::{Exit, UsageError};
 use crate::health::{Health, NodeHealth, Writes};
 use crate::moves::{self, Moves};
 use crate::output::{self, Format, say};
@@ -167,7 +167,7 @@ pub(crate) async fn run(
     Ok(status.health.exit())
 }
 
-/// Shows the status again and again. A failed attempt does not end it: a node may be restarting.
+/// Shows the status again and again. Of all failures only wrong usage ends it: a node may be restarting.
 async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -177,6 +177,7 @@ async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> 
         ticks.tick().await;
         let mut status = match look(connection).await {
             Ok(status) => status,
+            Err(error) if error.is::<UsageError>() => return Err(error),
             Err(error) => {
                 say(format_args!("{error:#}"));
                 continue;
