@@ -239,6 +239,8 @@ fn a_wrong_endpoint_is_named() {
             assert!(is_named, "{address} {args:?}: {stderr}");
         }
     }
+    let of_redis_cluster = annulus(&format!(":{}", port + 5), &["get", "k"]).stderr;
+    assert!(of_redis_cluster.contains(&clients), "{of_redis_cluster}");
     for wrong in ["127.0.0.1:99999", "127.0.0.1:abc", "::1:9700"] {
         let Answer { code, stderr, .. } = annulus(wrong, &["get", "k"]);
         assert_eq!(code, 2, "{wrong}: {stderr}");

@@ -147,16 +147,22 @@ async fn speaks_grpc(address: &str) -> bool {
 /// Guesses the client port from the port's purpose, as a node's ports are consecutive. Returns it if the client service
 /// answers there.
 async fn below(address: &str, purpose: Purpose) -> Option<String> {
-    let above = match purpose {
-        Purpose::Http => 1,
-        Purpose::OtherNodes => 2,
-        Purpose::Admin => 3,
-        Purpose::Redis => 4,
+    let distances: &[u16] = match purpose {
+        Purpose::Http => &[1],
+        Purpose::OtherNodes => &[2],
+        Purpose::Admin => &[3],
+        // The second is the port of Redis Cluster.
+        Purpose::Redis => &[4, 5],
     };
     let (host, port) = address.rsplit_once(':')?;
-    let port = port.parse::<u16>().ok()?.checked_sub(above)?;
-    let clients = format!("{host}:{port}");
-    is_for_clients(&clients).await.then_some(clients)
+    let port = port.parse::<u16>().ok()?;
+    for distance in distances {
+        let clients = format!("{host}:{}", port.checked_sub(*distance)?);
+        if is_for_clients(&clients).await {
+            return Some(clients);
+        }
+    }
+    None
 }
 
 fn describe(address: &str, purpose: Purpose, clients: Option<&str>) -> String {
