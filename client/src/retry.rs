@@ -3,7 +3,8 @@
 //! Reads may always be repeated. So may writes, because all attempts of a write carry the same request id. Changes of
 //! typed values (counters, sets, maps, lists) are repeated only if doing them twice does no harm. A write is retried
 //! on the same node, which may already have minted its dot and knows the request id best, unless that node is silent,
-//! has run out of time or lacks a quorum: it may be cut off from the other owners.
+//! has run out of time or lacks a quorum: it may be cut off from the other owners. A broken connection leads to the
+//! same node only after the first attempt.
 
 use std::time::Duration;
 
@@ -115,8 +116,9 @@ pub(crate) fn decide(
                 pause: Duration::ZERO,
             };
         }
-        Failure::Unreached | Failure::Silent => (Node::Next, pause),
-        Failure::Broken => (Node::Same, pause),
+        // Only once: a proxy in front of a dead node takes every connection, and then breaks it.
+        Failure::Broken if state.attempts == 1 => (Node::Same, pause),
+        Failure::Unreached | Failure::Silent | Failure::Broken => (Node::Next, pause),
         Failure::Answered { code, .. } if !code.is_retryable() => return Verdict::GiveUp,
         Failure::Answered { code, retry_after } => {
             (node_after(code), pause.max(retry_after.unwrap_or_default()))
@@ -224,6 +226,23 @@ mod tests {
             decide_fresh(Failure::Broken),
             Verdict::Retry {
                 node: Node::Same,
+                ..
+            }
+        ));
+    }
+
+    #[test]
+    fn a_node_whose_connection_breaks_again_is_left_for_another() {
+        let state = AttemptState {
+            attempts: 2,
+            ..FRESH
+        };
+        let policy = RetryPolicy::default();
+        let verdict = decide(&policy, Failure::Broken, state, &mut Budget::default(), 0.0);
+        assert!(matches!(
+            verdict,
+            Verdict::Retry {
+                node: Node::Next,
                 ..
             }
         ));
