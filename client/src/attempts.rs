@@ -113,9 +113,13 @@ impl Attempts {
             match self.verdict(policy, failed.failure, standing) {
                 Verdict::GiveUp if reached => {
                     let mut error = failed.error;
+                    let is_last_rejected = error.outcome == Outcome::Rejected;
                     error.outcome = outcome_of::<O>(doubtful_since);
                     if failed.failure == Failure::Silent {
                         error.message = silence(address, began.elapsed(), attempts, error.outcome);
+                    } else if is_last_rejected && error.outcome == Outcome::Unknown {
+                        // The node's message may say that nothing was written.
+                        error.message += "; but an earlier attempt may have taken effect";
                     }
                     return Err(ClientError::answered(error, attempts));
                 }

@@ -7,7 +7,7 @@ use annulus_proto::model::RequestError;
 use tokio::process::Command;
 
 use super::scripted_node::{Node, Reply, Running};
-use super::{client, key, rejected, unknown};
+use super::{client, key, put, rejected, unknown};
 
 async fn annulus(running: &Running, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
@@ -22,6 +22,19 @@ async fn the_command_does_not_put_again_what_it_may_have_written() {
     let ended = annulus(&running, &["put", "k", "v", "--keyspace", "locks"]).await;
     assert_eq!(ended.status.code(), Some(4), "{ended:?}");
     assert_eq!(running.node.puts.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn the_message_of_a_rejected_retry_says_that_the_write_may_have_been_made() {
+    let refused = || rejected(ErrorCode::InvalidArgument);
+    let running = Node::start([unknown(ErrorCode::Timeout), refused(), refused()]).await;
+    let client = client(&[&running.address]).await;
+    let retried = put(&client).await.unwrap_err();
+    assert!(
+        retried.message.contains("may have taken effect"),
+        "{retried}"
+    );
+    assert_eq!(put(&client).await.unwrap_err().message, "as told");
 }
 
 #[tokio::test]
