@@ -1,5 +1,6 @@
 //! Read, merge, write back: resolves siblings and changes a value without losing concurrent writes.
 
+use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{
     Condition, Consistency, ErrorCode, Key, KeyspaceName, Outcome, TimeToLive,
 };
@@ -48,9 +49,11 @@ impl Client {
     ///
     /// In `lww` keyspaces there are no siblings: of two concurrent updates, both succeed and one is lost.
     ///
-    /// In `strong` keyspaces (whose owners agree on each change), a concurrent write causes such a conflict. Only if
-    /// there was no value yet, a concurrent first write is replaced: to be the first, write with
-    /// [`PutOptions::condition`](crate::PutOptions::condition).
+    /// In `strong` keyspaces (whose owners agree on each change), a concurrent write causes such a conflict.
+    ///
+    /// An absent key does not show whether its keyspace is `strong`, so it is written on the condition that it is still
+    /// absent. Where the node refuses conditions, that costs one more request. `kv` and `data` are spared this: if `kv`
+    /// was configured as `strong`, a concurrent first write is replaced there.
     pub async fn update<M, V>(
         &self,
         key: &Key,
@@ -65,21 +68,36 @@ impl Client {
             consistency: options.read_consistency,
             ..GetOptions::of(options.keyspace.clone())
         };
+        let may_be_strong =
+            options.keyspace != KeyspaceName::kv() && options.keyspace != KeyspaceName::data();
         let mut rounds = 1;
         loop {
             let reading = self.get(key, &read).await?;
             let merged: Bytes = merge(&reading.values).into();
             // `strong` keyspaces have no contexts; the version then identifies the value that was read.
-            let is_strong = reading.context.is_none() && !reading.values.is_empty();
-            let write = PutOptions {
+            let condition = if reading.context.is_some() {
+                None
+            } else if reading.is_absent() {
+                may_be_strong.then_some(Condition::Absent)
+            } else {
+                Some(Condition::Version(reading.version))
+            };
+            let mut write = PutOptions {
                 consistency: options.write_consistency,
                 ttl: options.ttl,
                 context: reading.context,
-                condition: is_strong.then_some(Condition::Version(reading.version)),
+                condition,
                 sloppy: options.sloppy,
                 ..PutOptions::of(options.keyspace.clone())
             };
-            match self.put(key, merged, &write).await {
+            let mut written = self.put(key, merged.clone(), &write).await;
+            if matches!(write.condition, Some(Condition::Absent))
+                && written.as_ref().is_err_and(refuses_conditions)
+            {
+                write.condition = None;
+                written = self.put(key, merged, &write).await;
+            }
+            match written {
                 // With an unknown outcome the value may have been written: merging again would merge it into itself.
                 Err(error) if error.outcome == Outcome::Unknown => return Err(error),
                 Err(error) if error.code == ErrorCode::Conflict && rounds < UPDATE_MAX_ROUNDS => {
@@ -89,4 +107,10 @@ impl Client {
             }
         }
     }
+}
+
+/// Returns whether the error means that the keyspace takes no conditions. No attempt of the write has had an effect
+/// then, even one that was not answered.
+fn refuses_conditions(error: &ClientError) -> bool {
+    error.code == ErrorCode::InvalidArgument && error.message.starts_with(OF_CONDITION)
 }

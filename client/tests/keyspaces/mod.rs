@@ -1,6 +1,8 @@
 //! The part of `dev_ring` that makes keyspaces, and uses those with typed values.
 
-use annulus_client::{Client, ClientOptions, End, Key, KeyspaceName, TypesOptions};
+use annulus_client::{
+    Client, ClientOptions, End, GetOptions, Key, KeyspaceName, Sibling, TypesOptions, UpdateOptions,
+};
 use annulus_proto::kv::v1::ReadRequest;
 use annulus_proto::kv::v1::types_client::TypesClient;
 use tonic::transport::Endpoint;
@@ -135,4 +137,36 @@ async fn a_value_that_is_set_does_not_end_when_the_former_one_would_have() {
     };
     let found = reader.read(request).await.unwrap().into_inner();
     assert!(found.ends_in_ms > Some(9 * 3_600_000), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_of_an_absent_key_loses_no_concurrent_first_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    ring.annulus(1, &["keyspace", "create", "carts"]).ok();
+    let options = ClientOptions {
+        timeout: PATIENCE,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect([ring.endpoint(1)], options).await.unwrap();
+    let key = Key::new("k").unwrap();
+    let update = async |keyspace: &str| {
+        let options = UpdateOptions {
+            keyspace: KeyspaceName::new(keyspace).unwrap(),
+            ..UpdateOptions::default()
+        };
+        let merge = |seen: &[Sibling]| {
+            if let Some(first) = seen.first() {
+                return [&first.value[..], b"b"].concat();
+            }
+            ring.annulus(1, &["put", "k", "a", "--keyspace", keyspace])
+                .ok();
+            b"b".to_vec()
+        };
+        client.update(&key, &options, merge).await.unwrap();
+        let read = GetOptions::of(options.keyspace);
+        client.get(&key, &read).await.unwrap().values
+    };
+    assert_eq!(update("locks").await[0].value, "ab");
+    assert_eq!(update("carts").await.len(), 2, "both are siblings");
 }
