@@ -29,6 +29,11 @@ pub trait Files: fmt::Debug + Send + Sync {
 
     /// Removes a file if it exists, and folders that are empty afterwards.
     fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>>;
+
+    /// Fails if the place does not exist. The other calls may take such a place for an empty one.
+    fn check_exists(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 /// A file in the store.

@@ -498,3 +498,14 @@ async fn a_lock_behind_one_address_leaves_a_dead_connection_in_time() {
     assert!(ended.status.success(), "{ended:?}");
     assert!(!said.contains("could not be given back"), "{said}");
 }
+
+#[test]
+fn a_folder_that_does_not_exist_is_not_listed_as_one_without_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let list = |place: &str| annulus("127.0.0.1:1", &["backup", "list", place]);
+    let empty = dir.path().to_str().unwrap();
+    list(empty).ok();
+    let missing = list(&format!("{empty}/nosuch"));
+    assert_eq!(missing.code, 1, "{missing:?}");
+    assert!(missing.stderr.contains("nosuch"), "{missing:?}");
+}

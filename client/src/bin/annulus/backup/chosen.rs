@@ -31,7 +31,7 @@ impl Chosen {
         &self,
         is_begun: impl Fn(&str) -> bool,
     ) -> anyhow::Result<(Store, Manifest)> {
-        let store = self.place.open()?;
+        let store = self.place.open_existing().await?;
         let catalogue = Catalogue::read(&store).await?;
         let begun = catalogue.ids().find(|id| is_begun(id)).map(str::to_owned);
         let manifest = choose(catalogue, self.backup.as_deref().or(begun.as_deref()))?;

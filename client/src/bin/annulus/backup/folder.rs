@@ -83,6 +83,14 @@ impl Files for Folder {
             .await
         })
     }
+
+    fn check_exists(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        let root = self.0.clone();
+        Box::pin(off_runtime(move || {
+            fs::metadata(&root).with_context(|| format!("look into {}", root.display()))?;
+            Ok(())
+        }))
+    }
 }
 
 impl Folder {

@@ -46,6 +46,13 @@ impl Place {
         let keys = keys.transpose()?.unwrap_or_default();
         Ok(Store::new(self.place.clone(), keys))
     }
+
+    /// Opens a place that has to exist, so that a mistyped folder does not look like one without backups.
+    pub(super) async fn open_existing(&self) -> anyhow::Result<Store> {
+        let store = self.open()?;
+        self.place.check_exists().await?;
+        Ok(store)
+    }
 }
 
 /// Parses a place: a folder, `file:///folder` or `s3://bucket/prefix`.
