@@ -137,5 +137,6 @@ async fn a_counter_is_read_from_one_owner_if_the_client_asks_for_that() {
         read.body["value"] == 7
     })
     .await;
+    assert_ne!(ring.get(0, &format!("{path}?r=1")).await.status, 400);
     assert_eq!(ring.get(0, &format!("{path}?r=all")).await.status, 400);
 }

@@ -166,7 +166,7 @@ impl Coordinator {
 
 /// Returns whether the client accepts the answer of a single owner, which may be stale.
 pub(in crate::coordinator) fn may_be_old(get: &Get) -> bool {
-    get.read == Some(Consistency::One)
+    get.read.map(Consistency::canonical) == Some(Consistency::One)
 }
 
 fn has_expired(state: &KeyState, now_ms: u64) -> bool {
