@@ -150,6 +150,7 @@ fn a_lock_ends_as_its_command_does_and_is_free_at_once() {
     let elsewhere = lock(&["--keyspace", "data", "--", "true"]);
     assert_eq!(elsewhere.code, 125, "{elsewhere:?}");
     assert!(elsewhere.stderr.contains("strong"), "{elsewhere:?}");
+    assert!(!elsewhere.stderr.contains("create data"), "{elsewhere:?}");
 
     let own = dir.path().join("job");
     let mut holder = Command::new(env!("CARGO_BIN_EXE_annulus"))

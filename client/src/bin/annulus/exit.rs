@@ -128,7 +128,7 @@ pub(crate) fn has_types(error: &ClientError) -> bool {
 }
 
 /// Returns whether the error means that there is no such keyspace; nodes report this as the field `keyspace`.
-fn lacks_keyspace(error: &ClientError) -> bool {
+pub(crate) fn lacks_keyspace(error: &ClientError) -> bool {
     error.message.starts_with(OF_KEYSPACE) && error.message.contains(DOES_NOT_EXIST)
 }
 

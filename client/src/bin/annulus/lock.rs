@@ -99,9 +99,15 @@ pub(crate) async fn run(connection: &Connection, args: &LockArgs) -> anyhow::Res
     let refused = error.downcast_ref::<ClientError>();
     if refused.is_some_and(|it| it.code == ErrorCode::InvalidArgument && it.attempts > 0) {
         let keyspace = &args.keyspace;
-        say(format_args!(
-            "hint: locks need a keyspace of their own: annulus keyspace create {keyspace} --conflict strong"
-        ));
+        if refused.is_some_and(exit::lacks_keyspace) {
+            say(format_args!(
+                "hint: locks need a keyspace of their own: annulus keyspace create {keyspace} --conflict strong"
+            ));
+        } else {
+            say(
+                "hint: give --keyspace one whose conflict is strong; `annulus keyspace list` shows which there are",
+            );
+        }
     }
     Ok(Exit::Other(FAILED))
 }
