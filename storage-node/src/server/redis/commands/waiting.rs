@@ -163,7 +163,7 @@ fn read_wait(word: &[u8]) -> Result<Duration, Failure> {
         return Err(Failure::known("ERR timeout is negative"));
     }
     let wait = Duration::try_from_secs_f64(seconds).map_err(|_| UNKNOWN)?;
-    Ok(if wait.is_zero() {
+    Ok(if seconds == 0.0 {
         LONGEST
     } else {
         wait.min(LONGEST)
@@ -202,6 +202,7 @@ mod tests {
     fn a_wait_has_an_end() {
         let wait = |word: &str| read_wait(word.as_bytes());
         assert_eq!(wait("0.5"), Ok(Duration::from_millis(500)));
+        assert_eq!(wait("1e-10"), Ok(Duration::ZERO));
         for forever in ["0", "1e9"] {
             assert_eq!(wait(forever), Ok(LONGEST));
         }
