@@ -67,6 +67,30 @@ async fn strings_and_numbers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn ranges_of_strings_end_where_they_do_in_redis() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis
+        .talk(&[
+            ("set a ab", "OK"),
+            ("getrange a 0 -100", "a"),
+            ("getrange a -100 -100", "a"),
+            ("getrange a 1 -100", ""),
+            ("getrange a -5 -6", ""),
+            ("getrange none 0 -100", ""),
+            ("bitcount a 0 -100", "3"),
+            ("bitcount a -5 -6", "0"),
+            ("bitpos a 1 0 -100", "1"),
+            ("bitpos a 0 0 -100 bit", "0"),
+            ("bitpos none 0", "0"),
+            ("set empty ", "OK"),
+            ("bitpos empty 0", "-1"),
+            ("bitcount empty", "0"),
+        ])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_and_when_they_end() {
     let ring = ring().await;
     let mut redis = client(&ring, 0).await;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::strings::{check_length, part};
+use super::strings::{check_length, text_part};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
@@ -82,12 +82,12 @@ fn bits(
         return Err(Failure::SYNTAX);
     }
     if call.words.is(at, "BIT") {
-        return Ok(part(first, last, 8 * bytes));
+        return Ok(text_part(first, last, 8 * bytes));
     }
     if call.words.len() > at && !call.words.is(at, "BYTE") {
         return Err(Failure::SYNTAX);
     }
-    let bytes = part(first, last, bytes);
+    let bytes = text_part(first, last, bytes);
     Ok(bytes.map(|bytes| 8 * bytes.start..8 * bytes.end))
 }
 
@@ -142,8 +142,7 @@ pub(crate) async fn bitpos(call: &Call) -> Answered {
     } else {
         -1
     };
-    let text = call.store.text(&call.words.key(1)?).await?;
-    let Some(text) = text.filter(|text| !text.bytes.is_empty()) else {
+    let Some(text) = call.store.text(&call.words.key(1)?).await? else {
         return Ok(Reply::Integer(if bit { -1 } else { 0 }));
     };
     let range = bits(call, 5, (first, last), text.bytes.len())?;

@@ -340,12 +340,23 @@ pub(super) fn part(first: i64, last: i64, length: usize) -> Option<std::ops::Ran
     (!range.is_empty()).then_some(range)
 }
 
+/// Returns a range of a string's bytes or bits.
+///
+/// As in Redis, a last position before the start stands for the start, which it does not in lists.
+pub(super) fn text_part(first: i64, last: i64, length: usize) -> Option<std::ops::Range<usize>> {
+    if last < first && first < 0 {
+        return None;
+    }
+    let start = -i64::try_from(length).ok()?;
+    part(first, last.max(start), length)
+}
+
 pub(crate) async fn getrange(call: &Call) -> Answered {
     let (key, words) = (call.words.key(1)?, &call.words);
     let (first, last) = (words.integer(2)?, words.integer(3)?);
     let text = call.store.text(&key).await?;
     let bytes = text.map_or_else(Bytes::new, |text| text.bytes);
-    let part = part(first, last, bytes.len()).map(|part| bytes.slice(part));
+    let part = text_part(first, last, bytes.len()).map(|part| bytes.slice(part));
     Ok(Reply::Bytes(part.unwrap_or_default()))
 }
 
