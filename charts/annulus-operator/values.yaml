@@ -51,7 +51,7 @@ crds:
   # -- Install and update the CRDs. They stay when the chart is uninstalled.
   install: true
   # -- With the CRDs, install an admission policy that refuses to delete a KVCluster while that would still delete
-  # claims whose pool says whenDeleted: Retain.
+  # claims whose pool says whenDeleted: Retain, or was removed from the spec.
   deletionGuard: true
 
 serviceAccount:

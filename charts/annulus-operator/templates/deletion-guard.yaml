@@ -2,6 +2,7 @@
 Kubernetes deletes the claims that a KVCluster owns, whatever its spec says by then. So a deletion must not overtake a
 change of `whenDeleted` to `Retain`. A finalizer can't prevent that for a deletion in the foreground, and would hold up
 all deletions while the operator is away. This policy refuses only those that would take claims which are to stay.
+A pool that has left the spec counts as `Retain`, here and in the operator.
 */}}
 {{- if and .Values.crds.install .Values.crds.deletionGuard }}
 {{- $name := "deletion-guard.annulus.dev" }}
@@ -30,17 +31,17 @@ spec:
   variables:
     - name: endangered
       expression: >-
-        oldObject.spec.pools.filter(pool, pool.name in oldObject.status.poolsWithOwnedClaims
-        && pool.?storage.?whenDeleted.orValue('Retain') == 'Retain').map(pool, string(pool.name))
+        oldObject.status.poolsWithOwnedClaims.filter(owned, !oldObject.spec.pools.exists(pool, pool.name == owned
+        && pool.?storage.?whenDeleted.orValue('Retain') == 'Delete')).map(owned, string(owned))
   validations:
     # A namespace takes its claims in any case.
     - expression: size(variables.endangered) == 0 || namespaceObject.status.phase == 'Terminating'
       reason: Forbidden
       messageExpression: >-
         'the claims of the pool "' + variables.endangered[0] + '" would be deleted with the cluster, because the operator
-        has not carried out whenDeleted: Retain yet. Try again in a few seconds. If it lasts, check that the operator
-        runs and that the cluster is not Stalled. To delete the claims after all, set its
-        spec.pools[].storage.whenDeleted to Delete'
+        has not carried out whenDeleted: Retain yet, which also holds for a pool that was removed. Try again in a few
+        seconds. If it lasts, check that the operator runs and that the cluster is not Stalled. To delete the claims
+        after all, list the pool in spec.pools with storage.whenDeleted: Delete'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -70,11 +70,15 @@ async fn delete_right_after_a_change_to_retain(cluster: &KvCluster) -> Result<()
 
     // The operator refuses so many nodes, and with them the change to `Retain`.
     let large = |name: &str| json!({"name": name, "nodes": 1000});
-    set(json!([pool("Retain"), large("a"), large("b")])).await?;
-    for how in [DeleteParams::background(), DeleteParams::foreground()] {
-        let refusal = delete(how).await.err().context("it was deleted")?;
-        let is_explained = refusal.to_string().contains("would be deleted with");
-        ensure!(is_explained, "{refusal}");
+    let changed = json!([pool("Retain"), large("a"), large("b")]);
+    let removed = json!([large("a"), large("b"), large("c")]);
+    for pools in [changed, removed] {
+        set(pools).await?;
+        for how in [DeleteParams::background(), DeleteParams::foreground()] {
+            let refusal = delete(how).await.err().context("it was deleted")?;
+            let is_explained = refusal.to_string().contains("would be deleted with");
+            ensure!(is_explained, "{refusal}");
+        }
     }
     delete(DeleteParams::orphan().dry_run()).await?;
 

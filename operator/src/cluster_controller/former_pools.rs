@@ -3,6 +3,8 @@
 //! They are treated as if they said `nodes: 0`: their nodes leave after their data has moved, and until then lost pods
 //! are replaced. The settings of such a pool come from the spec that was carried out last. Once it has no node, it is
 //! forgotten. If that spec is lost, see `missing_pools`.
+//!
+//! Only `whenDeleted` is always `Retain`: the pool may have said so last, in a spec that the operator never saw.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +12,7 @@ use annulus_ring::Placement;
 use kube::ResourceExt;
 
 use crate::cluster_controller::dereference::ObservedCluster;
-use crate::crd::{KVCluster, Pool};
+use crate::crd::{KVCluster, Pool, RetentionPolicy};
 use crate::names;
 
 /// Returns the cluster with the removed pools that still have nodes added to its spec.
@@ -30,7 +32,10 @@ pub(crate) fn with_former_pools(cluster: &KVCluster, world: &ObservedCluster) ->
     };
     let before = cluster.accepted_spec().map(|spec| spec.pools);
     let former = before.into_iter().flatten().filter(is_former);
-    let pools = &mut asked.spec.pools;
-    pools.extend(former.map(|pool| Pool { nodes: 0, ..pool }));
+    for mut pool in former {
+        pool.nodes = 0;
+        pool.storage.when_deleted = RetentionPolicy::Retain;
+        asked.spec.pools.push(pool);
+    }
     asked
 }

@@ -1,4 +1,4 @@
-//! Keeps claims from being deleted with the cluster, once their pool says `Retain`.
+//! Keeps claims from being deleted with the cluster, once their pool says `Retain` or has left the spec.
 //!
 //! The claim of a node that has left is not applied any more, and would keep the owner that it got under `Delete`. It
 //! is never given an owner: a claim that was kept may hold the data of an older cluster.
@@ -59,7 +59,7 @@ pub(super) async fn release_kept_claims(
         };
         let seat = cluster.seat_of(name);
         let pool = seat.and_then(|seat| cluster.pools.get(&seat.pool));
-        let outlives = pool.is_some_and(|it| it.storage.when_deleted == RetentionPolicy::Retain);
+        let outlives = pool.is_none_or(|it| it.storage.when_deleted == RetentionPolicy::Retain);
         let mut owners = claim.owner_references().to_vec();
         owners.retain(|owner| owner.uid != cluster.uid);
         if outlives && owners != claim.owner_references() {
