@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::cluster_controller::apply::{described, patch_params};
 use crate::cluster_controller::dereference::ObservedCluster;
+use crate::cluster_controller::ownership::is_owned_by;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::{KVCluster, RetentionPolicy};
@@ -26,16 +27,11 @@ pub(super) fn pools_with_owned_claims(
     valid: Option<&ValidCluster>,
     world: &ObservedCluster,
 ) -> BTreeSet<String> {
-    let is_cluster = |uid: &String| Some(uid) == cluster.metadata.uid.as_ref();
+    let uid = cluster.uid().unwrap_or_default();
     let views = world.nodes.values().filter(|view| !view.claim_ends());
     let seen = views
         .filter_map(|view| view.claim.as_deref())
-        .filter(|claim| {
-            claim
-                .owner_references()
-                .iter()
-                .any(|it| is_cluster(&it.uid))
-        })
+        .filter(|claim| is_owned_by(*claim, &uid))
         .filter_map(|claim| claim.labels().get(POOL_LABEL));
     // The watch does not show an owner yet that this run has written.
     let pools = valid.iter().flat_map(|valid| &valid.pools);
@@ -60,9 +56,9 @@ pub(super) async fn release_kept_claims(
         let seat = cluster.seat_of(name);
         let pool = seat.and_then(|seat| cluster.pools.get(&seat.pool));
         let outlives = pool.is_none_or(|it| it.storage.when_deleted == RetentionPolicy::Retain);
-        let mut owners = claim.owner_references().to_vec();
-        owners.retain(|owner| owner.uid != cluster.uid);
-        if outlives && owners != claim.owner_references() {
+        if outlives && is_owned_by(claim, &cluster.uid) {
+            let mut owners = claim.owner_references().to_vec();
+            owners.retain(|owner| owner.uid != cluster.uid);
             let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
             if let Err(error) = claims.patch(name, &patch_params(), &patch).await {
                 errors.push(WriteError::new(described(claim), &error));

@@ -18,6 +18,11 @@ pub(super) fn is_left_over<K: Resource>(object: &K, uid: &str) -> bool {
         .any(|owner| owner.kind == kind && owner.uid != uid)
 }
 
+/// Whether the object names an owner with this uid.
+pub(super) fn is_owned_by<K: Resource>(object: &K, uid: &str) -> bool {
+    object.owner_references().iter().any(|it| it.uid == uid)
+}
+
 /// Whether a pod names an owner, and is not being deleted. The pod of a deleted cluster is so until garbage collection
 /// begins with it, and looks like one that serves.
 pub(super) fn is_still_owned(pod: &Pod) -> bool {
@@ -37,11 +42,10 @@ where
     if let Some(label) = object.labels().get(CLUSTER_LABEL) {
         return label != cluster;
     }
-    let owners = object.owner_references();
     let is_claim = K::kind(&()) == PersistentVolumeClaim::kind(&());
-    let is_bare = object.labels().is_empty() && owners.is_empty();
+    let is_bare = object.labels().is_empty() && object.owner_references().is_empty();
     let is_own = is_claim && (is_bare || is_written_before(object));
-    !is_own && owners.iter().all(|owner| owner.uid != uid)
+    !is_own && !is_owned_by(object, uid)
 }
 
 fn is_written_before<K: Resource>(object: &K) -> bool {

@@ -13,6 +13,7 @@ use kube::api::{Api, DeleteParams, ListParams};
 use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::if_unchanged;
+use crate::cluster_controller::ownership::is_owned_by;
 use crate::names;
 use crate::status::Reason;
 
@@ -87,10 +88,7 @@ async fn pods_of(job: &Job, api: Api<Pod>) -> Result<Vec<Pod>, kube::Error> {
     let uid = job.uid().unwrap_or_default();
     let labelled = ListParams::default().labels(&format!("{JOB_LABEL}={uid}"));
     let mut pods = api.list(&labelled).await?.items;
-    pods.retain(|pod| {
-        let is_own = pod.owner_references().iter().any(|owner| owner.uid == uid);
-        is_own && pod.metadata.deletion_timestamp.is_none()
-    });
+    pods.retain(|pod| is_owned_by(pod, &uid) && pod.metadata.deletion_timestamp.is_none());
     Ok(pods)
 }
 
