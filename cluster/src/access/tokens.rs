@@ -35,6 +35,12 @@ pub(super) enum TokenRefused {
     Unsigned,
     #[error("the token is for another audience: ask for one with the audience {0}")]
     Audience(String),
+    #[error("the token names another issuer than {0}: ask for a new one")]
+    Issuer(String),
+    #[error(
+        "the token lacks an expiry, an audience, an issuer or a subject: use a projected token, not one from a Secret"
+    )]
+    Incomplete,
     #[error("the token has expired: send a new one (the kubelet renews its file)")]
     Expired,
     #[error("the token does not count yet: compare the clocks of this node and of the issuer")]
@@ -117,13 +123,14 @@ impl Tokens {
         validation.set_required_spec_claims(&["iss", "aud"]);
         validation.set_issuer(&[&self.issuer.name]);
         validation.set_audience(&[&self.issuer.audience]);
-        match decode(text, key, &validation) {
-            Ok(token) => Ok(token.claims),
-            Err(error) if *error.kind() == ErrorKind::InvalidAudience => {
-                Err(TokenRefused::Audience(self.issuer.audience.clone()))
-            }
-            Err(_) => Err(TokenRefused::Unsigned),
-        }
+        let decoded = decode::<Claims>(text, key, &validation).map(|token| token.claims);
+        // The header was read before, and claims are read only if the signature is valid.
+        decoded.map_err(|error| match error.kind() {
+            ErrorKind::InvalidAudience => TokenRefused::Audience(self.issuer.audience.clone()),
+            ErrorKind::InvalidIssuer => TokenRefused::Issuer(self.issuer.name.clone()),
+            ErrorKind::Json(_) | ErrorKind::MissingRequiredClaim(_) => TokenRefused::Incomplete,
+            _ => TokenRefused::Unsigned,
+        })
     }
 
     /// Returns the key and the algorithm that a token names, if both are acceptable.
@@ -171,19 +178,18 @@ mod tests {
     }
 
     #[test]
-    fn tokens_for_others_and_for_ever_are_refused() {
+    fn tokens_for_others_and_for_ever_are_refused_with_the_reason() {
         let issuer = TestIssuer::new("1");
         let tokens = Tokens::new(issuer.told());
-        let audience = TokenRefused::Audience(issuer.told().audience);
-        for (claim, value, refusal) in [
-            ("aud", json!(["another"]), audience),
-            ("aud", Value::Null, TokenRefused::Unsigned),
-            ("iss", json!("another"), TokenRefused::Unsigned),
-            ("iss", Value::Null, TokenRefused::Unsigned),
-            ("exp", Value::Null, TokenRefused::Unsigned),
-            ("exp", json!(NOW + 25 * 3600), TokenRefused::Lasting),
-            ("exp", json!(u64::MAX), TokenRefused::Lasting),
-            ("more", json!("x".repeat(8 << 10)), TokenRefused::Unsigned),
+        for (claim, value, reason) in [
+            ("aud", json!(["another"]), "annulus.dev/shop/orders"),
+            ("aud", Value::Null, "lacks"),
+            ("iss", json!("another"), "another issuer"),
+            ("iss", Value::Null, "lacks"),
+            ("exp", Value::Null, "lacks"),
+            ("exp", json!(NOW + 25 * 3600), "lasts too long"),
+            ("exp", json!(u64::MAX), "lasts too long"),
+            ("more", json!("x".repeat(8 << 10)), "not signed"),
         ] {
             let mut claims = TestIssuer::claims("cart", NOW);
             claims[claim] = value;
@@ -192,7 +198,8 @@ mod tests {
                 .unwrap()
                 .retain(|_, it| !it.is_null());
             let checked = check(&tokens, &issuer.sign(&claims), NOW);
-            assert_eq!(checked, Err(refusal), "{claim}");
+            let refusal = checked.unwrap_err().to_string();
+            assert!(refusal.contains(reason), "{claim}: {refusal}");
         }
     }
 
