@@ -431,3 +431,11 @@ fn a_long_name_leaves_room_for_the_service_of_the_metrics() {
     let name = &only(&objects, "Service")["metadata"]["name"];
     assert!(name.as_str().unwrap().len() <= 63, "{name}");
 }
+
+#[test]
+fn the_commands_in_the_notes_can_be_pasted() {
+    let notes = include_str!("../../charts/annulus-operator/templates/NOTES.txt");
+    // A shell ends a here-document only at a line with nothing before the word.
+    assert!(notes.contains("\nEOF\n"));
+    assert!(notes.contains("kubectl get kvclusters --namespace "));
+}
