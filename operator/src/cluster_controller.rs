@@ -193,9 +193,6 @@ async fn run<N: NodeClient>(
         }
         Err(invalid) => {
             round.invalid = vec![invalid];
-            let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-            let unwritten = refer_users((&name, &namespace), context).await;
-            round.errors.extend(unwritten);
             None
         }
     };
@@ -222,6 +219,10 @@ async fn run<N: NodeClient>(
         round.key_lost = founded && applied.key_made;
         round.membership = Some(drive_membership(valid, &mut world, context).await);
         let unwritten = admit_users(valid, &world, context).await;
+        round.errors.extend(unwritten);
+    } else {
+        let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+        let unwritten = refer_users((&name, &namespace), &world, context).await;
         round.errors.extend(unwritten);
     }
     withhold_readiness(&world, context).await;

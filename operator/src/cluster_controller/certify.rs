@@ -244,6 +244,14 @@ fn are_outdated(world: &ObservedCluster, authorities: &Authorities, wish: Option
     }
 }
 
+/// Returns the authorities that were read at the start of the run, unless they are outdated.
+pub(super) fn authorities_in_use(world: &ObservedCluster) -> Option<&Authorities> {
+    let AuthoritiesView::Read(Some(kept)) = &world.authorities else {
+        return None;
+    };
+    Some(&kept.authorities).filter(|it| !are_outdated(world, it, None))
+}
+
 /// Returns the authorities. Makes them if there are none or only outdated ones, and replaces them as far as all nodes
 /// have followed.
 async fn authorities<N>(
@@ -255,7 +263,11 @@ async fn authorities<N>(
     let (safe, client, uid) = (&context.safe, &context.client, &cluster.uid);
     let mut stored = match std::mem::take(&mut world.authorities) {
         AuthoritiesView::Unasked => safe.find(client, uid, world.ring_uid.as_deref()).await?,
-        AuthoritiesView::Read(kept) => kept,
+        AuthoritiesView::Read(kept) => {
+            // Users are revoked with these if no others can be stored.
+            world.authorities = AuthoritiesView::Read(kept.clone());
+            kept
+        }
         AuthoritiesView::Failed(error) => return Err(error),
     };
     let (wish, now) = (cluster.tls.authority.as_deref(), (context.now)());
@@ -389,7 +401,8 @@ pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<()
 
 /// The certificates and terms that nodes are to be given now.
 pub(crate) struct Issuing {
-    authorities: Authorities,
+    /// The authorities, from whose keys the passwords of users are derived, too.
+    pub(super) authorities: Authorities,
     stage: Stage,
     clients: Clients,
     rung: u32,
@@ -445,11 +458,6 @@ impl Issuing {
             at: self.now,
             clients: self.clients,
         }
-    }
-
-    /// Returns the passwords that belong to this text, the newest first.
-    pub(super) fn passwords(&self, text: &str) -> Vec<String> {
-        self.authorities.passwords(text)
     }
 
     /// Returns a new certificate for a user. The next authority signs it as soon as nodes trust that one, so that

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use annulus_tls::{Identity, IssueError, Role};
 use kube::ResourceExt;
 
+use crate::certificates::Authorities;
 use crate::cluster_controller::build::shows_issued_certificate;
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::dereference::ObservedCluster;
@@ -16,24 +17,28 @@ use crate::crd::KVUser;
 use crate::names;
 
 /// Returns the valid passwords of a user, the present one first.
-pub(super) fn passwords(user: &KVUser, issuing: &Issuing) -> Vec<String> {
-    derived(user, issuing, "")
+pub(super) fn passwords(user: &KVUser, authorities: &Authorities) -> Vec<String> {
+    derived(user, authorities, "")
         .filter(|_| user.spec.password)
         .collect()
 }
 
 /// Returns the marks of a user's valid certificates, the present one first.
-pub(super) fn marks(user: &KVUser, issuing: &Issuing) -> Vec<String> {
-    let secrets = derived(user, issuing, " certificate").filter(|_| user.spec.certificate);
+pub(super) fn marks(user: &KVUser, authorities: &Authorities) -> Vec<String> {
+    let secrets = derived(user, authorities, " certificate").filter(|_| user.spec.certificate);
     secrets.map(|secret| digest(&secret)).collect()
 }
 
 /// Returns a secret for this purpose for the present rotation and the one before, and for each authority.
-fn derived(user: &KVUser, issuing: &Issuing, purpose: &str) -> impl Iterator<Item = String> {
+fn derived(
+    user: &KVUser,
+    authorities: &Authorities,
+    purpose: &str,
+) -> impl Iterator<Item = String> {
     let (uid, rotation) = (user.uid().unwrap_or_default(), user.spec.rotation);
     let rotations = [Some(rotation), rotation.checked_sub(1)];
     let all = rotations.into_iter().flatten();
-    all.flat_map(move |rotation| issuing.passwords(&format!("{uid} {rotation}{purpose}")))
+    all.flat_map(move |rotation| authorities.passwords(&format!("{uid} {rotation}{purpose}")))
 }
 
 /// What a user's Secret is to hold.
@@ -54,7 +59,7 @@ impl<'a> Contents<'a> {
     ) -> Self {
         let (name, namespace, port) = (&cluster.name, &cluster.namespace, names::GRPC_PORT);
         let mut all = vec![("ANNULUS_ENDPOINT", format!("{name}.{namespace}.svc:{port}"))];
-        if let Some(password) = passwords(user, issuing).into_iter().next() {
+        if let Some(password) = passwords(user, &issuing.authorities).into_iter().next() {
             all.extend([
                 ("ANNULUS_USER", user.name_any()),
                 ("ANNULUS_PASSWORD", password),
@@ -65,7 +70,7 @@ impl<'a> Contents<'a> {
         if cluster.client_secret().is_none() || pods.any(shows_issued_certificate) {
             all.push(("ANNULUS_CA", issuing.published()));
         }
-        let mark = marks(user, issuing).into_iter().next();
+        let mark = marks(user, &issuing.authorities).into_iter().next();
         Self {
             variables: all
                 .into_iter()

@@ -13,9 +13,10 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
+use crate::certificates::Authorities;
 use crate::cluster_controller::apply::{Created, create, described};
 use crate::cluster_controller::build::{first_user, user_secret};
-use crate::cluster_controller::certify::{Issuing, replace};
+use crate::cluster_controller::certify::{Issuing, authorities_in_use, replace};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::user_secrets::{Contents, digest, marks, passwords};
 use crate::cluster_controller::validate::ValidCluster;
@@ -40,15 +41,15 @@ pub(crate) async fn admit_users<N: NodeClient>(
     }
     let Some(issuing) = world.issuing.as_ref() else {
         // Why there are no certificates is reported already.
-        return refer_users((&cluster.name, &cluster.namespace), context).await;
+        return refer_users((&cluster.name, &cluster.namespace), world, context).await;
     };
     let mut errors = Vec::new();
     let users = match users(cluster, context, &mut errors).await {
         Ok(users) => users,
         Err(error) => return vec![error],
     };
-    let tokens = Tokens::of(cluster, &users, context).await;
-    let access = access(&users, issuing, &tokens);
+    let tokens = Tokens::of((&cluster.name, &cluster.namespace), &users, context).await;
+    let access = access(&users, &issuing.authorities, &tokens);
     let unaware = tell(&access, world, context).await;
     for user in &users {
         let admitted = admit(
@@ -79,18 +80,23 @@ pub(crate) fn no_cluster(name: &str) -> String {
     format!("there is no KVCluster {name} in this namespace")
 }
 
-/// Corrects what users were told while there was no cluster of this name. Now there is one that can't admit them yet,
-/// and its conditions say why. Returns the errors.
-pub(crate) async fn refer_users<N>(
+/// Revokes rights in a cluster that can't write its users' Secrets, and refers the users to the cluster's conditions.
+///
+/// The nodes are told the users if the authorities are known. No user is ready, because its Secret or what nodes know of
+/// it may be out of date. Returns the errors.
+pub(crate) async fn refer_users<N: NodeClient>(
     (name, namespace): (&str, &str),
+    world: &ObservedCluster,
     context: &Context<N>,
 ) -> Vec<WriteError> {
-    let outdated = no_cluster(name);
-    let mut users = users_of(name, namespace, &context.cache.users);
-    users.retain(|user| {
-        let problem = user.status.as_ref().and_then(|it| it.problem.as_ref());
-        problem == Some(&outdated)
-    });
+    if !are_listed(&context.cache.users) {
+        return Vec::new();
+    }
+    let users = users_of(name, namespace, &context.cache.users);
+    if let Some(authorities) = authorities_in_use(world) {
+        let tokens = Tokens::of((name, namespace), &users, context).await;
+        tell(&access(&users, authorities, &tokens), world, context).await;
+    }
     let why = format!("see the conditions of the KVCluster {name}");
     refuse(&users, &why, context).await
 }
@@ -109,11 +115,19 @@ async fn refuse<N>(users: &[Arc<KVUser>], why: &str, context: &Context<N>) -> Ve
     errors
 }
 
+/// Whether the cache has all users. Nodes that were told an empty list would refuse every client.
+fn are_listed(cache: &Store<KVUser>) -> bool {
+    matches!(cache.wait_until_ready().now_or_never(), Some(Ok(())))
+}
+
+/// Returns the users of a cluster, by name.
 fn users_of(name: &str, namespace: &str, cache: &Store<KVUser>) -> Vec<Arc<KVUser>> {
-    cache.state_filter(|user| {
+    let mut users = cache.state_filter(|user| {
         let is_here = user.namespace().as_deref() == Some(namespace);
         is_here && user.spec.cluster == name && user.metadata.deletion_timestamp.is_none()
-    })
+    });
+    users.sort_unstable_by_key(|user| user.name_any());
+    users
 }
 
 /// Returns the users of the cluster, by name. The first user is created if it does not exist. If that fails, it is
@@ -124,14 +138,13 @@ async fn users<N>(
     errors: &mut Vec<WriteError>,
 ) -> Result<Vec<Arc<KVUser>>, WriteError> {
     let cache = &context.cache.users;
-    if !matches!(cache.wait_until_ready().now_or_never(), Some(Ok(()))) {
-        // Nodes with an empty list of users would refuse every client.
+    if !are_listed(cache) {
         return Err(WriteError::Unknown {
             object: "KVUsers".to_owned(),
             message: "they can't be read yet; is their CRD installed?".to_owned(),
         });
     }
-    let mut users = users_of(&cluster.name, &cluster.namespace, cache);
+    let users = users_of(&cluster.name, &cluster.namespace, cache);
     let first = first_user(cluster);
     let namesake = cache.get(&ObjectRef::from_obj(&first));
     if let Some(other) = namesake.filter(|user| user.spec.cluster != cluster.name) {
@@ -145,7 +158,6 @@ async fn users<N>(
         // The new user arrives through the watch, so a later run handles it.
         errors.extend(create(&api, &first).await.err());
     }
-    users.sort_unstable_by_key(|user| user.name_any());
     Ok(users)
 }
 
@@ -159,7 +171,11 @@ struct Tokens {
 }
 
 impl Tokens {
-    async fn of<N>(cluster: &ValidCluster, all: &[Arc<KVUser>], context: &Context<N>) -> Self {
+    async fn of<N>(
+        (name, namespace): (&str, &str),
+        all: &[Arc<KVUser>],
+        context: &Context<N>,
+    ) -> Self {
         let mut by_age = all.to_vec();
         by_age.sort_by_key(|user| user.creation_timestamp());
         let mut users = BTreeMap::new();
@@ -168,7 +184,7 @@ impl Tokens {
                 users.entry(subject).or_insert_with(|| user.name_any());
             }
         }
-        let audience = names::token_audience(&cluster.name, &cluster.namespace);
+        let audience = names::token_audience(name, namespace);
         let (keys, now) = (&context.token_keys, (context.now)());
         let issuer = if users.is_empty() {
             None
@@ -200,9 +216,9 @@ fn subjects(user: &KVUser) -> impl Iterator<Item = String> {
 }
 
 /// Returns the list of users that nodes are told.
-fn access(users: &[Arc<KVUser>], issuing: &Issuing, tokens: &Tokens) -> Access {
+fn access(users: &[Arc<KVUser>], authorities: &Authorities, tokens: &Tokens) -> Access {
     let told = users.iter().map(|user| {
-        let passwords = passwords(user, issuing).into_iter();
+        let passwords = passwords(user, authorities).into_iter();
         let hashes = passwords.map(|password| *blake3::hash(password.as_bytes()).as_bytes());
         let is_own = |subject: &String| tokens.users.get(subject) == Some(&user.name_any());
         User {
@@ -210,7 +226,7 @@ fn access(users: &[Arc<KVUser>], issuing: &Issuing, tokens: &Tokens) -> Access {
             passwords: hashes.map(|hash| hash.to_vec().into()).collect(),
             grants: user.spec.access.iter().map(grant).collect(),
             token_subjects: subjects(user).filter(is_own).collect(),
-            certificates: marks(user, issuing),
+            certificates: marks(user, authorities),
         }
     });
     let users: Vec<User> = told.collect();

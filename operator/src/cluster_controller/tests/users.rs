@@ -344,6 +344,54 @@ async fn users_are_revoked_though_the_first_can_not_be_made() {
 }
 
 #[tokio::test]
+async fn users_are_revoked_without_an_accepted_spec_and_while_the_next_authority_is_refused() {
+    let faults: [fn(&Lab); 2] = [
+        |lab| lab.edit(|it| (it.spec.replication_factor, it.status) = (9, None)),
+        |lab| {
+            lab.api.refuse("secrets", 403);
+            lab.edit(|it| it.spec.tls = serde_json::from_value(json!({"authority": "new"})).ok());
+        },
+    ];
+    for spoil in faults {
+        let lab = Lab::with_users().await;
+        lab.write_user("cart", 0);
+        lab.write_user("till", 0);
+        lab.run().await.unwrap();
+        let passwords = ["cart", "till", "orders-app"].map(|user| {
+            let password = lab.environment(user).unwrap()["ANNULUS_PASSWORD"].clone();
+            (user, password)
+        });
+        spoil(&lab);
+        assert!(lab.api.remove("kvusers", "cart"));
+        lab.write_user("till", 2);
+        lab.write_user("orders-app", 0); // it may only read from now on
+        let _ = lab.run().await;
+        let known = passwords.map(|(user, password)| lab.know(user, &password));
+        assert_eq!(known, [0, 0, 3]);
+        let mut grants = lab.told().users.into_iter().flat_map(|user| user.grants);
+        assert!(grants.all(|grant| !grant.write));
+        assert!(!lab.user("till").status.unwrap().ready, "its Secret is old");
+    }
+}
+
+#[tokio::test]
+async fn no_user_is_ready_while_nodes_can_not_be_told_of_changes() {
+    let faults: [fn(&Lab); 2] = [
+        |lab| lab.api.hide("secrets"),
+        // All objects are now those of a deleted cluster.
+        |lab| lab.edit(|cluster| cluster.metadata.uid = Some("another".into())),
+    ];
+    for spoil in faults {
+        let lab = Lab::with_users().await;
+        spoil(&lab);
+        lab.write_user("orders-app", 2);
+        let _ = lab.run().await;
+        let status = lab.user("orders-app").status.unwrap();
+        assert!(!status.ready && status.problem.unwrap().contains("conditions"));
+    }
+}
+
+#[tokio::test]
 async fn no_user_takes_the_place_of_a_context_key() {
     let lab = Lab::with_users().await;
     lab.api.remove("secrets", "orders-context-key");
