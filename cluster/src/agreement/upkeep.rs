@@ -3,7 +3,7 @@
 //!
 //! The nodes of a new ring create the first document from their configurations. Where those differ, one of them is used
 //! everywhere. Any other node has no keyspaces, and serves none, until another node has sent it the document, or more
-//! than half of the nodes have said that they have none.
+//! than half of the nodes have said that they have none, among them an owner of each partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -184,11 +184,11 @@ impl Agreement {
     async fn find_first(&self, placement: &Placement) {
         let parts = self.parts();
         let until = parts.clock.now() + SHARE_TIMEOUT;
-        let others: Vec<_> = others(placement, parts.placement.node()).collect();
-        let nodes = others.len() + 1;
-        let have_none = self.share_with_all(others, until).await.len();
-        let begins = placement.epoch() == RingEpoch::FIRST;
-        if self.document().is_none() && (begins || 2 * have_none > nodes) {
+        let own = parts.placement.node();
+        let others: Vec<_> = others(placement, own).collect();
+        let have_none = self.share_with_all(others, until).await;
+        let begins = placement.epoch() == RingEpoch::FIRST && placement.index_of(own).is_some();
+        if self.document().is_none() && (begins || ring_has_none(placement, &have_none)) {
             let voters = Ring::of(placement, self.settings().levels).staying;
             let first = Document::first(voters, self.settings().configured.iter().cloned());
             if let Err(error) = self.learn(first).await {
@@ -233,6 +233,16 @@ impl Agreement {
         }
         begun
     }
+}
+
+/// Returns whether a ring has no document, if these nodes have none.
+///
+/// A majority does not show that, because it may consist of nodes that have just been added.
+fn ring_has_none(placement: &Placement, have_none: &BTreeSet<NodeId>) -> bool {
+    let nodes = placement.nodes().iter().map(|node| node.id);
+    let silent: Vec<_> = nodes.filter(|node| !have_none.contains(node)).collect();
+    2 * silent.len() < placement.nodes().len()
+        && partitions_below(placement, &silent, |_| 1).next().is_none()
 }
 
 /// Returns the other nodes of a placement, starting with those after this one.

@@ -20,6 +20,8 @@ mod deletes;
 #[cfg(test)]
 mod dropped_hints;
 #[cfg(test)]
+mod first_keyspaces;
+#[cfg(test)]
 mod forged;
 #[cfg(test)]
 mod half_updates;
