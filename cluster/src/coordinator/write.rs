@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use annulus_causality::{Dot, KeyState, RequestId, VersionVector};
+use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, KeyspaceName, RequestError};
 use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
@@ -246,7 +247,7 @@ fn check_unconditional(
         return Ok(());
     }
     let message = format!(
-        "if: keyspace {} takes no conditions; those whose conflict is \"strong\" do",
+        "{OF_CONDITION}keyspace {} takes no conditions; those whose conflict is \"strong\" do",
         keyspace.name
     );
     Err(RequestError::rejected(ErrorCode::InvalidArgument, message))

@@ -159,8 +159,8 @@ fn go_back(part: Part, cluster: &mut KVCluster, last: Option<&KVClusterSpec>) ->
 }
 
 /// Returns a spec with the part's default value. `None` if the part has no default: only the user knows which nodes the
-/// cluster is to have. And without its `sites`, a new site would serve before it has the data, and one that continues with
-/// old disks would remove tombstones that the others lack.
+/// cluster is to have. And without its `sites`, a new site would serve before it has the data, and one that continues
+/// with old disks would remove tombstones that the others lack.
 fn default_of(part: Part) -> Option<KVClusterSpec> {
     if matches!(part, Part::Ring | Part::Sites | Part::Everything) {
         return None;
