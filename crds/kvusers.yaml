@@ -108,6 +108,11 @@ spec:
             description: What became of a user.
             nullable: true
             properties:
+              observedGeneration:
+                default: 0
+                description: The `metadata.generation` that this status speaks of.
+                format: int64
+                type: integer
               problem:
                 description: What is missing, in words.
                 nullable: true

@@ -106,6 +106,7 @@ async fn refuse<N>(users: &[Arc<KVUser>], why: &str, context: &Context<N>) -> Ve
     for user in users {
         let old = user.status.as_ref();
         let status = KVUserStatus {
+            observed_generation: user.metadata.generation.unwrap_or_default(),
             ready: false,
             problem: Some(why.to_owned()),
             secret: old.and_then(|old| old.secret.clone()),
@@ -306,6 +307,7 @@ async fn admit<N>(
     let may_write = unaware.is_empty() && reserved.is_none();
     let problem = reserved.or(unknown).or_else(|| tokens.problem(user));
     let mut new = KVUserStatus {
+        observed_generation: user.metadata.generation.unwrap_or_default(),
         ready: problem.is_none(),
         problem,
         secret: old.secret.clone(),

@@ -95,6 +95,9 @@ pub enum UserRight {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KVUserStatus {
+    /// The `metadata.generation` that this status speaks of.
+    #[serde(default)]
+    pub observed_generation: i64,
     /// The Secret is there, and all nodes that serve know the user as the spec has it.
     #[serde(default)]
     pub ready: bool,

@@ -39,6 +39,8 @@ impl Lab {
                 "apiVersion": "annulus.dev/v1alpha1", "kind": "KVUser", "metadata": {"name": name},
             })
         });
+        let generation = user["metadata"]["generation"].as_i64().unwrap_or_default();
+        user["metadata"]["generation"] = json!(generation + 1);
         user["spec"] = spec;
         self.api.put("kvusers", user);
     }
@@ -152,6 +154,18 @@ async fn a_user_is_ready_when_all_nodes_that_serve_know() {
     lab.run_times(3).await;
     assert!(lab.user("cart").status.unwrap().ready);
     assert!(lab.environment("cart").is_some());
+}
+
+#[tokio::test]
+async fn the_status_of_a_user_says_which_change_it_speaks_of() {
+    let lab = Lab::with_users().await;
+    let observed = || lab.user("cart").status.unwrap().observed_generation;
+    lab.write_user("cart", 0);
+    lab.run_times(3).await;
+    lab.write_user_with("cart", json!({"password": false}));
+    assert_eq!(observed(), 1);
+    lab.run().await.unwrap();
+    assert_eq!(observed(), 2);
 }
 
 #[tokio::test]
