@@ -71,7 +71,8 @@ impl View<'_> {
         let id = self.mv.id;
         let hopeless = self.is_given_up(self.mv.add)
             || self.all_new(Standing::is_given_up)
-            || self.costs_majority();
+            || self.costs_majority()
+            || self.passes_over_leaver();
         if self.mv.stage.can_be_cancelled() && (self.cancelled || hopeless) {
             return self.call_off();
         }
@@ -107,9 +108,19 @@ impl View<'_> {
     /// Whether the leaver's data is no longer waited for. Silence is not enough if it alone may have a promised write.
     fn goes_on_without(&self, leaver: NodeIndex) -> bool {
         let standing = self.standing(leaver);
+        standing.cannot_answer() || (self.is_leaver_spare() && standing.is_given_up())
+    }
+
+    /// Whether a lost leaver is back, and alone may have a promised write. This move would never copy from it.
+    fn passes_over_leaver(&self) -> bool {
+        let is_back = |leaver: NodeIndex| self.standing(leaver) == Standing::Alive;
+        self.mv.lost && self.mv.remove.is_some_and(is_back) && !self.is_leaver_spare()
+    }
+
+    /// Whether every promised write is on another owner than the leaver, too.
+    fn is_leaver_spare(&self) -> bool {
         let has_others = self.placement.old_owners(self.mv.partition()).len() > 1;
-        let is_spare = has_others && self.rules.write_min > 1;
-        standing.cannot_answer() || (is_spare && standing.is_given_up())
+        has_others && self.rules.write_min > 1
     }
 
     /// Takes a cancelled move back to the old owners, who have received all writes in the meantime.

@@ -497,6 +497,20 @@ fn a_silent_leaver_is_waited_for_if_writes_need_only_one_disk() {
     }
 }
 
+#[test]
+fn a_lost_leaver_that_returns_keeps_its_copy_if_writes_need_only_one_disk() {
+    for stage in [Stage::Dual, Stage::Stream, Stage::Verify] {
+        let mut it = Story::at(stage);
+        it.rules.write_min = 1;
+        it.stands(A, Standing::Fenced);
+        it.decide().unwrap();
+        assert!(it.placement.moves()[0].lost);
+        it.stands(A, Standing::Alive);
+        it.do_all();
+        it.ends_with(&[A, B, C]);
+    }
+}
+
 /// Otherwise they could go on answering reads among themselves, and miss writes that the added owners hold.
 #[test]
 fn an_owner_is_added_only_when_no_majority_of_the_old_ones_reads_without_it() {
