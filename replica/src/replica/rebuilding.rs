@@ -200,12 +200,16 @@ impl Rebuilding {
     /// It needs enough of them that serve. A new vnode has lost nothing, so for it the data of all others, whatever
     /// they have, is enough as well: this lets a ring start whose nodes are all new. And if too few others serve
     /// beside an older copy, the data that all of them still have together is all that exists.
+    ///
+    /// A move that replaces the only owner, whose disk is destroyed, has no source and does not wait for this vnode.
+    /// So the vnode may be the only owner before the move has made it serve.
     pub fn is_complete(&self, others: &[NodeId]) -> bool {
         let read = |owner: &&NodeId| self.is_read(**owner);
         let proven = |owner: &&NodeId| self.is_proven(**owner);
         let all_read = others.iter().filter(read).count() == others.len();
         others.iter().filter(proven).count() >= owners_needed(others.len())
             || (self.is_content_with_all() && all_read)
+            || (others.is_empty() && self.holds_all_streamed())
     }
 
     /// Returns whether the vnode gives what it has to another owner. `older`: that owner, if its disk is an older copy.

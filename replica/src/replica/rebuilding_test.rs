@@ -121,6 +121,13 @@ fn a_ring_of_new_nodes_begins_to_serve_and_a_lone_lost_copy_never() {
     assert!(!begun(Origin::Lost).is_complete(&[]));
 }
 
+#[test]
+fn a_copy_that_a_move_has_made_the_only_one_serves_with_what_it_has() {
+    let joining = begun(Origin::Joining);
+    assert!(joining.is_complete(&[]));
+    assert!(!joining.is_complete(&[node(1)]));
+}
+
 proptest! {
     /// Whatever the owners answer, and in whichever order: a vnode that lost its data serves only after so many
     /// others were read that every majority of the owners contains one of them, or this vnode itself.
