@@ -72,11 +72,28 @@ pub(super) fn leaf_keys(
 }
 
 /// Summarizes the first keys of a range, `most` at most.
+///
+/// A damaged block is reported like a damaged record. An error would end each comparison at this leaf.
 pub(super) fn leaf_part(
     engine: &dyn Engine,
     range: &KeyRange,
     most: usize,
 ) -> Result<LeafPart, EngineError> {
+    match read_part(engine, range, most) {
+        Err(error @ EngineError::Corruption { .. }) => {
+            tracing::error!(%error, "the keys of a leaf can't be read");
+            Ok(LeafPart {
+                keys: None,
+                sum: Sum::ZERO,
+                last: None,
+                bytes: 0,
+            })
+        }
+        read => read,
+    }
+}
+
+fn read_part(engine: &dyn Engine, range: &KeyRange, most: usize) -> Result<LeafPart, EngineError> {
     let limit = ScanLimit {
         entries: most,
         bytes: LISTED_BYTES,

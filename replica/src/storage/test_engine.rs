@@ -17,6 +17,8 @@ pub struct TestEngine {
     fails: AtomicBool,
     cold: AtomicBool,
     caches_damaged: AtomicBool,
+    /// Stored key of the record that fails every scan that reaches it.
+    in_damaged_block: Mutex<Option<Bytes>>,
     /// Number of reads of [`Space::Data`], from memory or disk.
     reads: AtomicUsize,
     scans: AtomicUsize,
@@ -127,6 +129,11 @@ impl TestEngine {
         self.caches_damaged.store(true, Ordering::SeqCst);
     }
 
+    /// Makes scans that reach this stored key meet a damaged block from now on.
+    pub fn damage_block_of(&self, stored: &Bytes) {
+        *self.in_damaged_block.lock() = Some(stored.clone());
+    }
+
     /// Flips a bit in the middle of the only record.
     pub fn damage_the_only_record(&self) {
         let limit = ScanLimit {
@@ -205,12 +212,16 @@ impl Engine for TestEngine {
         range: &KeyRange,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, EngineError> {
-        if space == Space::Cache && self.caches_damaged.load(Ordering::SeqCst) {
+        let found = self.inner.scan(space, range, limit)?;
+        let damaged = self.in_damaged_block.lock().clone();
+        if damaged.is_some_and(|key| found.iter().any(|entry| entry.key == key))
+            || (space == Space::Cache && self.caches_damaged.load(Ordering::SeqCst))
+        {
             let (operation, detail) = ("scan keys", "block checksum mismatch".to_owned());
             return Err(EngineError::Corruption { operation, detail });
         }
         self.scans.fetch_add(1, Ordering::SeqCst);
-        self.inner.scan(space, range, limit)
+        Ok(found)
     }
 
     fn scan_cached(

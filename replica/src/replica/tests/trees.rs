@@ -175,6 +175,20 @@ async fn damage_met_by_a_scrub_or_a_comparison_is_noted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_block_keeps_no_other_leaf_from_being_compared() {
+    let fixture = Fixture::new().await;
+    let key = fixture.kv("k");
+    fixture.put(&key, "v").await;
+    fixture.engine.damage_block_of(key.stored());
+    let neighbour = tree::Leaf::new(key.leaf().number() ^ 1).unwrap();
+    let (replica, leaves) = (&fixture.replica, vec![key.leaf(), neighbour]);
+    let listed = replica.leaf_keys(count(), key.partition(), leaves).await;
+    let keys: Vec<_> = listed.unwrap().into_iter().map(|leaf| leaf.keys).collect();
+    assert_eq!(keys, [None, Some(Vec::new())]);
+    assert!(replica.unsound()[0].is_damaged);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scrub_finds_wrong_sums_and_puts_them_right() {
     let fixture = Fixture::new().await;
     fixture.fill(0..500).await;
