@@ -57,15 +57,18 @@ pub fn open_or_replace(
     }
     let noted = atomic_file::read(&note_of(data_dir)).map_err(|error| aside_error(&error))?;
     let reason = match noted {
+        // The note is not written again: the disk may be full until the store gives up its reserve.
         Some(reason) => String::from_utf8_lossy(&reason).into_owned(),
         None => match open_damaged(data_dir, options) {
-            Err(error @ StoreError::Engine(EngineError::Corruption { .. })) => error.to_string(),
+            Err(error @ StoreError::Engine(EngineError::Corruption { .. })) => {
+                let reason = error.to_string();
+                note(data_dir, &reason).map_err(|error| aside_error(&error))?;
+                reason
+            }
             opened => return opened,
         },
     };
-    note(data_dir, &reason)
-        .and_then(|()| set_aside(data_dir, now_ms))
-        .map_err(|error| aside_error(&error))?;
+    set_aside(data_dir, now_ms).map_err(|error| aside_error(&error))?;
     tracing::error!(
         reason,
         "the database is set aside, an empty one is filled from the other owners"

@@ -169,6 +169,23 @@ fn a_newer_program_opens_a_full_disk_with_the_help_of_the_reserve() {
     assert!(!disk.file("data/reserve").exists());
 }
 
+#[test]
+fn a_damaged_database_on_a_full_disk_is_replaced_with_the_help_of_the_reserve() {
+    let Some(disk) = SmallDisk::mount(16 << 20) else {
+        println!("nobody may mount a file system here");
+        return;
+    };
+    let data_dir = DataDir::open(&disk.file("data"), &SystemRandomness).unwrap();
+    data_dir.join_cluster(Uuid::from_u128(9)).unwrap();
+    fs::create_dir(data_dir.database()).unwrap();
+    lost_database::note(&data_dir, "a compaction met damage").unwrap();
+    fill(&disk.file("data/reserve"), 4 << 20);
+    fill(&disk.file("filler"), u64::MAX);
+    let store = lost_database::open_or_replace(&data_dir, &RocksOptions::default(), 0).unwrap();
+    assert!(store.recovered().data_lost);
+    assert_eq!(set_aside(data_dir.path()).len(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
     let Some(disk) = SmallDisk::mount(DISK_BYTES) else {
