@@ -4,11 +4,11 @@
 //! consumers is not read again for each of them, and no two of them are given the same element. Elements are given only
 //! for a moment after they were read, and only while nothing is pushed to that end or inserted.
 //!
-//! Bounds: [`MOST_KNOWN`], [`SPARE`], [`FRESH`], [`MOST_BYTES`].
+//! Bounds: [`MOST_KNOWN`], [`MOST_GIVEN`], [`SPARE`], [`FRESH`], [`MOST_BYTES`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus_causality::Sight;
@@ -27,6 +27,9 @@ use super::{Coordinator, RoundError};
 
 /// Number of ends that are remembered at most.
 const MOST_KNOWN: usize = 1024;
+
+/// Number of given elements after which idle ends are forgotten. Each end keeps the keys of all that it gave last.
+const MOST_GIVEN: usize = 1 << 15;
 
 /// Number of elements that are read in addition to those that a pop removes.
 const SPARE: usize = 64;
@@ -90,6 +93,12 @@ struct Known {
 }
 
 impl Known {
+    /// Returns whether elements may still be given, or may still be removed by the pops that were given them.
+    fn matters(&self, now: Instant) -> bool {
+        self.read
+            .is_some_and(|(read_at, _)| now < read_at + 2 * FRESH)
+    }
+
     /// Takes the next elements; `None` if they have to be read.
     fn take(&mut self, most: usize, (now, state): (Instant, State)) -> Option<EndFound> {
         let (read_at, then) = self.read?;
@@ -152,13 +161,18 @@ struct ListEnd {
     additions: AtomicU64,
 }
 
-/// The ends of the lists that were popped last, by the list's stored key; `true` for the right end.
+/// The ends of the lists that were popped last.
 #[derive(Debug, Default)]
-pub(super) struct Ends(Mutex<BTreeMap<(Bytes, bool), Arc<ListEnd>>>);
+pub(super) struct Ends {
+    /// The ends by their list's stored key; `true` for the right end.
+    by_list: Mutex<BTreeMap<(Bytes, bool), Arc<ListEnd>>>,
+    /// Number of elements that were given since idle ends were last forgotten.
+    given: AtomicUsize,
+}
 
 impl Ends {
     fn of(&self, list: &KeyAddress, end: End) -> Arc<ListEnd> {
-        let mut known = self.0.lock();
+        let mut known = self.by_list.lock();
         let key = (list.stored_bytes().clone(), end == End::Right);
         if known.len() >= MOST_KNOWN && !known.contains_key(&key) {
             known.clear(); // they are read again
@@ -166,10 +180,22 @@ impl Ends {
         known.entry(key).or_default().clone()
     }
 
+    /// Counts elements that were given, and forgets the idle ends after [`MOST_GIVEN`] of them.
+    fn count_given(&self, elements: usize, now: Instant) {
+        if self.given.fetch_add(elements, Ordering::Relaxed) + elements < MOST_GIVEN {
+            return;
+        }
+        self.given.store(0, Ordering::Relaxed);
+        self.by_list.lock().retain(|_, end| {
+            let is_held = Arc::strong_count(end) > 1;
+            is_held || end.known.try_lock().is_ok_and(|known| known.matters(now))
+        });
+    }
+
     /// Forgets the ends that an update was to pop from, because it has not taken all that it was given. The next pop, which may be
     /// another try of the same client, must get the same elements, and not those behind them.
     pub(super) fn take_back(&self, steps: &[PlacedStep]) {
-        let mut known = self.0.lock();
+        let mut known = self.by_list.lock();
         for PlacedStep {
             address, change, ..
         } in steps
@@ -190,7 +216,7 @@ impl Ends {
             let is_changed = |end: &End| inserts || step.change.pushed_end() == Some(*end);
             for end in [End::Left, End::Right].into_iter().filter(is_changed) {
                 let key = (step.address.stored_bytes().clone(), end == End::Right);
-                if let Some(list_end) = self.0.lock().get(&key) {
+                if let Some(list_end) = self.by_list.lock().get(&key) {
                     list_end.additions.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -231,6 +257,8 @@ impl Coordinator {
             let found = self
                 .next_elements(placement, placed, (list, *end, *most))
                 .await?;
+            let now = self.0.clock.now();
+            self.0.ends.count_given(found.elements.len(), now);
             found.note(list, *end, seen);
         }
         Ok(())
@@ -376,5 +404,31 @@ mod tests {
         let (next, _) = known.take(1, now).unwrap().elements.remove(0);
         assert_eq!(next.key().as_bytes(), b"kkk");
         assert_eq!(next.member().unwrap().as_bytes(), b"kk");
+    }
+
+    #[test]
+    fn an_end_that_is_no_longer_popped_is_forgotten_once_many_elements_were_given() {
+        let placement: Placement = document_of(3, 1).try_into().unwrap();
+        let keyspace = Arc::new(Keyspace::new(KeyspaceName::types(), ConflictPolicy::Types));
+        let state = State {
+            epoch: placement.epoch(),
+            pushes: 0,
+            additions: 0,
+        };
+        let (ends, start) = (Ends::default(), Instant::now());
+        let read = |name: &'static str, at: Instant| {
+            let list = KeyAddress::of(&placement, keyspace.clone(), Key::new(name).unwrap());
+            let end = ends.of(&list, End::Left);
+            end.known.try_lock().unwrap().read = Some((at, state));
+            Arc::downgrade(&end)
+        };
+        let (idle, recent) = (read("idle", start), read("recent", start + FRESH));
+        let held = read("held", start).upgrade().unwrap();
+        ends.count_given(MOST_GIVEN - 1, start + 2 * FRESH);
+        assert!(idle.upgrade().is_some());
+        ends.count_given(1, start + 2 * FRESH);
+        assert!(idle.upgrade().is_none());
+        assert!(recent.upgrade().is_some(), "its pops may be under way");
+        assert_eq!(Arc::strong_count(&held), 2, "a pop is about to read it");
     }
 }
