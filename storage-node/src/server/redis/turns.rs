@@ -7,6 +7,9 @@ use std::collections::{HashMap, HashSet};
 use annulus_ring::slot_of;
 use bytes::Bytes;
 
+/// Number of keys for which a connection keeps memory between its commands.
+const KEPT_KEYS: usize = 256;
+
 /// The running commands of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
@@ -90,6 +93,11 @@ impl Turns {
             }
             self.slots.remove(&slot); // nothing but the script ran there
         }
+        // Twice what is in use, so that the tables do not shrink and grow with each command.
+        let kept = KEPT_KEYS.max(2 * self.busy.len());
+        self.busy.shrink_to(kept);
+        self.busy_in.shrink_to(kept);
+        self.slots.shrink_to(kept);
         (self.is_alone, self.is_held_up) = (false, false);
         self.running -= 1;
     }
@@ -173,5 +181,16 @@ mod tests {
         turns.end(&x);
         turns.end(&other);
         assert!(turns.begin_script(&[]) && !turns.begin(&x));
+    }
+
+    #[test]
+    fn a_connection_does_not_keep_the_memory_of_its_largest_command() {
+        let many: Vec<Bytes> = (0..20_000).map(|at| at.to_string().into()).collect();
+        let blocking = [Bytes::from("queue")];
+        let mut turns = Turns::default();
+        assert!(turns.begin(&blocking) && turns.begin(&many));
+        turns.end(&many);
+        assert!(turns.busy.capacity() < 1000 && turns.busy_in.capacity() < 1000);
+        assert!(!turns.begin(&blocking), "it is still running");
     }
 }
