@@ -18,12 +18,19 @@ use super::session::Session;
 use super::store::{Step, at_once, wants_absent};
 use super::table::{Command, Run};
 use super::{joint, numbers};
+use crate::server::request_bytes::{RequestBytes, Room};
 
 /// Most commands in one transaction, and most watched keys.
 const MOST_COMMANDS: usize = 5_000;
 
 /// Most bytes that the commands of one transaction may take.
 const MOST_BYTES: usize = MAX_COMMAND_BYTES;
+
+/// Estimated bytes that a watched key takes in addition to its name.
+const WATCHED_BYTES: usize = 256;
+
+/// Bytes that a client's watched keys may take before they count towards the limit for all clients.
+const FREE_WATCHED_BYTES: usize = 32 << 10;
 
 /// Answer to `EXEC` after a command was refused.
 pub(super) const AT_FAULT: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -45,6 +52,8 @@ struct State {
     flaw: Option<&'static str>,
     /// Watched keys, each with the condition that it has not changed.
     watched: BTreeMap<Key, Step>,
+    /// Memory reserved for the watched keys.
+    room: Option<Room>,
     /// Whether the client has read a key that was absent when it began to watch it.
     saw_change: bool,
 }
@@ -177,12 +186,20 @@ impl Queue {
         Ok((state.commands.unwrap_or_default(), watched))
     }
 
-    fn watch(&self, keys: Vec<Step>) -> Answered {
+    fn watch(&self, keys: Vec<Step>, requests: &RequestBytes) -> Answered {
         let mut state = self.0.lock();
-        let watched = &mut state.watched;
+        let State { watched, room, .. } = &mut *state;
         if watched.len() + keys.len() > MOST_COMMANDS {
             let message = format!("more than {MOST_COMMANDS} keys are watched");
             return Err(Failure::new(&message));
+        }
+        let all = watched.values().chain(&keys);
+        let bytes: usize = all.map(|it| WATCHED_BYTES + it.key.as_bytes().len()).sum();
+        // Keys may stay watched for long, so they leave half of the memory to others.
+        let may_hold = bytes <= FREE_WATCHED_BYTES || requests.is_half_free();
+        if !may_hold || !requests.hold(room, bytes, FREE_WATCHED_BYTES) {
+            let message = "TRYAGAIN the node has no room to watch so many keys";
+            return Err(Failure::known(message));
         }
         for key in keys {
             watched.entry(key.key.clone()).or_insert(key);
@@ -273,7 +290,8 @@ pub(super) fn unwatch(session: &mut Session, _: &Arguments) -> Answered {
 pub(super) async fn watch(call: &Call) -> Answered {
     let keys = call.words.keys(1)?;
     let looks = keys.iter().map(|key| call.store.as_it_is(key));
-    call.queue.watch(at_once(looks).await?)
+    let steps = at_once(looks).await?;
+    call.queue.watch(steps, call.store.edge.request_bytes())
 }
 
 /// `EXEC`.
@@ -299,9 +317,11 @@ pub(super) async fn exec(call: &Call) -> Answered {
 
 #[cfg(test)]
 mod tests {
+    use annulus_replica::types::Change;
     use bytes::Bytes;
 
     use super::*;
+    use crate::config::Limits;
     use crate::server::redis::table;
 
     #[test]
@@ -358,5 +378,20 @@ mod tests {
             assert!(queue.add(queued, 4096).is_ok());
         }
         assert!(read.is_unique());
+    }
+
+    #[test]
+    fn many_watched_keys_count_among_the_bytes_of_requests() {
+        let requests = RequestBytes::unreported(&Limits::default(), 1 << 20);
+        let looks = |count: usize| -> Vec<Step> {
+            let look = |at: usize| Step::new(Key::new(at.to_string()).unwrap(), Change::Delete);
+            (0..count).map(look).collect()
+        };
+        let (one, other) = (Queue::default(), Queue::default());
+        assert_eq!(one.watch(looks(3_000), &requests), Ok(Reply::OK));
+        assert!(other.watch(looks(500), &requests).is_err() && !other.watches());
+        assert_eq!(other.watch(looks(10), &requests), Ok(Reply::OK));
+        one.clear();
+        assert_eq!(other.watch(looks(500), &requests), Ok(Reply::OK));
     }
 }
