@@ -602,6 +602,21 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusDiskLosesData",alertstate="firing"})'
         eval_time: 2m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusSumsCorrected: what a power cut may leave blames no disk'
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="started",pod="started-0"}', values: '0x2'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="well",pod="well-0"}', values: '0x2'}
+      - {series: 'annulus_node_scrub_wrong_sums_total{namespace="shop",kvcluster="started",pod="started-0"}', values: '1x2'}
+      - {series: 'annulus_node_scrub_wrong_sums_total{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '0 1 1'}
+      - {series: 'annulus_node_scrub_wrong_sums_total{namespace="shop",kvcluster="well",pod="well-0"}', values: '0x2'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusSumsCorrected",alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}, {labels: '{kvcluster="started"}', value: 1}]
+      - expr: 'ALERTS{alertname="AnnulusDiskLosesData"}'
+        eval_time: 2m
+        exp_samples: []
   - name: 'AnnulusMetricsMissing: only the operator is scraped'
     interval: 1m
     input_series:

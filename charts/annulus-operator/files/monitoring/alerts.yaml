@@ -77,13 +77,22 @@ groups:
       - alert: AnnulusDiskLosesData
         # Counters may begin above zero: what a node finds when it starts is there before the first look at it.
         expr: |
-          increase(sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_scrub_wrong_sums_total|annulus_node_storage_background_errors_total"})[6h:1m]) > 0
-            or sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_scrub_wrong_sums_total|annulus_node_storage_background_errors_total"}) > 0
+          increase(sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"})[6h:1m]) > 0
+            or sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"}) > 0
               and on (namespace, kvcluster, pod) time() - process_start_time_seconds < 21600
         labels: {severity: critical}
         annotations:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} has lost or damaged data'
           description: 'A disk has lost or damaged what was on it, or fails to write. It is mended from the other copies. Replace this disk, and touch no other meanwhile.'
+      - alert: AnnulusSumsCorrected
+        expr: |
+          sum by (namespace, kvcluster, pod) (increase(annulus_node_scrub_wrong_sums_total[6h])) > 0
+            or sum by (namespace, kvcluster, pod) (annulus_node_scrub_wrong_sums_total) > 0
+              and on (namespace, kvcluster, pod) time() - process_start_time_seconds < 21600
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has corrected wrong sums'
+          description: 'The scrub has corrected sums in a hash tree that did not match their data. After a power cut, nothing has to be done. Otherwise look at the disk; if it is healthy, keep the node''s log and report a bug.'
       - alert: AnnulusDiskSlow
         # A node that is asked last may read too little to measure. Its disk then counts as normal for a minute or two.
         expr: max_over_time(annulus_node_disk_slow[5m]) == 1

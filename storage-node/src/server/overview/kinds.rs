@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 32] = [
+static KINDS: [Kind; 33] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -103,6 +103,13 @@ static KINDS: [Kind; 32] = [
         severity: Severity::Critical,
         means: "A disk has lost or damaged what was on it, or fails to write. It is mended from the other copies.",
         to_do: "Replace this disk, and touch no other meanwhile.",
+    },
+    Kind {
+        id: "AnnulusSumsCorrected",
+        severity: Severity::Warning,
+        means: "The scrub has corrected sums in a hash tree that did not match their data.",
+        to_do: "After a power cut, nothing has to be done. Otherwise look at the disk; if it is healthy, keep the \
+                node's log and report a bug.",
     },
     Kind {
         id: "AnnulusDiskSlow",
