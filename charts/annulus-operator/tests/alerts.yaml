@@ -368,9 +368,11 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
         eval_time: 780m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
-  - name: 'AnnulusBackupMissing: one for which no Job is made counts, a suspended schedule does not'
+  - name: 'AnnulusBackupMissing: one for which no Job is made counts, as does what only the operator tells; a suspended schedule does not'
     interval: 1m
     input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="told",condition="BackupsFailing"}', values: '1x800'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="BackupsFailing"}', values: '0x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Ready"}', values: '1x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="well",condition="Ready"}', values: '1x800'}
       - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="suspended",condition="Ready"}', values: '1x800'}
@@ -385,7 +387,7 @@ tests:
     promql_expr_test:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusBackupMissing",alertstate="firing"})'
         eval_time: 780m
-        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}, {labels: '{kvcluster="told"}', value: 1}]
   - name: 'AnnulusBackupMissing: a restart of the operator, or of kube-state-metrics, does not begin the hours anew'
     interval: 1m
     input_series:

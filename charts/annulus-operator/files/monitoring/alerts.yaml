@@ -227,7 +227,7 @@ groups:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} deleted keys are kept because of {{ $labels.reason }}'
           description: 'Deleted keys could not be removed for a day, and take disk space. The label `reason` and `annulus status` say what holds them up.'
       - alert: AnnulusBackupMissing
-        # Needs kube-state-metrics. A backup was due, and none has ended well since.
+        # A backup was due, and none has ended well since. kube-state-metrics, if it is there, knows that sooner than the operator.
         # The time of the last schedule stands still while no Job is made; the next one is then in the past.
         # It looks back ten minutes, so that a restart of the operator or of kube-state-metrics does not begin the twelve hours anew.
         expr: |
@@ -237,6 +237,7 @@ groups:
               or last_over_time(kube_cronjob_next_schedule_time{cronjob=~".+-backup"}[10m]) < time(),
             "kvcluster", "$1", "cronjob", "(.+)-backup"
           )) and on (namespace, kvcluster) last_over_time(annulus_operator_cluster_condition[10m])
+            or max by (namespace, kvcluster) (last_over_time(annulus_operator_cluster_condition{condition="BackupsFailing"}[10m])) == 1
         for: 12h
         labels: {severity: warning}
         annotations:
