@@ -99,7 +99,7 @@ fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
         | ConditionType::Encrypted
         | ConditionType::BackupsFailing => None,
         ConditionType::Degraded if !facts.disks.is_empty() => None,
-        ConditionType::Degraded if facts.ready.is_empty() => {
+        ConditionType::Degraded if facts.ready.is_empty() || !facts.all_ready() => {
             let (reason, message) = facts.not_serving();
             Some(verdict(true, reason, message))
         }

@@ -122,6 +122,19 @@ async fn a_cluster_without_its_kvring_is_degraded_if_no_node_serves() {
 }
 
 #[tokio::test]
+async fn a_cluster_without_its_kvring_is_degraded_if_only_some_nodes_serve() {
+    let lab = Lab::ready(3).await;
+    lab.api.remove("kvrings", "orders");
+    lab.api.refuse("kvrings", 500);
+    for pod in &lab.pods()[1..] {
+        lab.api.remove("pods", pod);
+    }
+    lab.run_without_kubelet().await;
+    assert_eq!(lab.condition("Available").0, "Unknown");
+    assert_eq!(lab.condition("Degraded").0, "True");
+}
+
+#[tokio::test]
 async fn a_node_that_was_killed_for_memory_is_told_once_even_if_it_serves_again() {
     let lab = Lab::ready(3).await;
     let killed =
