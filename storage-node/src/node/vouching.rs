@@ -131,7 +131,7 @@ impl Vouching {
             if let Err(error) = self.act(verdict).await {
                 // The verdict must be on disk, or the next start would not know of it.
                 let reason = format!("this node can't note what the others know of it: {error}");
-                self.switch.replica.end(&reason);
+                self.switch.replica.end_for(&error, &reason);
                 return;
             }
             vouches.set(self.switch.replica.vouches());
@@ -192,7 +192,9 @@ mod tests {
     use annulus_replica::clock::{Clock, SystemClock};
     use annulus_replica::entropy::SystemRandomness;
     use annulus_replica::replica::ReplicaOptions;
-    use annulus_replica::storage::Store;
+    use annulus_replica::storage::{
+        Batch, Engine as _, Persistence, RocksEngine, RocksOptions, Space, Store,
+    };
     use prometheus_client::registry::Registry;
 
     use super::*;
@@ -208,6 +210,49 @@ mod tests {
         drop(verdicts);
         acting.await;
         assert_eq!(replica.settled_generation(), replica.generation());
+    }
+
+    /// Damages the tables of a database, and writes more until a compaction has met that and stops all writes.
+    fn fail_a_compaction(engine: &RocksEngine, directory: &std::path::Path) {
+        let mut batch = Batch::new();
+        batch.put(Space::Meta, &b"a"[..], vec![0]);
+        batch.put(Space::Meta, &b"z"[..], vec![0]); // tables of one key would only be moved
+        let write_table = || {
+            engine.write(&batch, Persistence::Buffered)?;
+            engine.flush()
+        };
+        write_table().unwrap();
+        for file in directory.read_dir().unwrap() {
+            let path = file.unwrap().path();
+            if path.extension().is_some_and(|kind| kind == "sst") {
+                let mut content = std::fs::read(&path).unwrap();
+                content[0] ^= 0x40;
+                std::fs::write(path, content).unwrap();
+            }
+        }
+        // Long before the last one, writes wait for the compaction.
+        assert!((0..100).any(|_| write_table().is_err()));
+    }
+
+    #[tokio::test]
+    async fn a_verdict_that_damage_keeps_from_the_disk_ends_the_node_as_damaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &RocksOptions::default());
+        let engine = Arc::new(engine.unwrap());
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let (options, mut registry) = (ReplicaOptions::default(), Registry::default());
+        let (store, randomness) = (
+            Store::over(engine.clone()).unwrap(),
+            Arc::new(SystemRandomness),
+        );
+        let replica = Replica::start(&options, store, &clock, randomness, &mut registry).unwrap();
+        fail_a_compaction(&engine, directory.path());
+        let (verdicts, _, acting) = begin(&replica, None);
+        verdicts.take(Verdict::Outbids(9));
+        drop(verdicts);
+        acting.await;
+        let _ = replica.stop().await; // it can't be a clean one
+        assert!(replica.database_is_damaged());
     }
 
     fn after(ids: VnodeIds, verdicts: &[Verdict]) -> (bool, VnodeIds) {

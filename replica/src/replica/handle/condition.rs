@@ -199,6 +199,16 @@ impl Replica {
         self.shared.fatal.raise(reason);
     }
 
+    /// Shuts the node down after this error: as a failed write does if it is damage, and otherwise for `reason`.
+    pub fn end_for(&self, error: &ReplicaError, reason: &str) {
+        match error {
+            ReplicaError::Engine(damage @ EngineError::Corruption { .. }) => {
+                self.shared.fatal.raise_for(damage);
+            }
+            _ => self.end(reason),
+        }
+    }
+
     /// Waits until the disk can't be trusted any more, and returns the reason. The process must then exit at once
     /// with an error.
     pub async fn fatal(&self) -> String {
