@@ -407,6 +407,9 @@ pub trait Engine: Send + Sync + 'static {
     /// Lets no write or flush wait for compactions any more, and leaves those that are due to the next start. May block.
     fn defer_compactions(&self) {}
 
+    /// Lets compactions begin, if the engine was opened with them deferred. May block.
+    fn resume_compactions(&self) {}
+
     /// Makes running compactions end soon, unfinished. Nothing may be written afterwards.
     fn end_compactions(&self) {}
 

@@ -273,6 +273,18 @@ impl RocksEngine {
         set.map_err(|error| failed("set options for a compaction", &error))
     }
 
+    fn set_compactions_deferred(&self, are_deferred: bool) {
+        // With this option RocksDB ignores how much waits for compaction. Nothing waits for that of caches.
+        let value = if are_deferred { "true" } else { "false" };
+        let options = [("disable_auto_compactions", value)];
+        for space in Space::ALL.into_iter().filter(|it| *it != Space::Cache) {
+            // The option also holds if RocksDB can't write it to its file of options, as on a full disk.
+            if let Err(error) = self.db.set_options_cf(self.family(space), &options) {
+                tracing::warn!(%error, are_deferred, "an option for compactions is not stored");
+            }
+        }
+    }
+
     fn figure(&self, space: Space, property: impl CStrLike) -> u64 {
         // These figures are estimates, so an unreadable one counts as 0.
         self.db
@@ -436,13 +448,11 @@ impl Engine for RocksEngine {
     }
 
     fn defer_compactions(&self) {
-        // With this option RocksDB ignores how much waits for compaction. Nothing waits for that of caches.
-        let options = [("disable_auto_compactions", "true")];
-        for space in Space::ALL.into_iter().filter(|it| *it != Space::Cache) {
-            if let Err(error) = self.db.set_options_cf(self.family(space), &options) {
-                tracing::warn!(%error, "the stop may have to wait for compactions");
-            }
-        }
+        self.set_compactions_deferred(true);
+    }
+
+    fn resume_compactions(&self) {
+        self.set_compactions_deferred(false);
     }
 
     fn end_compactions(&self) {

@@ -117,6 +117,8 @@ pub struct RocksOptions {
     pub log_bytes_max: u64,
     /// Whether files allocate their space in advance. A store decides that when it opens.
     pub preallocates: bool,
+    /// Whether compactions wait for [`Engine::resume_compactions`](super::Engine::resume_compactions).
+    pub defers_compactions: bool,
     /// Thresholds of free space at which the node stops adding data.
     pub free_space: FreeSpaceSteps,
 }
@@ -133,6 +135,7 @@ impl Default for RocksOptions {
             background_jobs: BACKGROUND_JOBS,
             log_bytes_max: 512 * 1024 * 1024,
             preallocates: true,
+            defers_compactions: false,
             free_space: FreeSpaceSteps::default(),
         }
     }
@@ -215,6 +218,8 @@ impl RocksOptions {
             Compaction::Universal => DBCompactionStyle::Universal,
         });
         options.set_level_compaction_dynamic_level_bytes(true);
+        // Compactions of caches read nothing: they only delete files.
+        options.set_disable_auto_compactions(self.defers_compactions && space != Space::Cache);
         match space {
             Space::Meta => options.set_write_buffer_size(META_MEMTABLE_BYTES),
             Space::Hints => {

@@ -65,13 +65,19 @@ pub(super) async fn open(
         EngineKind::Memory => Store::in_memory(),
         EngineKind::Rocksdb => {
             let (dir, options) = (dir.clone(), config.storage.rocks_options());
-            let options = options.staggered(randomness.u64());
+            // A compaction that meets damage fails all writes. If one of the start failed, the database would be set
+            // aside before the node could ask whether the others can do without it.
+            let options = RocksOptions {
+                defers_compactions: true,
+                ..options.staggered(randomness.u64())
+            };
             let now_ms = clock.wall_ms();
             // Replaying a long log takes seconds.
             let opening = blocking(move || open_store(&dir, &options, now_ms, &set_aside));
             opening.await.map_err(data_error)?
         }
     };
+    let engine = store.engine().clone();
     let options = replica_options(config);
     let replica = Replica::start(&options, store, clock, randomness.clone(), registry);
     if let Err(error @ EngineError::Corruption { .. }) = &replica {
@@ -99,6 +105,7 @@ pub(super) async fn open(
     let loading = blocking(move || Hints::load(parts));
     let hints = loading.await.map_err(data_error)?;
     hints.register_backlog(registry, &placement);
+    blocking(move || engine.resume_compactions()).await;
     Ok(Data {
         node_id: dir.node_id(),
         access: AccessStore::open(dir.path()),

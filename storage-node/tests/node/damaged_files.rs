@@ -4,6 +4,9 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use annulus_replica::storage::{
+    Batch, Engine as _, KeyRange, Persistence, RocksEngine, RocksOptions, ScanLimit, Space,
+};
 use nix::sys::signal::Signal;
 use tokio::time::{Duration, sleep, timeout};
 
@@ -36,6 +39,23 @@ fn table_of(data: &Path, family: &str) -> PathBuf {
 fn damage_at(path: &Path, at: u64) {
     let file = fs::OpenOptions::new().read(true).write(true).open(path);
     flip_at(&file.unwrap(), at);
+}
+
+/// Writes the data of a stopped node into so many more tables that its next start has to merge them all.
+fn make_compaction_due(data: &Path) {
+    let engine = RocksEngine::open(&data.join("rocksdb"), &RocksOptions::default()).unwrap();
+    engine.defer_compactions();
+    let mut batch = Batch::new();
+    for entry in engine
+        .scan(Space::Data, &KeyRange::default(), ScanLimit::ALL)
+        .unwrap()
+    {
+        batch.put(Space::Data, entry.key, entry.value);
+    }
+    for _ in 0..4 {
+        engine.write(&batch, Persistence::Synced).unwrap();
+        engine.flush().unwrap();
+    }
 }
 
 /// Starts the nodes that end, until the condition holds.
@@ -138,6 +158,30 @@ async fn a_node_with_damaged_hints_serves_until_the_others_can_spare_its_databas
     look_after_until(&mut trio, "the database is replaced", is_replaced).await;
     until_whole(&mut trio, "it is filled").await;
     until(async || trio.get(VICTIM, "key", "one").await == value).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compaction_that_meets_damage_at_the_start_costs_no_database_that_the_others_need() {
+    let mut trio = Trio::start().await;
+    let (away, data) = (VICTIM + 1, trio.data_dir(VICTIM).to_owned());
+    // Tables of one key would only be moved.
+    for key in ["key", "other"] {
+        until(async || trio.put(0, key, "value", "all").await).await;
+    }
+    trio.end(VICTIM, Signal::SIGTERM).await;
+    let table = table_of(&data, "data");
+    make_compaction_due(&data);
+    damage_at(&table, 0);
+    trio.signal(away, Signal::SIGSTOP);
+    let has_started = async |trio: &Trio| trio.probe(VICTIM, "livez").await == Some(200);
+    look_after_until(&mut trio, "it starts", has_started).await;
+    assert!(set_aside(&data).is_empty());
+    trio.signal(away, Signal::SIGCONT);
+    look_after_until(&mut trio, "the database is replaced", async |trio| {
+        trio.put(0, "later", "value", "quorum").await; // only a write ends the node
+        !set_aside(&data).is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
