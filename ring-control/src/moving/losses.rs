@@ -122,6 +122,15 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
         let is_unused = |index| ring.is_unused(index);
         if ring.index_of(member.id).is_some_and(is_unused) {
             losses.empty.insert(member.id);
+        } else if is_next && !confirmed && desired.rules.write_min == 1 {
+            // No move could end without its name, and a member that has left its place can't take it back.
+            let why = format!(
+                "it may hold the only copy of some writes. Bring the disk back, or if {} will never return, name it \
+                 as destroyed",
+                member.id
+            );
+            let wait = not_replaced(&member.name, &why);
+            losses.waits.insert(member.id, wait);
         } else if is_next {
             losses.replaced.insert(member.id);
         } else {

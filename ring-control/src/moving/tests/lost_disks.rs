@@ -247,3 +247,27 @@ fn a_named_disk_is_said_to_wait_for_its_turn_alone() {
         assert!(wait.ends_with("the one that is being replaced"), "{wait}");
     }
 }
+
+#[test]
+fn a_disk_that_may_hold_the_only_copy_of_a_write_keeps_its_place_until_it_is_named() {
+    let mut world = World::new(4, 1);
+    world.desired.rules.write_min = 1;
+    let own = world.disk(1).clone();
+    let lose = |world: &mut World| {
+        world.wipe(1);
+        world.wait(REPLACE_AFTER * 2);
+        world.rounds(20);
+    };
+    lose(&mut world);
+    *world.disk(1) = own.clone();
+    assert_eq!(world.plan().findings, [], "it is no foreign disk");
+    world.settle();
+    world.is_as_desired();
+
+    lose(&mut world);
+    let told = format!("{:?}", world.plan().findings);
+    assert!(told.contains("name it as destroyed"), "{told}");
+    world.destroyed.insert(own.id);
+    world.settle();
+    world.is_as_desired();
+}
