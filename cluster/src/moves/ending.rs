@@ -6,7 +6,7 @@
 //! the partition.
 
 use annulus_proto::peer::v1::ScanStates;
-use annulus_ring::{NodeId, PartitionId, Placement};
+use annulus_ring::{NodeId, PartitionId, Placement, Stage};
 use futures::future::join_all;
 
 use super::Obstacle;
@@ -51,7 +51,15 @@ impl Moves {
         partition: PartitionId,
     ) -> Result<bool, Obstacle> {
         let replica = &self.0.parts.replica;
-        if replica.began_empty(partition).await? && !replica.is_empty(partition).await? {
+        let is_own = |node| placement.node(node).id == self.0.parts.placement.node();
+        let mv = placement.move_of(partition);
+        let has_drained = mv.is_some_and(|it| {
+            it.stage == Stage::Cleanup && !it.lost && it.remove.is_some_and(is_own)
+        });
+        if !has_drained
+            && replica.began_empty(partition).await?
+            && !replica.is_empty(partition).await?
+        {
             return Err(Obstacle::OnlyCopy);
         }
         let owners: Vec<NodeId> = placement.owner_ids(partition).collect();
@@ -61,10 +69,7 @@ impl Moves {
         });
         let found = join_all(asked).await.iter().sum();
         // A replica that is to be created anew on this node is filled from the owners that are left, however few.
-        let joins = placement
-            .move_of(partition)
-            .and_then(|it| it.add)
-            .is_some_and(|joins| placement.node(joins).id == self.0.parts.placement.node());
+        let joins = mv.and_then(|it| it.add).is_some_and(is_own);
         let needed = if joins { 1 } else { owners.len() / 2 + 1 };
         if found < needed {
             return Err(Obstacle::Unproven { found, needed });

@@ -9,7 +9,7 @@ use annulus_proto::peer::v1::{Request, ScanStates, reply, request};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_ring::{
     Change, Evidence, Move, MoveId, NodeIndex, NodeReport, PartitionId, Placement,
-    PlacementDocument, PlannedMove, RingEpoch, Rules, Stage, Standing, advance,
+    PlacementDocument, PlannedMove, ReplicationFactor, RingEpoch, Rules, Stage, Standing, advance,
 };
 use tokio::time::sleep;
 
@@ -589,4 +589,39 @@ async fn a_copy_is_made_from_the_last_one_when_two_disks_are_destroyed() {
         eventually("copied", || operator.report(joiner).streamed.from == source).await;
     }
     eventually("compared", || operator.report(joiner).verified == source).await;
+}
+
+#[tokio::test]
+async fn an_only_copy_that_began_empty_on_an_older_disk_can_move_on() {
+    let cluster = Cluster::start_without_placement(3).await;
+    let all_at = |node, epoch| -> Placement {
+        let mut document = cluster.document(epoch);
+        document.replication_factor = ReplicationFactor::new(1).unwrap();
+        document.owners = document.partitions.ids().map(|_| NodeIndex(node)).collect();
+        document.try_into().unwrap()
+    };
+    let (restored, joiner) = (&cluster.nodes[1], &cluster.nodes[2]);
+    for node in &cluster.nodes {
+        node.placement.install(all_at(0, 1)).await.unwrap();
+        node.run(Job::Moves);
+    }
+    // The disk is from before the moves that led here.
+    restored.replica.doubt_disk().await.unwrap();
+    let placement = all_at(1, 100);
+    for node in &cluster.nodes {
+        node.placement.install(placement.clone()).await.unwrap();
+    }
+    restored.until_whole().await;
+    let (ask, partition) = (Ask::key("k"), placement.locate("kv", b"k").0);
+    assert!(restored.replica.began_empty(partition).await.unwrap());
+    restored.put(&ask, "value").await.unwrap();
+
+    let away = PlannedMove {
+        partition,
+        add: Some(joiner.id),
+        remove: Some(restored.id),
+        lost: false,
+    };
+    carry(&cluster, placement, vec![away]).await;
+    assert_eq!(joiner.values(&ask).await, ["value"]);
 }
