@@ -22,6 +22,9 @@ const MOST_GIVEN_UP: usize = 16;
 /// Time for which an older vnode waits for an owner that it has read, in longest requests. That owner may be gone for good.
 const PATIENCE: u32 = 30;
 
+/// A time for each of some vnodes, by partition and incarnation.
+type Times = BTreeMap<(PartitionId, u64), Instant>;
+
 /// Rebuilds this node's vnodes.
 #[derive(Debug)]
 pub struct Rebuilder {
@@ -29,10 +32,10 @@ pub struct Rebuilder {
     options: RebuildOptions,
     metrics: RebuildMetrics,
     pace: Pacer,
-    /// For each vnode that lost data, its incarnation, and when this run first noticed the loss.
-    lost_at: BTreeMap<PartitionId, (u64, Instant)>,
-    /// For each older vnode that has read all others, its incarnation, and since when it waits for them to answer together.
-    waits_since: BTreeMap<PartitionId, (u64, Instant)>,
+    /// For each vnode that lacks data which it has lost, when this run first noticed the loss.
+    lost_at: Times,
+    /// For each older vnode that has read all others, since when it waits for them to answer together.
+    waits_since: Times,
     /// Vnodes that gave up damaged data in this run and are not complete yet. Those that gave it up in an earlier run
     /// are not included, since they are no sign of new damage.
     given_up: BTreeSet<PartitionId>,
@@ -102,6 +105,11 @@ impl Rebuilder {
         }
         self.held_up
             .retain(|partition, _| unsound.iter().any(|it| it.partition == *partition));
+        // A vnode that leaves this node and comes back counts its incarnations anew, and must not find the old times.
+        let incarnations = unsound.iter().map(|it| (it.partition, it.incarnation));
+        let incarnations: BTreeSet<_> = incarnations.collect();
+        self.lost_at.retain(|it, _| incarnations.contains(it));
+        self.waits_since.retain(|it, _| incarnations.contains(it));
         let mut left = false;
         for vnode in unsound {
             left |= !self.mend(&placement, vnode).await;
@@ -352,7 +360,6 @@ impl Rebuilder {
         let replica = &self.parts.replica;
         replica.serve(copy.partition, copy.incarnation).await?;
         self.given_up.remove(&copy.partition);
-        self.waits_since.remove(&copy.partition);
         self.metrics.made_whole.inc();
         self.metrics.unsound.dec(); // the next count is at the end of the pass, which may be hours away
         Ok(true)
@@ -371,16 +378,7 @@ fn serving(owners: &[StatesPage]) -> usize {
 }
 
 /// Returns when this incarnation of a vnode was first entered into `times`, which may be now.
-fn first_seen(
-    times: &mut BTreeMap<PartitionId, (u64, Instant)>,
-    copy: &CopyId,
-    now: Instant,
-) -> Instant {
-    let seen = times
-        .entry(copy.partition)
-        .or_insert((copy.incarnation, now));
-    if seen.0 != copy.incarnation {
-        *seen = (copy.incarnation, now);
-    }
-    seen.1
+fn first_seen(times: &mut Times, copy: &CopyId, now: Instant) -> Instant {
+    let vnode = (copy.partition, copy.incarnation);
+    *times.entry(vnode).or_insert(now)
 }

@@ -14,6 +14,7 @@ use annulus_ring::{
 use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use super::settings::settings;
 use crate::components::Job;
 use crate::moves::MoveReport;
 
@@ -368,6 +369,24 @@ async fn a_copy_that_is_lost_after_it_was_filled_is_filled_again() {
         operator.report(joiner).streamed.from == [leaver]
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_copy_that_has_left_and_come_back_waits_for_old_requests_when_it_is_damaged_again() {
+    let mut operator = Operator::start().await;
+    let (owner, partition) = (operator.leaver, operator.partition);
+    operator.node(owner).replica.assume_damaged(partition);
+    operator.node(owner).until_whole().await;
+    for _ in 0..2 {
+        operator.walk_to(Stage::Cleanup).await;
+        operator.enter(None).await;
+        std::mem::swap(&mut operator.leaver, &mut operator.joiner);
+    }
+    let damaged = SystemClock.now();
+    operator.node(owner).replica.assume_damaged(partition);
+    operator.node(owner).until_whole().await;
+    let waited = SystemClock.now() - damaged;
+    assert!(waited >= settings().rebuild.longest_request, "{waited:?}");
 }
 
 #[tokio::test]
