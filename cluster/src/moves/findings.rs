@@ -129,18 +129,25 @@ impl MoveProgressTable {
                 .is_some_and(|it| it.id == *id)
         };
         self.0.lock().retain(|id, _| has(id));
-        // This is safe for lost nodes: they stay members until all their replicas are replaced.
-        let is_member = |node: &NodeId| placement.index_of(*node).is_some();
-        self.1.lock().retain(|node, _| is_member(node));
+        // Lost nodes stay members until all their replicas are replaced. One that gets replicas again has returned.
+        self.1.lock().retain(|node, _| {
+            let (index, moves) = (placement.index_of(*node), placement.moves());
+            let is_replaced = moves.iter().any(|mv| mv.lost && mv.remove == index);
+            let has_returned = moves.iter().any(|mv| mv.add == index);
+            index.is_some() && (is_replaced || !has_returned)
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use annulus_ring::{PartitionId, Stage};
+    use std::time::Duration;
+
+    use annulus_ring::{NodeIndex, PartitionId, Stage};
     use uuid::Uuid;
 
     use super::*;
+    use crate::placement::examples::document_of;
 
     fn at(stage: Stage, since: u64) -> Move {
         Move {
@@ -200,5 +207,35 @@ mod tests {
         assert_eq!(found.streamed, filled);
         table.attempted(&commit, Some("late".into()));
         assert_eq!(table.obstacle(&again), None, "of an attempt before it");
+    }
+
+    #[test]
+    fn a_lost_node_that_gets_copies_again_is_lost_anew_the_next_time() {
+        let placement_with = |moves: &[Move]| {
+            let mut document = document_of(5, 9);
+            document.moves = moves.to_vec();
+            Placement::try_from(document).unwrap()
+        };
+        let replaces = Move {
+            add: Some(NodeIndex(4)),
+            remove: Some(NodeIndex(1)),
+            lost: true,
+            ..at(Stage::Stream, 5)
+        };
+        let mut gives_back = Move {
+            add: replaces.remove,
+            remove: replaces.add,
+            ..at(Stage::Stream, 5)
+        };
+        gives_back.id.partition = PartitionId(2);
+        let (table, node) = (MoveProgressTable::default(), NodeId(Uuid::from_u128(2)));
+        let first = table.lost_since(node, Instant::now());
+        let later = first + Duration::from_secs(3600);
+        table.keep(&placement_with(&[]));
+        assert_eq!(table.lost_since(node, later), first, "between two batches");
+        table.keep(&placement_with(&[replaces, gives_back]));
+        assert_eq!(table.lost_since(node, later), first, "still replaced");
+        table.keep(&placement_with(&[gives_back]));
+        assert_eq!(table.lost_since(node, later), later);
     }
 }
