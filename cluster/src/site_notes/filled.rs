@@ -32,6 +32,11 @@ impl Filled {
         self.partitions.remove(&partition);
     }
 
+    /// Keeps only the partitions that this node holds.
+    pub(super) fn retain(&mut self, is_held: impl Fn(PartitionId) -> bool) {
+        self.partitions.retain(|partition| is_held(*partition));
+    }
+
     pub(super) fn has(&self, partition: PartitionId) -> bool {
         self.partitions.contains(&partition)
     }

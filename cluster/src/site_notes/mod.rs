@@ -446,7 +446,10 @@ impl SiteLacks {
     }
 
     /// Removes the marks of partitions that this node no longer holds, since their owners compare them.
+    ///
+    /// They no longer count as sent either: a copy that comes back may hold writes that the earlier one lacked.
     pub fn keep_marks(&self, is_held: impl Fn(PartitionId) -> bool) {
+        self.filled.lock().retain(&is_held);
         self.marks.lock().retain(is_held);
     }
 
@@ -543,5 +546,16 @@ mod tests {
         assert_eq!((lag.behind, lag.notes, lag.marks), (3 * second, 1, 1));
         site.clear("there", PartitionId(1), site.mark_of(PartitionId(1)));
         assert_eq!(site.lag(now + 3 * second).behind, 2 * second);
+    }
+
+    #[test]
+    fn a_copy_that_has_left_this_node_does_not_count_as_sent_when_it_comes_back() {
+        let notes = lacks(1 << 20);
+        let site = &notes.sites()[0];
+        for partition in [1, 2] {
+            site.clear("there", PartitionId(partition), None);
+        }
+        site.keep_marks(|partition| partition == PartitionId(2));
+        assert_eq!(notes.filled()[0].partitions, [2]);
     }
 }
