@@ -407,7 +407,9 @@ pub trait Engine: Send + Sync + 'static {
     /// Lets no write or flush wait for compactions any more, and leaves those that are due to the next start. May block.
     fn defer_compactions(&self) {}
 
-    /// Lets compactions begin, if the engine was opened with them deferred. May block.
+    /// Lets compactions begin, if the engine was opened with them deferred.
+    ///
+    /// Blocks for as long as writes have to wait for them. A node that served meanwhile would take its disk for hung.
     fn resume_compactions(&self) {}
 
     /// Makes running compactions end soon, unfinished. Nothing may be written afterwards.

@@ -453,6 +453,10 @@ impl Engine for RocksEngine {
 
     fn resume_compactions(&self) {
         self.set_compactions_deferred(false);
+        if self.figure(Space::Data, properties::IS_WRITE_STOPPED) != 0 {
+            // An empty write waits like any other. If the compaction fails, the next write reports that.
+            let _ = self.write(&Batch::new(), Persistence::Buffered);
+        }
     }
 
     fn end_compactions(&self) {

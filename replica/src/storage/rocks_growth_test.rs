@@ -96,6 +96,31 @@ async fn a_clean_end_waits_for_no_compaction_while_writes_are_stopped() {
     assert_eq!(ended, Ok((Ok(()), Ok(()))));
 }
 
+/// A node ends if one of its log writes takes a minute, and the compaction would begin again after each start.
+#[test]
+fn a_start_waits_for_the_compaction_while_writes_are_stopped() {
+    let [replaced, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut engine = RocksEngine::open(replaced.path(), &RocksOptions::default()).unwrap();
+    let (db, holding) = with_long_compaction(directory.path());
+    engine.db = db;
+    engine.defer_compactions();
+    let at_four_tables = [
+        ("level0_slowdown_writes_trigger", "4"),
+        ("level0_stop_writes_trigger", "4"),
+    ];
+    engine.set_data_options(&at_four_tables).unwrap();
+    let (ends, has_ended) = mpsc::channel();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            engine.resume_compactions();
+            ends.send(()).unwrap();
+        });
+        let early = has_ended.recv_timeout(Duration::from_millis(500));
+        drop(holding);
+        assert!(early.is_err(), "the node would serve, and take no writes");
+    });
+}
+
 /// The manifest notes each table that is written, with its first and last key. A start reads all of it.
 #[test]
 fn the_manifest_does_not_grow_with_the_tables_that_are_gone() {
