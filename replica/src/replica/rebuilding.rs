@@ -178,6 +178,11 @@ impl Rebuilding {
             && read().all(|source| source.began_empty)
     }
 
+    /// Returns whether a move was to fill the vnode, and none of its sources was read to the end.
+    pub fn lacks_its_stream(&self) -> bool {
+        self.holds_all_streamed() && !self.sources.values().any(|source| source.done)
+    }
+
     /// Returns whether the vnode was given its partition without a move, after the ring was founded.
     pub fn may_begin_empty(&self) -> bool {
         self.origin == Origin::New && !self.founds

@@ -177,7 +177,8 @@ pub(super) fn make(
             batch.delete(Space::Meta, key_of(partition));
             // A move may have only one source, and the mark of a single owner must not spread.
             let began_empty = vnode.rebuilding().is_some_and(|it| {
-                it.began_empty() || (it.inherits_empty_beginning() && !vnode.is_joining())
+                let has_nothing = it.inherits_empty_beginning() || it.lacks_its_stream();
+                it.began_empty() || (has_nothing && !vnode.is_joining())
             });
             // An earlier mark stays: the owners that a vnode is rebuilt from may have begun empty, too.
             if began_empty {
