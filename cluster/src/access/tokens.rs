@@ -181,15 +181,17 @@ mod tests {
     fn tokens_for_others_and_for_ever_are_refused_with_the_reason() {
         let issuer = TestIssuer::new("1");
         let tokens = Tokens::new(issuer.told());
-        for (claim, value, reason) in [
-            ("aud", json!(["another"]), "annulus.dev/shop/orders"),
-            ("aud", Value::Null, "lacks"),
-            ("iss", json!("another"), "another issuer"),
-            ("iss", Value::Null, "lacks"),
-            ("exp", Value::Null, "lacks"),
-            ("exp", json!(NOW + 25 * 3600), "lasts too long"),
-            ("exp", json!(u64::MAX), "lasts too long"),
-            ("more", json!("x".repeat(8 << 10)), "not signed"),
+        let audience = TokenRefused::Audience(issuer.told().audience);
+        let renamed = TokenRefused::Issuer(issuer.told().name);
+        for (claim, value, refusal) in [
+            ("aud", json!(["another"]), audience),
+            ("aud", Value::Null, TokenRefused::Incomplete),
+            ("iss", json!("another"), renamed),
+            ("iss", Value::Null, TokenRefused::Incomplete),
+            ("exp", Value::Null, TokenRefused::Incomplete),
+            ("exp", json!(NOW + 25 * 3600), TokenRefused::Lasting),
+            ("exp", json!(u64::MAX), TokenRefused::Lasting),
+            ("more", json!("x".repeat(8 << 10)), TokenRefused::Unsigned),
         ] {
             let mut claims = TestIssuer::claims("cart", NOW);
             claims[claim] = value;
@@ -198,8 +200,7 @@ mod tests {
                 .unwrap()
                 .retain(|_, it| !it.is_null());
             let checked = check(&tokens, &issuer.sign(&claims), NOW);
-            let refusal = checked.unwrap_err().to_string();
-            assert!(refusal.contains(reason), "{claim}: {refusal}");
+            assert_eq!(checked, Err(refusal), "{claim}");
         }
     }
 
