@@ -122,11 +122,6 @@ impl SimCluster {
         &self.trace
     }
 
-    /// Returns the number of owners of each key.
-    pub fn replicas(&self) -> usize {
-        self.layout.replicas()
-    }
-
     /// Pauses a node with its disk and network, or lets it continue.
     pub fn set_stalled(&self, node: &SimNode, stalled: bool) {
         self.network.set_stalled(node.id(), stalled);

@@ -87,7 +87,7 @@ impl Writer<'_> {
                 ..Terms::default()
             },
             what,
-            replicas: self.arena.cluster.replicas(),
+            replicas: self.arena.most_copies,
         };
         let mut tried: Vec<Tried> = Vec::new();
         let has_failed =

@@ -18,7 +18,8 @@ pub(crate) struct Plan {
     pub(crate) operators: u64,
     /// Whether clients always use at least quorums.
     pub(crate) quorums_only: bool,
-    pub(crate) replicas: u16,
+    /// Replication factors: the ring begins with the first, and people change it to each of the others in turn.
+    pub(crate) factors: &'static [u8],
     pub(crate) clients: u64,
     /// Number of clients that change typed values.
     pub(crate) updaters: u64,
@@ -83,6 +84,27 @@ pub(crate) enum Fault {
     Restore,
 }
 
+impl Fault {
+    /// Returns whether a node loses data by this fault.
+    fn loses_data(self) -> bool {
+        matches!(
+            self,
+            Self::Damage
+                | Self::BadSector
+                | Self::Wipe
+                | Self::Destroy
+                | Self::Forget
+                | Self::OldDisk
+                | Self::Twin
+        )
+    }
+
+    /// Returns whether this fault sets a wall clock wrong by more than nodes tolerate.
+    fn spoils_a_clock(self) -> bool {
+        matches!(self, Self::Jump | Self::Drift | Self::Leap)
+    }
+}
+
 /// Kinds of faults to draw from. A kind that occurs several times is drawn more often.
 const ALL: [Fault; 34] = [
     Fault::Crash,
@@ -132,6 +154,23 @@ const OF_SOME: [(&str, u64, Fault, usize); 5] = [
     ("twins", 150, Fault::Twin, 1),
 ];
 
+/// Replication factors of most runs.
+pub(crate) const USUAL_FACTORS: &[u8] = &[3, 2];
+
+/// Replication factors to draw from for [`Plan::reshaped`].
+const OTHER_FACTORS: [&[u8]; 10] = [
+    &[1],
+    &[1, 2],
+    &[1, 3, 2],
+    &[2],
+    &[2, 4],
+    &[3, 5],
+    &[4],
+    &[5],
+    &[5, 3, 4],
+    &[5, 1],
+];
+
 /// Default duration of clients and faults, in simulated minutes.
 pub(crate) const MINUTES: u64 = 10;
 
@@ -168,7 +207,7 @@ impl Plan {
             spares: [1, 2, 2, 3][moving.index(4)],
             operators: [1, 1, 2][moving.index(3)],
             quorums_only: moving.hits(500),
-            replicas: 3,
+            factors: USUAL_FACTORS,
             clients: chance.within(2..9),
             updaters: 2,
             contenders: 0,
@@ -198,38 +237,54 @@ impl Plan {
         self
     }
 
+    /// Gives the ring other replication factors than the usual ones, and enough nodes for them. A ring that may have a
+    /// single copy loses no disks, and has no wrong clock: a single member has none to compare its own with.
+    pub(crate) fn reshaped(mut self) -> Self {
+        let chance = Chance::new(self.seed, "shape");
+        self.factors = OTHER_FACTORS[chance.index(OTHER_FACTORS.len())];
+        let more = [0, 0, 1, 2][chance.index(4)];
+        self.nodes = match self.factors {
+            [only] => u16::from(*only) + more,
+            _ => u16::from(self.most_copies()) + more / 2,
+        };
+        if self.fewest_copies() == 1 {
+            self.faults
+                .retain(|fault| !fault.loses_data() && !fault.spoils_a_clock());
+            self.faults.push(Fault::Crash);
+        }
+        self
+    }
+
+    /// Returns the smallest replication factor that the ring may have.
+    fn fewest_copies(&self) -> u8 {
+        *self.factors.iter().min().expect("there is the first")
+    }
+
+    /// Returns the largest replication factor that the ring may have.
+    pub(crate) fn most_copies(&self) -> u8 {
+        *self.factors.iter().max().expect("there is the first")
+    }
+
     /// Returns whether nodes may lose data, so that a write on a single disk may be lost.
     pub(crate) fn loses_disks(&self) -> bool {
-        let loses = |fault: &Fault| {
-            let kinds = [
-                Fault::Damage,
-                Fault::BadSector,
-                Fault::Wipe,
-                Fault::Destroy,
-                Fault::Forget,
-                Fault::OldDisk,
-                Fault::Twin,
-            ];
-            kinds.contains(fault)
-        };
-        self.faults.iter().any(loses)
+        self.faults.iter().any(|fault| fault.loses_data())
     }
 
     /// Returns whether wall clocks are wrong by more than nodes tolerate.
     pub(crate) fn spoils_clocks(&self) -> bool {
-        let spoils = |fault: &Fault| matches!(fault, Fault::Jump | Fault::Drift | Fault::Leap);
-        self.faults.iter().any(spoils)
+        self.faults.iter().any(|fault| fault.spoils_a_clock())
     }
 
     /// Returns the smallest quorums with which clients may read and write. Clients may ask for a single copy unless
     /// `quorums_only` is set.
     pub(crate) fn rules(&self) -> Rules {
-        let least = if self.quorums_only { 2 } else { 1 };
+        let majority = self.fewest_copies() / 2 + 1;
+        let least = if self.quorums_only { majority } else { 1 };
         Rules {
             read_min: least,
             write_min: match self.mistake {
                 // This deliberate mistake assumes that every write is on all copies.
-                Some(Mistake::ReplacedFromOne) => u8::try_from(self.replicas).expect("a few"),
+                Some(Mistake::ReplacedFromOne) => self.most_copies(),
                 _ => least,
             },
         }

@@ -101,7 +101,7 @@ pub(crate) fn arena(plan: &Plan) -> Arc<Arena> {
     let cluster = SimCluster::new(
         plan.seed,
         (plan.nodes, plan.spares),
-        (plan.replicas, plan.contenders > 0),
+        (plan.factors[0].into(), plan.contenders > 0),
         (plan.hints.clone(), plan.compared_every),
         &observer,
     );
@@ -109,7 +109,7 @@ pub(crate) fn arena(plan: &Plan) -> Arc<Arena> {
     invariants.watch(cluster.clone(), plan.hints.ttl, plan.loses_disks());
     invariants.look_at(Some(cluster.layout()));
     let api = ApiServer::new(cluster.clone(), invariants.clone(), plan.rules());
-    let wishes = Wishes::of(plan.nodes, plan.spares, plan.replicas);
+    let wishes = Wishes::of(plan.nodes, plan.spares, plan.factors);
     Arc::new(Arena {
         cluster,
         invariants,
@@ -119,6 +119,7 @@ pub(crate) fn arena(plan: &Plan) -> Arc<Arena> {
         acknowledged: Mutex::default(),
         typed: Mutex::default(),
         keys: plan.keys,
+        most_copies: plan.most_copies().into(),
         loses_disks: plan.loses_disks(),
         lacks_data: AtomicBool::new(false),
         one_is_lost: AtomicBool::new(false),

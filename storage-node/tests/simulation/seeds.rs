@@ -8,17 +8,21 @@ use crate::many::{Many, many};
 use crate::outside::number;
 use crate::plan::{MINUTES, Plan};
 use crate::run::{Report, run, run_traced};
-use crate::shrink::{self, Reproduction, wants_contenders, wants_rare_faults};
+use crate::shrink::{self, Reproduction, wants_contenders, wants_rare_faults, wants_reshaped};
 
 /// Number of seeds that a plain `cargo test` runs, and their duration in simulated minutes. `cargo xtask test` sets
 /// higher values.
 const QUICK: (u64, u64) = (40, 1);
 
-/// Returns the plan of a seed, with the rare faults and the contenders if the environment requests them.
+/// Returns the plan of a seed, with the rare faults, other replication factors and the contenders if the environment
+/// requests them.
 pub(crate) fn plan_of(seed: u64) -> Plan {
     let mut plan = Plan::of(seed);
     if wants_rare_faults() {
         plan = plan.with_rare_faults();
+    }
+    if wants_reshaped() {
+        plan = plan.reshaped();
     }
     if wants_contenders() {
         plan = plan.contended();
@@ -27,11 +31,21 @@ pub(crate) fn plan_of(seed: u64) -> Plan {
 }
 
 /// Returns the plan of a seed with the changes that the environment requests.
-pub(crate) fn asked_plan(seed: u64, minutes: u64) -> Plan {
+fn asked_plan(seed: u64, minutes: u64) -> Plan {
     let minutes = number("ANNULUS_SIMULATED_MINUTES").unwrap_or(minutes);
     Plan {
         lasts: Duration::from_secs(60 * minutes),
         ..plan_of(seed)
+    }
+}
+
+/// Returns the plan of one of many seeds: every third has other replication factors than the usual ones.
+pub(crate) fn varied_plan(seed: u64, minutes: u64) -> Plan {
+    let plan = asked_plan(seed, minutes);
+    if seed.is_multiple_of(3) && !wants_reshaped() {
+        plan.reshaped()
+    } else {
+        plan
     }
 }
 
@@ -55,7 +69,7 @@ fn every_seed_keeps_the_promises() {
     let first = number("ANNULUS_FIRST_SEED").unwrap_or(1);
     // The other half of the seeds is run with clients of `strong` keys, in `strong.rs`.
     let seeds = number("ANNULUS_SEEDS").map_or(QUICK.0, |asked| asked.div_ceil(2));
-    let plan = |seed| asked_plan(seed, QUICK.1);
+    let plan = |seed| varied_plan(seed, QUICK.1);
     let many = Many::until_seed(first, first + seeds);
     let total = many.run(plan);
     if let Some((plan, report)) = &total.failed {
@@ -87,7 +101,10 @@ fn soak() {
     let first = number("ANNULUS_FIRST_SEED").unwrap_or(1);
     let minutes = number("ANNULUS_SOAK_MINUTES").unwrap_or(1);
     let many = Many::for_minutes(first, minutes);
-    let total = many.run(|seed| asked_plan(seed, MINUTES));
+    let total = many.run(|seed| match seed % 2 {
+        0 => varied_plan(seed, MINUTES),
+        _ => varied_plan(seed, MINUTES).contended(),
+    });
     println!("{total}");
     if let Some((plan, report)) = &total.failed {
         judge(plan, report);

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::plan::Plan;
+use crate::plan::{Plan, USUAL_FACTORS};
 use crate::run::{Report, run};
 use crate::seeds::plan_of;
 
@@ -26,6 +26,14 @@ pub(crate) fn wants_contenders() -> bool {
     std::env::var_os(CONTENDERS).is_some()
 }
 
+/// Environment variable that gives every seed other replication factors than the usual ones.
+const RESHAPED: &str = "ANNULUS_RESHAPED";
+
+/// Returns whether every seed should have other replication factors than the usual ones.
+pub(crate) fn wants_reshaped() -> bool {
+    std::env::var_os(RESHAPED).is_some()
+}
+
 /// Largest number of runs for reducing a plan.
 const ATTEMPTS: usize = 120;
 
@@ -36,7 +44,11 @@ impl fmt::Display for Reproduction<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let minutes = self.0.lasts.as_secs().div_ceil(60);
         let contended = self.0.contenders > 0;
-        let of_seed = plan_of(self.0.seed);
+        let reshaped = self.0.factors != USUAL_FACTORS;
+        let mut of_seed = plan_of(self.0.seed);
+        if reshaped && !wants_reshaped() {
+            of_seed = of_seed.reshaped();
+        }
         let of_seed = Plan {
             lasts: Duration::from_secs(60 * minutes),
             only: self.0.only.clone(),
@@ -51,6 +63,9 @@ impl fmt::Display for Reproduction<'_> {
         }
         if wants_rare_faults() {
             write!(f, "{RARE_FAULTS}=1 ")?;
+        }
+        if reshaped {
+            write!(f, "{RESHAPED}=1 ")?;
         }
         if contended {
             write!(f, "{CONTENDERS}=1 ")?;
@@ -150,9 +165,14 @@ fn scenario(plan: &Plan, rule: &str) -> String {
     } else {
         ""
     };
+    let reshaped = if plan.factors == USUAL_FACTORS {
+        ""
+    } else {
+        ".reshaped()"
+    };
     format!(
         "#[test]\nfn seed_{seed}_keeps_{name}() {{\n    let plan = Plan {{\n        lasts: Duration::from_secs({lasts}),\n        \
-         only: Some(vec!{only:?}),\n        ..Plan::of({seed}){rare}{contended}\n    }};\n    assert!(run(&plan).broken.is_none());\n}}",
+         only: Some(vec!{only:?}),\n        ..Plan::of({seed}){rare}{reshaped}{contended}\n    }};\n    assert!(run(&plan).broken.is_none());\n}}",
         seed = plan.seed,
         name = rule
             .split_whitespace()

@@ -8,7 +8,7 @@ use crate::many::Many;
 use crate::outside::number;
 use crate::plan::{Fault, Plan};
 use crate::run::run;
-use crate::seeds::{asked_plan, judge};
+use crate::seeds::{judge, varied_plan};
 
 /// Number of seeds that a plain `cargo test` runs, for one simulated minute each.
 const QUICK: u64 = 20;
@@ -20,7 +20,7 @@ fn every_answer_about_such_keys_has_its_place_in_one_order() {
     // checked by the same rules.
     let half = number("ANNULUS_SEEDS").map(|asked| asked.div_ceil(2));
     let (first, seeds) = half.map_or((first, QUICK), |half| (first + half, half));
-    let plan = |seed| asked_plan(seed, 1).contended();
+    let plan = |seed| varied_plan(seed, 1).contended();
     let total = Many::until_seed(first, first + seeds).run(plan);
     if let Some((plan, report)) = &total.failed {
         judge(plan, report);

@@ -6,6 +6,8 @@ use std::num::NonZeroU32;
 use annulus_node::simulation::{Chance, id_of, member};
 use annulus_ring::{Capacity, MoveId, Node, NodeId, NodeState, Placement, ReplicationFactor, Zone};
 
+use crate::plan::USUAL_FACTORS;
+
 /// Number of zones in which nodes may be.
 const ZONES: u64 = 3;
 
@@ -52,7 +54,8 @@ pub(crate) struct Wishes {
     nodes: u16,
     seats: BTreeMap<u16, Seat>,
     factor: u8,
-    usual_factor: u8,
+    /// Replication factors that people choose in turn.
+    factors: &'static [u8],
     /// State before the last change.
     before: Option<(BTreeMap<u16, Seat>, u8)>,
     /// Nodes that are permanently gone, with their disks.
@@ -63,13 +66,12 @@ pub(crate) struct Wishes {
 
 impl Wishes {
     /// Creates a spec with the first nodes as members, as they are.
-    pub(crate) fn of(members: u16, spares: u16, factor: u16) -> Self {
-        let factor = u8::try_from(factor.min(members)).expect("a few");
+    pub(crate) fn of(members: u16, spares: u16, factors: &'static [u8]) -> Self {
         Self {
             nodes: members + spares,
             seats: (1..=members).map(|number| (number, Seat::USUAL)).collect(),
-            factor,
-            usual_factor: factor,
+            factor: factors[0],
+            factors,
             before: None,
             destroyed: BTreeSet::new(),
             cancelled: BTreeSet::new(),
@@ -158,15 +160,21 @@ impl Wishes {
 
     /// Makes a random change. Describes it; `None` if nothing changed.
     pub(crate) fn change(&mut self, chance: &Chance, ring: &Placement) -> Option<String> {
-        match chance.within(0..100) {
+        // Other replication factors than the usual ones change more often.
+        let end = if self.factors == USUAL_FACTORS {
+            100
+        } else {
+            125
+        };
+        match chance.within(0..end) {
             0..30 => self.join(chance),
             30..55 => self.leave(chance),
             55..67 => self.drain(chance),
             67..77 => self.undo(),
             77..84 => self.resize(chance),
             84..89 => self.rezone(chance),
-            89..94 => self.change_factor(),
-            _ => self.cancel(chance, ring),
+            94..100 => self.cancel(chance, ring),
+            _ => self.change_factor(),
         }
     }
 
@@ -235,14 +243,11 @@ impl Wishes {
         Some(format!("n{number} is in zone {}", seat.zone))
     }
 
-    /// Changes the replication factor: one less than at first, or back again.
+    /// Changes the replication factor to the next of the plan.
     fn change_factor(&mut self) -> Option<String> {
-        let other = if self.factor == self.usual_factor {
-            self.usual_factor - 1
-        } else {
-            self.usual_factor
-        };
-        if other < 2 || self.active().len() < usize::from(other) {
+        let at = self.factors.iter().position(|one| *one == self.factor)?;
+        let other = self.factors[(at + 1) % self.factors.len()];
+        if other == self.factor || self.active().len() < usize::from(other) {
             return None;
         }
         self.keep();

@@ -34,6 +34,8 @@ pub(crate) struct Arena {
     /// State of typed values.
     pub(crate) typed: Mutex<Typed>,
     pub(crate) keys: usize,
+    /// Largest replication factor of the run. Quorums that overlap among so many owners also do among fewer.
+    pub(crate) most_copies: usize,
     /// Whether disks get lost, so that writes must be on more than one.
     pub(crate) loses_disks: bool,
     /// Whether a node has lost data and is not repaired yet.
@@ -76,7 +78,7 @@ impl Client {
     pub(crate) fn new(number: u64, seed: u64, arena: Arc<Arena>) -> Self {
         let subject = Subject {
             keys: arena.keys,
-            replicas: arena.cluster.replicas(),
+            replicas: arena.most_copies,
             loses_disks: arena.loses_disks,
             think_ms: arena.think_ms,
             quorums_only: arena.quorums_only,
