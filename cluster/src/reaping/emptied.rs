@@ -1,6 +1,6 @@
 //! Deletes keys whose members are all removed.
 
-use annulus_proto::model::{Key, KeyspaceName};
+use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_replica::types::{Step, Update};
 use futures::future::join_all;
 
@@ -10,8 +10,8 @@ use super::reaper::Reaper;
 const EMPTIED_AT_ONCE: usize = 64;
 
 impl Reaper {
-    /// Deletes keys whose members are all removed. The owner that makes the change asks a read quorum first whether
-    /// there are any. A later scan finds the tombstones.
+    /// Deletes keys whose members are all removed. The owner that makes the change asks all owners first whether
+    /// there are any: the keyspace's own level may miss one. A later scan finds the tombstones.
     pub(super) async fn delete_emptied(&mut self, emptied: &[(KeyspaceName, Key)]) {
         for some in emptied.chunks(EMPTIED_AT_ONCE) {
             self.pay_for_changes(some.len()).await;
@@ -20,7 +20,7 @@ impl Reaper {
                 self.coordinator.update(Update {
                     keyspace: keyspace.clone(),
                     steps: Step::delete_emptied(key),
-                    read: None,
+                    read: Some(Consistency::All),
                     write: None,
                     short_pops: false,
                     deadline,

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
+use annulus_proto::model::Consistency;
 use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::keyspace::document::Document;
+use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_replica::types::{
     Answer, Change, End, Expiry, Kind, MemberChange, MemberWrite, Only, Scalar, Step, Update,
     Updated, Whole,
 };
 
 use super::cluster::{Ask, Cluster, Fault, TestNode};
+use super::hints::until;
+use super::settings::settings;
 
 async fn update(node: &TestNode, write: &str, step: Step) -> Answer {
     let update = Update {
@@ -170,4 +175,29 @@ async fn beyond_a_cut_it_pops_no_element_that_another_owner_has_popped() {
         pop(first).await.members[0].value,
         Some(Scalar::Text("c".into()))
     );
+}
+
+#[tokio::test]
+async fn its_reaper_keeps_a_key_whose_members_it_lacks_even_if_reads_ask_one_owner() {
+    let (cluster, ask) = (Cluster::start_forgetful(3).await, Ask::key("k").typed());
+    let (owners, _) = cluster.owners(&ask);
+    let (first, other) = (&cluster.nodes[owners[0]], &cluster.nodes[owners[1]]);
+    cluster.fail(owners[0], Fault::Down);
+    update(other, "quorum", ten("f")).await;
+    cluster.heal();
+    first.merge(&ask, &other.copy(&ask).await.unwrap()).await; // the key's own record, without the field
+    let rules = KeyspaceRules {
+        read: Some(Consistency::One),
+        ..KeyspaceRules::default()
+    };
+    let document = Document::first([first.id].into(), [(ask.keyspace.clone(), rules)]);
+    for node in &cluster.nodes {
+        node.keyspaces.follow(&document, Levels::QUORUM);
+    }
+    let reaper = cluster.reaper(owners[0], settings().reaping);
+    let status = reaper.status();
+    tokio::spawn(reaper.run());
+    until("two passes end", async || status.report().passes > 1).await;
+    let copy = first.copy(&ask).await;
+    assert!(copy.is_some_and(|copy| copy.ended_at_ms().is_none()));
 }
