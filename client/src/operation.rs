@@ -124,11 +124,11 @@ operation!(GetRingRequest => GetRingResponse, RingClient.get_ring, writes: false
 operation!(GetStateRequest => GetStateResponse, ClusterClient.get_state, writes: false);
 operation!(ListKeyspacesRequest => ListKeyspacesResponse, KeyspacesClient.list_keyspaces, writes: false);
 operation!(CreateKeyspaceRequest => CreateKeyspaceResponse, KeyspacesClient.create_keyspace, writes: true);
-operation!(ChangeKeyspaceRequest => ChangeKeyspaceResponse, KeyspacesClient.change_keyspace, writes: true);
+operation!(ChangeKeyspaceRequest => ChangeKeyspaceResponse, KeyspacesClient.change_keyspace, writes: true, repeats: never);
 operation!(DeleteKeyspaceRequest => DeleteKeyspaceResponse, KeyspacesClient.delete_keyspace, writes: true, repeats: never);
 
-/// A second attempt could delete a keyspace that was created under the same name since the first one.
-fn never(_: &DeleteKeyspaceRequest) -> bool {
+/// A second attempt could undo a later change, or hit a keyspace that was created under the same name since the first.
+fn never<O>(_: &O) -> bool {
     false
 }
 
@@ -139,5 +139,10 @@ mod tests {
     #[test]
     fn a_keyspace_that_may_be_deleted_is_not_deleted_again() {
         assert!(!DeleteKeyspaceRequest::default().may_repeat());
+    }
+
+    #[test]
+    fn a_keyspace_that_may_be_changed_is_not_changed_again() {
+        assert!(!ChangeKeyspaceRequest::default().may_repeat());
     }
 }

@@ -53,7 +53,8 @@ impl Client {
         Ok(created.keyspace.unwrap_or_default())
     }
 
-    /// Changes the given rules of a keyspace. The conflict policy can't be changed.
+    /// Changes the given rules of a keyspace. The conflict policy can't be changed. If the outcome is `unknown`, it is
+    /// not tried again: that could undo a change that somebody else has made since.
     pub async fn change_keyspace(
         &self,
         name: &KeyspaceName,
