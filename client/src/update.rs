@@ -52,8 +52,8 @@ impl Client {
     /// In `strong` keyspaces (whose owners agree on each change), a concurrent write causes such a conflict.
     ///
     /// An absent key does not show whether its keyspace is `strong`, so it is written on the condition that it is still
-    /// absent. Where the node refuses conditions, that costs one more request. `kv` and `data` are spared this: if `kv`
-    /// was configured as `strong`, a concurrent first write is replaced there.
+    /// absent. Where the node refuses conditions, that costs one more request. `kv` and `data` are spared this: they are
+    /// never `strong`.
     pub async fn update<M, V>(
         &self,
         key: &Key,

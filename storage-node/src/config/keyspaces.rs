@@ -1,7 +1,7 @@
 //! The keyspaces of a new ring, from the configuration.
 
 use annulus_proto::model::KeyspaceName;
-use annulus_replica::keyspace::{KeyspaceRules, Levels};
+use annulus_replica::keyspace::{ConflictPolicy, KeyspaceRules, Levels};
 
 use super::{Config, ConfigError, DefaultConsistency};
 
@@ -35,6 +35,10 @@ impl Config {
                 let path = format!("keyspaces.{name}.{}", refused.field);
                 ConfigError::field(path, refused.reason)
             })?;
+            if name == KeyspaceName::kv() && keyspace.conflict == ConflictPolicy::Strong {
+                let reason = "can't be strong: clients write new keys of kv without a condition; give the keyspace another name";
+                return Err(ConfigError::field("keyspaces.kv.conflict", reason));
+            }
             // The conflict rule of a keyspace never changes, so it is recorded even where it is the default: a later
             // version of the program may have another default.
             let rules = KeyspaceRules {

@@ -180,6 +180,10 @@ fn a_bad_field_is_named() {
             "keyspaces.data.conflict",
         ),
         (
+            "keyspaces: {kv: {conflict: strong}}",
+            "keyspaces.kv.conflict",
+        ),
+        (
             "keyspaces: {a: {conflict: strong, read: one}}",
             "keyspaces.a.read",
         ),
