@@ -27,6 +27,9 @@ pub(super) const MOST_OF_ALL: usize = 256 << 20;
 /// Bytes that a message takes in addition to its text.
 const MESSAGE_BYTES: usize = 256;
 
+/// Number of messages for which an empty inbox keeps memory.
+const KEPT_MESSAGES: usize = 256;
+
 /// Messages that wait for one client.
 #[derive(Debug)]
 pub(super) struct Inbox {
@@ -88,6 +91,9 @@ impl Inbox {
             return Some(Err(TooSlow));
         }
         let (message, bytes) = waiting.messages.pop_front()?;
+        if waiting.messages.is_empty() {
+            waiting.messages.shrink_to(KEPT_MESSAGES);
+        }
         waiting.bytes -= bytes;
         self.held.fetch_sub(bytes, Ordering::Relaxed);
         Some(Ok(message))
@@ -122,3 +128,27 @@ impl Drop for Inbox {
 /// Error: more messages arrived than the client has taken, or one of its patterns took too long to compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TooSlow;
+
+#[cfg(test)]
+mod tests {
+    use annulus_proto::model::KeyspaceName;
+
+    use super::*;
+
+    #[test]
+    fn an_inbox_does_not_keep_the_memory_of_its_longest_queue() {
+        let inbox = Inbox::new(&Arc::default());
+        let said = Said {
+            keyspace: KeyspaceName::types(),
+            channel: "news".into(),
+            message: "a".into(),
+        };
+        for _ in 0..10_000 {
+            inbox.put(Reply::word("a"), &said);
+        }
+        for _ in 0..10_000 {
+            assert_eq!(inbox.take(), Some(Ok(Reply::word("a"))));
+        }
+        assert!(inbox.waiting.lock().messages.capacity() < 1000);
+    }
+}
