@@ -51,6 +51,8 @@ mod moves;
 mod network;
 mod node;
 #[cfg(test)]
+mod only_copies;
+#[cfg(test)]
 mod oversized;
 #[cfg(test)]
 mod owners_down;
