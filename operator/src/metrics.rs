@@ -16,7 +16,10 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::api_requests::Asked;
 use crate::crd::{KVCluster, KVKeyspace};
-use crate::status::ConditionType;
+use crate::status::{ConditionType, Reason};
+
+/// Reasons of conditions that are a fault only if they last.
+const WAITS: [Reason; 1] = [Reason::AwaitingApproval];
 
 /// Labels of the metric for one condition of one cluster.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -25,6 +28,14 @@ struct ConditionLabels {
     /// Name of the KVCluster. The label is not called `cluster`, which by convention is the Kubernetes cluster.
     kvcluster: String,
     condition: String,
+}
+
+/// Labels of the metric for one reason why a change of one cluster waits.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct WaitLabels {
+    namespace: String,
+    kvcluster: String,
+    reason: String,
 }
 
 /// Labels of the metric for one KVKeyspace.
@@ -42,6 +53,7 @@ pub(crate) struct Metrics {
     errors: Counter,
     last_success: Gauge,
     conditions: Family<ConditionLabels, Gauge>,
+    waits: Family<WaitLabels, Gauge>,
     keyspaces: Family<KeyspaceLabels, Gauge>,
     /// The watches from which `keyspaces` is filled for each reader, so that a deleted object leaves nothing behind.
     watched: Mutex<Vec<Store<KVKeyspace>>>,
@@ -58,6 +70,7 @@ impl Metrics {
             errors: Counter::default(),
             last_success: Gauge::default(),
             conditions: Family::default(),
+            waits: Family::default(),
             keyspaces: Family::default(),
             watched: Mutex::default(),
             requests: Family::default(),
@@ -85,6 +98,11 @@ impl Metrics {
             "cluster_condition",
             "1 where a cluster's condition is True, 0 where it is not",
             metrics.conditions.clone(),
+        );
+        registry.register(
+            "cluster_waiting",
+            "1 where a change of a cluster waits for this reason, 0 where it does not",
+            metrics.waits.clone(),
         );
         registry.register(
             "keyspace_ready",
@@ -131,6 +149,12 @@ impl Metrics {
                 .get_or_create(&labels(&name, &namespace, &condition.type_))
                 .set(value);
         }
+        for reason in WAITS {
+            let is_given = conditions.iter().any(|it| it.reason == reason.as_str());
+            self.waits
+                .get_or_create(&wait_labels(&name, &namespace, reason))
+                .set(i64::from(is_given));
+        }
     }
 
     /// Removes the metrics of a cluster that is gone, or can't be observed.
@@ -138,6 +162,9 @@ impl Metrics {
         for condition in ConditionType::ALL {
             let labels = labels(name, namespace, condition.as_str());
             self.conditions.remove(&labels);
+        }
+        for reason in WAITS {
+            self.waits.remove(&wait_labels(name, namespace, reason));
         }
     }
 
@@ -183,6 +210,14 @@ fn labels(name: &str, namespace: &str, condition: &str) -> ConditionLabels {
         namespace: namespace.to_owned(),
         kvcluster: name.to_owned(),
         condition: condition.to_owned(),
+    }
+}
+
+fn wait_labels(name: &str, namespace: &str, reason: Reason) -> WaitLabels {
+    WaitLabels {
+        namespace: namespace.to_owned(),
+        kvcluster: name.to_owned(),
+        reason: reason.as_str().to_owned(),
     }
 }
 

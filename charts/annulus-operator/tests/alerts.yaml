@@ -63,6 +63,20 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusStalled",alertstate="firing"})'
         eval_time: 10m
         exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+  - name: 'AnnulusChangeWaits: a plan that waits for approval wakes nobody'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="asks",condition="Stalled"}', values: '1x70'}
+      - {series: 'annulus_operator_cluster_waiting{namespace="shop",kvcluster="asks",reason="AwaitingApproval"}', values: '1x70'}
+      - {series: 'annulus_operator_cluster_condition{namespace="shop",kvcluster="bad",condition="Stalled"}', values: '1x70'}
+      - {series: 'annulus_operator_cluster_waiting{namespace="shop",kvcluster="bad",reason="AwaitingApproval"}', values: '0x70'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusStalled",alertstate="firing"})'
+        eval_time: 65m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusChangeWaits",alertstate="firing"})'
+        eval_time: 65m
+        exp_samples: [{labels: '{kvcluster="asks"}', value: 1}]
   - name: 'AnnulusUnavailable, AnnulusStalled and AnnulusCopiesNotSpread name the cluster, and not the pod of the operator'
     interval: 1m
     input_series:

@@ -359,7 +359,10 @@ fn stalled(
         refused(round),
         (!growth.refused.is_empty()).then(|| (Reason::DiskCannotGrow, listed(&growth.refused))),
     ];
-    let mut reasons = reasons.into_iter().flatten();
+    let mut reasons: Vec<(Reason, String)> = reasons.into_iter().flatten().collect();
+    // This reason wakes nobody, so it must hide no other.
+    reasons.sort_by_key(|(reason, _)| *reason == Reason::AwaitingApproval); // stable
+    let mut reasons = reasons.into_iter();
     let (gravest, text) = reasons.next()?;
     let others = reasons.map(|(reason, text)| format!(". {}: {text}", reason.as_str()));
     let others: Vec<String> = others.collect();

@@ -35,12 +35,21 @@ groups:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} requests a second are refused because there are too many'
           description: 'Nodes refuse requests because too many are worked on. If it is one node, look at its disk and machine; if all, add nodes, or have clients ask less.'
       - alert: AnnulusStalled
-        expr: max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Stalled"}) == 1
+        expr: |
+          max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Stalled"}) == 1
+            unless on (namespace, kvcluster) annulus_operator_cluster_waiting{reason="AwaitingApproval"} == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} waits for somebody to change something'
           description: 'Something waits for a person; all else goes on. `kubectl describe kvc` says what was refused, why, and what to do.'
+      - alert: AnnulusChangeWaits
+        expr: max by (namespace, kvcluster, reason) (annulus_operator_cluster_waiting) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: a change has waited for an hour ({{ $labels.reason }})'
+          description: 'A change of the cluster does not get on; requests go on. `kubectl describe kvc` says what it waits for.'
       - alert: AnnulusDegraded
         # None of the three conditions is true while nodes do not answer the operator. A node that keeps crashing may serve in between.
         # In a rollout one node or another is away nearly all the time, so each node that starts begins the ten minutes anew.

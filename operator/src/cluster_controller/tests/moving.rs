@@ -234,6 +234,26 @@ async fn a_plan_waits_for_its_approval() {
 }
 
 #[tokio::test]
+async fn the_metrics_tell_a_plan_that_only_waits_for_approval_from_a_fault() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.approval = Approval::Manual);
+    lab.scale(4);
+    lab.run_times(4).await;
+    let only_waits = async || {
+        let context = Arc::new(lab.context());
+        let _ = Box::pin(reconcile(Arc::new(lab.cluster()), context.clone())).await;
+        let sample = r#"kvcluster="orders",reason="AwaitingApproval"} 1"#;
+        context.metrics.text().contains(sample)
+    };
+    assert!(only_waits().await);
+    lab.api.refuse("services", 422);
+    lab.api.remove("services", "orders");
+    assert!(!only_waits().await);
+    assert_eq!(lab.condition("Stalled").1, "ObjectRefused");
+    assert!(lab.message("Stalled").contains("AwaitingApproval"));
+}
+
+#[tokio::test]
 async fn an_approval_that_nobody_needs_is_left_alone() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| {

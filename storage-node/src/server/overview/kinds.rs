@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 33] = [
+static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -55,6 +55,12 @@ static KINDS: [Kind; 33] = [
         severity: Severity::Critical,
         means: "Something waits for a person; all else goes on.",
         to_do: "`kubectl describe kvc` says what was refused, why, and what to do.",
+    },
+    Kind {
+        id: "AnnulusChangeWaits",
+        severity: Severity::Warning,
+        means: "A change of the cluster does not get on; requests go on.",
+        to_do: "`kubectl describe kvc` says what it waits for.",
     },
     Kind {
         id: "AnnulusDegraded",
