@@ -19,7 +19,12 @@ use crate::crd::{KVCluster, KVKeyspace};
 use crate::status::{ConditionType, Reason};
 
 /// Reasons of conditions that are a fault only if they last.
-const WAITS: [Reason; 1] = [Reason::AwaitingApproval];
+const WAITS: [Reason; 4] = [
+    Reason::AwaitingApproval,
+    Reason::EncryptionChanging,
+    Reason::ClientsChanging,
+    Reason::AuthorityChanging,
+];
 
 /// Labels of the metric for one condition of one cluster.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]

@@ -77,6 +77,17 @@ tests:
       - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusChangeWaits",alertstate="firing"})'
         eval_time: 65m
         exp_samples: [{labels: '{kvcluster="asks"}', value: 1}]
+  - name: 'AnnulusChangeWaits: a change of encryption may take as long as its rollout gets on'
+    interval: 1m
+    input_series:
+      - {series: 'annulus_operator_cluster_waiting{namespace="shop",kvcluster="bad",reason="EncryptionChanging"}', values: '1x70'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="bad",pod="bad-0"}', values: '-3600x70'}
+      - {series: 'annulus_operator_cluster_waiting{namespace="shop",kvcluster="rolls",reason="EncryptionChanging"}', values: '1x70'}
+      - {series: 'process_start_time_seconds{namespace="shop",kvcluster="rolls",pod="rolls-0"}', values: '-3600x29 1800x40'}
+    promql_expr_test:
+      - expr: 'count by (kvcluster) (ALERTS{alertname="AnnulusChangeWaits",alertstate="firing"})'
+        eval_time: 65m
+        exp_samples: [{labels: '{kvcluster="bad"}', value: 1}]
   - name: 'AnnulusUnavailable, AnnulusStalled and AnnulusCopiesNotSpread name the cluster, and not the pod of the operator'
     interval: 1m
     input_series:

@@ -44,7 +44,10 @@ groups:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} waits for somebody to change something'
           description: 'Something waits for a person; all else goes on. `kubectl describe kvc` says what was refused, why, and what to do.'
       - alert: AnnulusChangeWaits
-        expr: max by (namespace, kvcluster, reason) (annulus_operator_cluster_waiting) == 1
+        # Turning encryption on or off takes a rollout, so each node that starts begins the hour anew.
+        expr: |
+          max by (namespace, kvcluster, reason) (annulus_operator_cluster_waiting) == 1
+            unless on (namespace, kvcluster) time() - process_start_time_seconds{kvcluster!=""} < 600
         for: 1h
         labels: {severity: warning}
         annotations:

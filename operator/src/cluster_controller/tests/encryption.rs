@@ -448,3 +448,18 @@ async fn the_pod_of_a_node_that_has_left_leaves_a_cluster_encrypted() {
     lab.run().await.unwrap();
     assert_eq!(lab.condition("Encrypted").1, "ConnectionsEncrypted");
 }
+
+#[tokio::test]
+async fn the_metrics_tell_of_a_change_of_encryption_that_waits() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| {
+        cluster.spec.rollout.paused = true;
+        let tls = json!({"nodes": "Optional", "clients": "Optional"});
+        cluster.spec.tls = serde_json::from_value(tls).unwrap();
+    });
+    let context = Arc::new(lab.context());
+    let _ = Box::pin(reconcile(Arc::new(lab.cluster()), context.clone())).await;
+    let text = context.metrics.text();
+    let sample = r#"kvcluster="orders",reason="EncryptionChanging"} 1"#;
+    assert!(text.contains(sample), "{text}");
+}
