@@ -92,7 +92,7 @@ use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
 use crate::cluster_controller::cut_off::withhold_readiness;
-use crate::cluster_controller::dereference::{ObservedCluster, dereference};
+use crate::cluster_controller::dereference::{ObservedCluster, dereference, observe};
 use crate::cluster_controller::destroyed_disks::unname_live_disks;
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
@@ -104,7 +104,7 @@ pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
 pub(crate) use crate::cluster_controller::token_keys::TokenKeys;
 use crate::cluster_controller::update_status::update_status;
-use crate::cluster_controller::users::{admit_users, refer_users};
+use crate::cluster_controller::users::{admit_users, refer_users, revoke_rights};
 pub(crate) use crate::cluster_controller::users::{no_cluster, refuse_users};
 pub(crate) use crate::cluster_controller::validate::NodeDefaults;
 pub(crate) use crate::cluster_controller::zones::Zones;
@@ -164,6 +164,9 @@ pub(crate) async fn reconcile<N: NodeClient>(
     }
     let started = Instant::now();
     let result = run(&cluster, &context).await;
+    if matches!(result, Err(ReconcileError::ReadRing(_))) {
+        Box::pin(revoke_without_ring(&cluster, &context)).await;
+    }
     context
         .metrics
         .reconciled(started.elapsed(), result.is_ok(), (context.now)());
@@ -239,6 +242,13 @@ async fn run<N: NodeClient>(
         None if facts.steady() && facts.site_joining.is_none() => Ok(STEADY_INTERVAL),
         None => Ok(POLL_INTERVAL),
     }
+}
+
+/// Takes rights away from users while the KVRing can't be read. All other steps need it.
+async fn revoke_without_ring<N: NodeClient>(cluster: &KVCluster, context: &Context<N>) {
+    let world = observe(cluster, None, context).await;
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    revoke_rights((&name, &namespace), &world, context).await;
 }
 
 /// Whether the operation in progress has made no progress for a while.

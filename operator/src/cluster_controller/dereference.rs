@@ -343,16 +343,26 @@ pub(crate) async fn dereference<N: NodeClient>(
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
     let ring = rings.get_opt(&name).await;
     let ring = ring.map_err(ReconcileError::ReadRing)?;
-    let left_over = left_over(cluster, ring.as_ref(), context);
+    Ok(observe(cluster, ring.as_ref(), context).await)
+}
+
+/// Reads everything about `cluster` but its KVRing, which is given. The caches must be filled.
+pub(super) async fn observe<N: NodeClient>(
+    cluster: &KVCluster,
+    ring: Option<&KVRing>,
+    context: &Context<N>,
+) -> ObservedCluster {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let left_over = left_over(cluster, ring, context);
     if !left_over.is_empty() {
-        return Ok(ObservedCluster {
+        return ObservedCluster {
             left_over,
             seen: (context.now)(),
             ..ObservedCluster::default()
-        });
+        };
     }
-    let ring_uid = ring.as_ref().and_then(ResourceExt::uid);
-    let ring = ring.as_ref().map_or(RingView::Absent, RingView::of);
+    let ring_uid = ring.and_then(ResourceExt::uid);
+    let ring = ring.map_or(RingView::Absent, RingView::of);
     let mut nodes = cached(context, &name, &namespace);
     let moves = ring
         .placement()
@@ -371,7 +381,7 @@ pub(crate) async fn dereference<N: NodeClient>(
     let is_brought = |ring: &Placement| relocated(ring, &name, &namespace).is_some();
     let is_brought = ring.placement().is_some_and(is_brought);
     find_foreign_disks(&mut nodes, ring.placement(), is_brought);
-    Ok(ObservedCluster {
+    ObservedCluster {
         nodes,
         ring,
         created: cluster.creation_timestamp().map(|made| made.0),
@@ -382,7 +392,7 @@ pub(crate) async fn dereference<N: NodeClient>(
         authorities,
         issuing: None,
         backups: None,
-    })
+    }
 }
 
 /// Returns the objects of a deleted cluster of the same name that have still to be garbage-collected.

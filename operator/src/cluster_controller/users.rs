@@ -92,13 +92,24 @@ pub(crate) async fn refer_users<N: NodeClient>(
     if !are_listed(&context.cache.users) {
         return Vec::new();
     }
-    let users = users_of(name, namespace, &context.cache.users);
-    if let Some(authorities) = authorities_in_use(world) {
+    revoke_rights((name, namespace), world, context).await;
+    let why = format!("see the conditions of the KVCluster {name}");
+    refuse_users((name, namespace), &why, context).await
+}
+
+/// Tells the nodes the users, if those and the authorities are known. No object is written.
+pub(crate) async fn revoke_rights<N: NodeClient>(
+    (name, namespace): (&str, &str),
+    world: &ObservedCluster,
+    context: &Context<N>,
+) {
+    if are_listed(&context.cache.users)
+        && let Some(authorities) = authorities_in_use(world)
+    {
+        let users = users_of(name, namespace, &context.cache.users);
         let tokens = Tokens::of((name, namespace), &users, context).await;
         tell(&access(&users, authorities, &tokens), world, context).await;
     }
-    let why = format!("see the conditions of the KVCluster {name}");
-    refuse(&users, &why, context).await
 }
 
 async fn refuse<N>(users: &[Arc<KVUser>], why: &str, context: &Context<N>) -> Vec<WriteError> {

@@ -389,6 +389,24 @@ async fn users_are_revoked_without_an_accepted_spec_and_while_the_next_authority
 }
 
 #[tokio::test]
+async fn users_are_revoked_while_the_ring_can_not_be_read() {
+    let lab = Lab::with_users().await;
+    lab.write_user("cart", 0);
+    lab.run().await.unwrap();
+    let passwords = ["cart", "orders-app"].map(|user| {
+        let password = lab.environment(user).unwrap()["ANNULUS_PASSWORD"].clone();
+        (user, password)
+    });
+    lab.api.hide("kvrings");
+    assert!(lab.api.remove("kvusers", "cart"));
+    lab.api.take_log();
+    assert!(matches!(lab.run().await, Err(ReconcileError::ReadRing(_))));
+    let known = passwords.map(|(user, password)| lab.know(user, &password));
+    assert_eq!(known, [0, 3]);
+    assert_eq!(lab.api.take_log(), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn no_user_is_ready_while_nodes_can_not_be_told_of_changes() {
     let faults: [fn(&Lab); 2] = [
         |lab| lab.api.hide("secrets"),
