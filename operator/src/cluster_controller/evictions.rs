@@ -32,7 +32,7 @@ pub(crate) struct Evictions {
     /// Members that can't be relied on, because they lack data.
     lacking: Vec<NodeId>,
     /// Whether no member may ever be evicted, because requests need every copy.
-    pub(crate) never: bool,
+    never: bool,
     /// Whether a node would lose its disk with its pod.
     pub(crate) risks_disk: bool,
 }
@@ -64,12 +64,13 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
         let short = partitions_below(ring, absent, |owners| needed(owners) + 1);
         short.count()
     };
-    let never = why.is_empty() && short(&lacking) > 0;
+    let never = short(&[]) > 0;
+    let is_whole = lacking.is_empty();
     let (ending, why_ending) = ending(ring, world);
     why.extend(why_ending);
     let risks_disk = !ending.is_empty();
     let short = short(&[&lacking[..], &ending].concat());
-    let why = if never {
+    let why = if never && is_whole {
         "requests need every copy".to_owned()
     } else {
         listed(&why)
@@ -99,7 +100,24 @@ pub(crate) fn can_spare(
     let needed = needed(cluster, world);
     let is_enough = others_hold(world, evictions, name, needed);
     let is_enough = is_enough.unwrap_or(true); // who is no member owns nothing
-    is_enough || evictions.never || is_left_out(name, world)
+    is_enough || is_waiting_futile(world, evictions, name) || is_left_out(name, world)
+}
+
+/// Whether requests need every copy, and the restart of this node has no member's recovery to wait for.
+///
+/// The node's own recovery is not waited for if it does not serve or does not answer: it may need the restart.
+pub(super) fn is_waiting_futile(
+    world: &ObservedCluster,
+    evictions: &Evictions,
+    name: &str,
+) -> bool {
+    let view = world.nodes.get(name);
+    let is_unwell = view.is_some_and(|view| !view.serves() || view.is_silent());
+    let is_excused = |id: &NodeId| {
+        let member = world.ring.placement().and_then(|ring| ring.node_by_id(*id));
+        is_unwell && member.is_some_and(|member| member.name == name)
+    };
+    evictions.never && evictions.lacking.iter().all(is_excused)
 }
 
 /// Whether the ring can do without this node's disk for good. The others must have as many copies as requests need, or

@@ -10,7 +10,7 @@ use annulus_ring_control::{Phase, Plan, Step};
 use jiff::SignedDuration;
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
-use crate::cluster_controller::evictions::Evictions;
+use crate::cluster_controller::evictions::{Evictions, is_waiting_futile};
 use crate::cluster_controller::validate::ValidCluster;
 
 /// Time in which a new node has to join the ring. After it, restarts no longer wait for the node.
@@ -38,7 +38,7 @@ pub(super) fn waits_for_ring(
     let ring = world.ring.placement();
     let adds_copies = ring.is_some_and(|ring| ring.fewest_owners() < cluster.replication_factor);
     let leaves = !cluster.nodes.contains_key(name);
-    evictions.never && is_coming && (adds_copies || leaves)
+    is_waiting_futile(world, evictions, name) && is_coming && (adds_copies || leaves)
 }
 
 /// Whether a node of the spec was made a short time ago, or has still to be made.

@@ -109,3 +109,14 @@ async fn no_node_is_restarted_while_all_are_cut_off() {
     lab.run_times(4).await;
     assert_eq!(lab.uids(), before);
 }
+
+#[tokio::test]
+async fn a_silent_node_follows_a_corrected_spec_though_requests_need_every_copy() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.replication_factor = 2);
+    lab.run_until("Ready").await;
+    lab.every_node(|node| node.is_silent = node.name == VICTIM);
+    lab.set_image("node:2");
+    lab.run_times(8).await;
+    assert_eq!(lab.images(), ["node:1", "node:1", "node:2"]);
+}
