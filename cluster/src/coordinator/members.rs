@@ -146,10 +146,15 @@ impl Coordinator {
     ) -> Result<Vec<OwnerPage>, RoundError> {
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
-        // Only the preferred owner sends whole states, if it answers; the others send digests.
-        let first = self.up(placement, self.by_preference(placement, partition));
-        let first = first.first().copied();
-        let ask = |owner| self.members_of(placement, owner, read, (wanted, Some(owner) == first));
+        // The preferred owner sends whole states, and those that are asked beside it send digests. An owner that is asked
+        // later may stand in for the preferred one, so it sends states: otherwise each member would be read by itself.
+        let owners = self.by_preference(placement, partition);
+        let at_first = needed.among(owners.len());
+        let owners = self.up(placement, owners);
+        let ask = |owner: NodeIndex| {
+            let is_beside = owners.iter().take(at_first).skip(1).any(|it| *it == owner);
+            self.members_of(placement, owner, read, (wanted, !is_beside))
+        };
         let what = "listed the members";
         let pages = self.ask_several(placement, (partition, needed), what, ask);
         pages.await

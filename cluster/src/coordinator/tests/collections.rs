@@ -6,7 +6,8 @@ use std::time::Duration;
 use annulus_proto::model::RequestError;
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::types::{
-    Change, CountMembers, Kind, MemberChange, MemberWrite, Only, Precision, Scalar, Updated,
+    Change, Content, CountMembers, Kind, MemberChange, MemberWrite, Only, Precision, ReadValue,
+    Scalar, Updated,
 };
 
 use super::adds::change_key;
@@ -138,6 +139,43 @@ async fn a_set_on_which_owners_differ_is_counted_and_deleted_without_reading_it(
         assert!(messages < MEMBERS / 4, "{messages} messages");
     }
     assert_eq!(count(Precision::Exact, "all").await, None);
+}
+
+#[tokio::test]
+async fn members_come_in_pages_also_if_the_preferred_owner_does_not_serve() {
+    const MEMBERS: usize = 200;
+    const SOON: Duration = Duration::from_secs(20);
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("s").typed();
+    let (owners, _) = cluster.owners(&ask);
+    let (reader, writer) = (&cluster.nodes[owners[0]], &cluster.nodes[owners[1]]);
+    let put = |name: usize| MemberChange::put(name.to_string().into(), "".into(), Only::Always);
+    let (kind, changes) = (Kind::Set, (0..MEMBERS).map(put).collect());
+    // So both other owners have all members.
+    cluster.fail(owners[0], Fault::Down);
+    change_key(writer, "s", Change::Members { kind, changes }, SOON)
+        .await
+        .unwrap();
+    let placement = cluster.placement(1);
+    let (partition, _) = placement.locate(ask.keyspace.as_str(), ask.key.as_bytes());
+    reader.replica.set_suspended(partition, true);
+    cluster.heal();
+    cluster.take_traffic();
+    let page = reader.coordinator.read_value(ReadValue {
+        keyspace: ask.keyspace.clone(),
+        key: ask.key.clone(),
+        after: None,
+        limit: MEMBERS,
+        backwards: false,
+        read: None,
+        deadline: SystemClock.now() + SOON,
+    });
+    let Content::Members { members, .. } = page.await.unwrap().unwrap().content else {
+        panic!("no set");
+    };
+    assert_eq!(members.len(), MEMBERS);
+    let (messages, _) = cluster.take_traffic();
+    assert!(messages < MEMBERS / 4, "{messages} messages for a page");
 }
 
 #[tokio::test]
