@@ -8,6 +8,7 @@
 //! Leaves to others: what is answered (`served`), and connections that speak no HTTP (`redis`).
 
 mod answering;
+mod calls;
 mod door;
 mod open_files;
 mod patience;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::answering::Answering;
+use self::calls::Calls;
 pub(crate) use self::door::{Door, Entry};
 use self::open_files::FilesLeft;
 use self::patience::Waits;
@@ -185,6 +187,7 @@ impl Listener {
             waits,
             backlogs: (self.protocol == Protocol::Grpc)
                 .then(|| RequestBytes::new(&limits, &metrics)),
+            calls: Arc::new(Calls::new(&limits, metrics.clone())),
             drain: stop.drain.clone(),
         });
         let tells = self.protocol == Protocol::Http;
@@ -271,6 +274,7 @@ struct Server {
     waits: Waits,
     /// Limit on the backlogs of all connections, if the port serves batch streams.
     backlogs: Option<RequestBytes>,
+    calls: Arc<Calls>,
     drain: CancellationToken,
 }
 
@@ -286,6 +290,7 @@ impl Server {
             Entry::Plain(_) | Entry::Over => return,
         };
         let is_plain = matches!(stream, Connection::System(_));
+        let calls = (Arc::clone(&self.calls), stream.origin());
         let origin = stream.origin().filter(|_| self.protocol == Protocol::Peer);
         let patience = SharedPatience::new(self.waits);
         // Encrypted connections gather by themselves.
@@ -295,7 +300,7 @@ impl Server {
         let socket = TokioIo::new(socket);
         let identity = caller.as_ref().map(|caller| caller.identity.clone());
         let served = self.served.for_connection();
-        let answering = Answering::new(served, patience.clone(), backlog, identity, origin);
+        let answering = Answering::new(served, patience.clone(), backlog, identity, origin, calls);
         let mut connection = pin!(self.http.serve_connection(socket, answering));
         // The stream of another node would never end by itself.
         let of_nodes = (self.protocol == Protocol::Peer).then_some(LAST_WORDS);

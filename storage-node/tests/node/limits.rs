@@ -424,6 +424,30 @@ async fn strangers_leave_only_so_many_answers_untaken_and_keep_no_probe_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_address_has_only_so_many_open_calls_over_all_its_connections() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let url = format!("http://{}/livez", ring.addresses(0).admin);
+    let ask = async |calls: usize| {
+        let client = Client::builder(TokioExecutor::new())
+            .http2_only(true)
+            .http2_initial_stream_window_size(1)
+            .build_http::<Body>();
+        let mut answers = Vec::new();
+        for _ in 0..calls {
+            answers.push(client.get(url.parse().unwrap()).await.unwrap());
+        }
+        answers
+    };
+    let untaken = futures::future::join_all((0..17).map(|_| ask(1_000))).await;
+    let answers = untaken.iter().flatten();
+    let open = answers.filter(|answer| answer.status() == 200).count();
+    assert!((16_000..=16_384).contains(&open), "{open}");
+    assert_eq!(reqwest::get(&url).await.unwrap().status(), 200, "HTTP/1");
+    drop(untaken);
+    crate::cluster::until(async || ask(1).await[0].status() == 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_connection_has_only_so_many_calls_about_health_and_keeps_no_other_out() {
     let ring = Cluster::start(1, EngineKind::Memory).await;
     let node = Channel::from_shared(format!("http://{}", ring.addresses(0).grpc)).unwrap();

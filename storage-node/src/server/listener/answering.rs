@@ -15,6 +15,8 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::Service;
 use tokio::time::Instant;
 
+use super::calls::Calls;
+use super::places::Place;
 use super::socket::SharedPatience;
 use super::unread;
 use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
@@ -36,6 +38,8 @@ pub(super) struct Answering {
     backlog: Option<Backlog>,
     caller: Option<Arc<Identity>>,
     origin: Option<IpAddr>,
+    /// The places for the calls of the port, and the address for which this connection takes them.
+    calls: (Arc<Calls>, Option<IpAddr>),
 }
 
 impl Answering {
@@ -47,6 +51,7 @@ impl Answering {
         backlog: Option<Backlog>,
         caller: Option<Arc<Identity>>,
         origin: Option<IpAddr>,
+        calls: (Arc<Calls>, Option<IpAddr>),
     ) -> Self {
         Self {
             served,
@@ -54,6 +59,7 @@ impl Answering {
             backlog,
             caller,
             origin,
+            calls,
         }
     }
 }
@@ -65,6 +71,14 @@ impl Service<Request<Incoming>> for Answering {
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let working = Working::begin(self.patience.clone());
+        let is_http2 = request.version() >= Version::HTTP_2;
+        let (calls, from) = &self.calls;
+        let place = if is_http2 { calls.take(*from) } else { None };
+        if is_http2 && place.is_none() {
+            let refusal = calls.refuse(request.headers());
+            let refusal = refusal.map(|body| Answer::new(body, working, (None, None), None));
+            return Box::pin(async move { Ok(refusal) });
+        }
         let served = self.served.clone();
         let mut request = request.map(Body::new);
         if let Some(caller) = &self.caller {
@@ -79,14 +93,13 @@ impl Service<Request<Incoming>> for Answering {
             request.extensions_mut().insert(backlog.clone());
         }
         Box::pin(async move {
-            let is_http2 = request.version() >= Version::HTTP_2;
             let (mut response, closes) = unread::answer(served, request).await;
             if closes {
                 working.0.lock().leave_body();
             }
             let extensions = response.extensions_mut();
             let rooms = (extensions.remove(), extensions.remove());
-            Ok(response.map(|body| Answer::new(body, working, rooms, is_http2)))
+            Ok(response.map(|body| Answer::new(body, working, rooms, place)))
         })
     }
 }
@@ -137,6 +150,8 @@ impl Drop for Unwritten {
 pub(super) struct Piece {
     bytes: Bytes,
     frame: Option<Arc<Unwritten>>,
+    /// Place of the call, which HTTP/2 keeps open until its last piece is written.
+    place: Option<Arc<Place>>,
 }
 
 impl Piece {
@@ -144,6 +159,7 @@ impl Piece {
         Self {
             bytes: self.bytes.split_to(bytes),
             frame: self.frame.clone(),
+            place: self.place.clone(),
         }
     }
 }
@@ -173,14 +189,15 @@ pub(super) struct Answer {
     body: Body,
     /// Rest of the last frame, which is sent in pieces.
     rest: Piece,
-    is_http2: bool,
+    /// Place of the call if it is one of HTTP/2, whose frames are sent in pieces.
+    place: Option<Arc<Place>>,
     is_offered: bool,
     working: Working,
     rooms: Rooms,
 }
 
 impl Answer {
-    fn new(body: Body, working: Working, rooms: Rooms, is_http2: bool) -> Self {
+    fn new(body: Body, working: Working, rooms: Rooms, place: Option<Place>) -> Self {
         let is_offered = !body.is_end_stream();
         if is_offered {
             working.0.lock().offer(Instant::now());
@@ -188,7 +205,7 @@ impl Answer {
         Self {
             body,
             rest: Piece::default(),
-            is_http2,
+            place: place.map(Arc::new),
             is_offered,
             working,
             rooms,
@@ -206,7 +223,12 @@ impl Answer {
             rooms.extend(of_all.clone());
             Unwritten::begin(rooms, self.working.0.clone())
         });
-        Piece { bytes, frame }
+        let place = self.place.clone();
+        Piece {
+            bytes,
+            frame,
+            place,
+        }
     }
 
     fn note(&mut self, is_offered: bool) {
@@ -245,7 +267,7 @@ impl HttpBody for Answer {
         } else {
             this.note(true);
         }
-        let piece = if this.is_http2 && this.rest.remaining() > HTTP2_PIECE_BYTES {
+        let piece = if this.place.is_some() && this.rest.remaining() > HTTP2_PIECE_BYTES {
             this.rest.split_to(HTTP2_PIECE_BYTES)
         } else {
             std::mem::take(&mut this.rest)

@@ -1,7 +1,7 @@
 //! Limits on the number of connections, in total and per address, so that no address takes all of them.
 //!
 //! The last places are reserved for addresses with few connections, so that health probes get through when the port is
-//! full.
+//! full. The open calls of a port have such places, too (`calls`).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
