@@ -490,6 +490,31 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_was_just_heard_is_down_only_by_its_own_word() {
+        let third = NodeId(Uuid::from_u128(3));
+        let alive = MemberState {
+            generation: 1,
+            run: 1,
+            heartbeat: 1,
+            ..MemberState::default()
+        };
+        let believed = |told: MemberState, after: Duration| {
+            let mut gossip = Gossip::new(OWN, NodeFacts::default(), GossipOptions::default(), 7);
+            gossip.set_members([OWN, OTHER, third]);
+            gossip.on_gossip(OTHER, &[Rumor::new(OTHER, alive)], Duration::ZERO);
+            gossip.on_gossip(third, &[Rumor::new(OTHER, told)], after);
+            gossip.sightings(after)[0].liveness
+        };
+        let (soon, late) = (Duration::from_secs(1), GossipOptions::default().down_after);
+        let mut down = alive;
+        down.standing.liveness = Liveness::Down;
+        assert_eq!(believed(down, soon), Liveness::Suspect, "a split heals");
+        assert_eq!(believed(down, late), Liveness::Down, "it has died");
+        down.heartbeat += 1;
+        assert_eq!(believed(down, soon), Liveness::Down, "it stops on purpose");
+    }
+
+    #[test]
     fn a_node_vouches_for_its_disk_only_once_it_knows_whom_to_ask() {
         assert!(concludes_among(&[OWN, OTHER]).is_empty(), "it asks first");
         let is_only = [Verdict::Unwitnessed, Verdict::Sole].map(Notice::Recognised);

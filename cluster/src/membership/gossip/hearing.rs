@@ -30,7 +30,8 @@ impl Gossip {
                 let patience = AWAY_AFTER.max(self.round() * 3);
                 self.members
                     .note_run(place, &rumor.told, spoke, (now, patience));
-                self.join(place, &rumor.told, now);
+                let told = self.credible(place, rumor.told, now);
+                self.join(place, &told, now);
                 self.correct(place, &rumor.told);
             }
         }
@@ -39,6 +40,20 @@ impl Gossip {
             self.talk(&mut actions);
         }
         actions
+    }
+
+    /// Returns a statement about a member as far as this node believes it.
+    ///
+    /// When a split heals, each side says that the other is down. About a member that this node has just heard, that
+    /// counts as a suspicion only. A member's own word counts in full: it comes with a new heartbeat.
+    fn credible(&self, place: Place, mut told: MemberState, now: Duration) -> MemberState {
+        let held = self.members.get(place);
+        let is_verdict = told.order() == held.told.order() && told.heartbeat <= held.told.heartbeat;
+        let is_recent = |heard: Duration| now.saturating_sub(heard) < self.times.shortest();
+        if is_verdict && held.heard.is_some_and(is_recent) {
+            told.standing.liveness = told.standing.liveness.min(Liveness::Suspect);
+        }
+        told
     }
 
     /// Schedules a correction for nodes that accuse an earlier run of a member. They have not heard of its present run,
