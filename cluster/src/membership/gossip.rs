@@ -232,6 +232,7 @@ impl Gossip {
         self.ticks += 1;
         if self.knows_members && self.members.len() == 0 {
             self.health.better(); // there is nobody whose answer could do that
+            self.last_heard = now; // nor anybody whose silence says that this node is cut off
         }
         self.notice_sleep(now);
         self.stand_back(facts.disk == DiskState::Hung);
@@ -512,6 +513,26 @@ mod tests {
         assert_eq!(believed(down, late), Liveness::Down, "it has died");
         down.heartbeat += 1;
         assert_eq!(believed(down, soon), Liveness::Down, "it stops on purpose");
+    }
+
+    #[test]
+    fn the_only_node_of_a_ring_keeps_serving_when_another_joins() {
+        let facts = NodeFacts {
+            generation: 5,
+            ..NodeFacts::default()
+        };
+        let mut gossip = Gossip::new(OWN, facts, GossipOptions::default(), 7);
+        gossip.set_members([OWN]);
+        for second in 0..20 {
+            gossip.tick(Duration::from_secs(second), facts);
+        }
+        gossip.take_notices();
+        gossip.set_members([OWN, OTHER]);
+        let now = Duration::from_secs(20);
+        gossip.tick(now, facts);
+        gossip.on_gossip(OTHER, &[], now);
+        let notices = gossip.take_notices();
+        assert!(notices.is_empty(), "{notices:?}");
     }
 
     #[test]
