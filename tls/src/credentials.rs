@@ -281,6 +281,14 @@ impl Credentials {
         verified.map_err(|error| {
             let why = format!("no authority in ca.crt stands for it ({error})");
             unusable("tls.crt", why)
+        })?;
+        let [first, between @ ..] = &self.chain.0[..] else {
+            return Ok(()); // none is read without a certificate
+        };
+        let verified = self.callers.verify_client_cert(first, between, now);
+        verified.map(drop).map_err(|error| {
+            let why = format!("a node that connects needs the usage clientAuth ({error})");
+            unusable("tls.crt", why)
         })
     }
 

@@ -252,6 +252,27 @@ async fn what_nobody_would_believe_replaces_nothing_that_counts() {
 }
 
 #[tokio::test]
+async fn a_certificate_for_servers_only_does_not_replace_that_of_a_node() {
+    let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
+    let directory = directory.path();
+    write(directory, &signer.pem(SERVER, ALWAYS));
+    let certificates = Certificates::open(directory).await.unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.subject_alt_names = vec![rcgen::SanType::URI(SERVER.try_into().unwrap())];
+    params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+    let certificate = params.self_signed(&key).unwrap().pem().into_bytes();
+    let for_servers = Pem {
+        authorities: certificate.clone(),
+        certificate,
+        key: key.serialize_pem().into_bytes(),
+    };
+    write(directory, &for_servers);
+    let refusal = certificates.refresh().await.unwrap_err().to_string();
+    assert!(refusal.contains("clientAuth"), "{refusal}");
+}
+
+#[tokio::test]
 async fn what_is_out_of_date_is_replaced_by_anything() {
     let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
     let directory = directory.path();
