@@ -269,7 +269,6 @@ impl Link {
         if node_id != self.peer.to_string() {
             return Err(SessionError::OtherNode { found: node_id });
         }
-        // There is only one version so far. Later versions decide here what they may send.
         tracing::debug!(peer = %self.peer, version = versions::common(speaks), "spoken with the peer");
         Ok(replies)
     }
