@@ -1,6 +1,7 @@
 //! Faults that lose records, whole disks, or nodes. Only one node at a time: writes are not guaranteed to survive the
 //! loss of more disks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -287,25 +288,37 @@ impl Faults {
             let mut targets = ring.write_sets(partition).targets();
             own.is_some_and(|own| targets.any(|node| node == own)) && has(target, partition)
         };
+        // A copy that a move fills from the target can't be read before that is open again. It is waited for only once.
+        let mut unreadable = BTreeSet::new();
         for (space, key) in self.arena.all_keys() {
             let (partition, _) = layout.stored(&space, &key);
             if !takes(partition) {
                 continue;
             }
             for source in self.nodes() {
-                if source.id() != target.id() && has(source, partition) {
+                let copy = (source.id(), partition);
+                if source.id() != target.id()
+                    && has(source, partition)
+                    && !unreadable.contains(&copy)
+                {
                     let give = async || match source.copy(&space, &key).await {
                         Ok(Some(state)) => target.rebuild(&space, &key, state).await,
                         Ok(None) => Ok(()),
                         Err(error) => Err(error),
                     };
-                    insist((source, target), give).await;
+                    if !insist((source, target), give).await {
+                        unreadable.insert(copy);
+                    }
                 }
             }
         }
         for partition in layout.current().partitions().ids().filter(|it| takes(*it)) {
             for source in self.nodes() {
-                if source.id() != target.id() && has(source, partition) {
+                let copy = (source.id(), partition);
+                if source.id() != target.id()
+                    && has(source, partition)
+                    && !unreadable.contains(&copy)
+                {
                     let give = async || source.give_types(target, partition).await;
                     insist((source, target), give).await;
                 }
@@ -314,21 +327,22 @@ impl Faults {
     }
 }
 
-/// Transfers data from one node to another, with retries.
+/// Transfers data from one node to another, with retries. Returns `false` if all attempts have failed; the invariants
+/// report the consequences.
 async fn insist<E>(
     (source, target): (&Arc<SimNode>, &Arc<SimNode>),
     give: impl AsyncFn() -> Result<(), E>,
-) {
+) -> bool {
     for _ in 0..ATTEMPTS {
         if give().await.is_ok() || !target.is_up() {
-            return;
+            return true;
         }
         if !source.is_up() {
             let _ = source.start().await;
         }
         sleep(Duration::from_millis(200)).await;
     }
-    // If all attempts failed, the invariants report the consequences.
+    false
 }
 
 /// Returns whether the node vouches for its disk, finds no damage there, and serves all of its copies.
