@@ -92,7 +92,10 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
             break false;
         }
         let now = Instant::now();
-        let deadline = talk.deadline(now);
+        let reads = talk.reads();
+        // The end of the connection would not be noticed: it comes behind the bytes that are not read.
+        let is_deaf = !reads && !talk.blocking.is_empty() && !talk.is_left.is_cancelled();
+        let deadline = talk.deadline(now, is_deaf);
         // A client that listens to channels may lose its right to.
         let listener = talk.session.ears.are_open().then_some(now + LOOK_EVERY);
         if let Some(next) = deadline.into_iter().chain(listener).min()
@@ -102,8 +105,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
         }
         let inbox = talk.session.ears.inbox();
         let listens = talk.listens();
-        let reads = talk.reads();
-        let is_stalled = !reads && talk.out.is_full();
+        let is_stalled = is_deaf || (!reads && talk.out.is_full());
         if reads {
             talk.read.reserve(READ_BYTES);
         }
@@ -478,12 +480,15 @@ impl Talk {
     }
 
     /// Returns the time by which the client must do something; `None` while the node is working.
-    fn deadline(&mut self, now: Instant) -> Option<Instant> {
+    ///
+    /// `is_deaf` says that nothing more is read behind a blocking command, which then has only a short time to end.
+    fn deadline(&mut self, now: Instant, is_deaf: bool) -> Option<Instant> {
         let wait = if !self.out.is_all_taken() {
             Wait::Taking
-        } else if !self.running.is_empty() {
+        } else if !self.running.is_empty() && !is_deaf {
             Wait::Node
-        } else if self.decoder.is_within()
+        } else if is_deaf
+            || self.decoder.is_within()
             || !self.read.is_empty()
             || self.session.queue.bytes() > FREE_BYTES
         {

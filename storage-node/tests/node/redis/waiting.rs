@@ -95,6 +95,21 @@ async fn who_has_hung_up_takes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pop_ends_whose_client_has_sent_more_than_is_read_behind_it() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.body_read_timeout = Duration::from_millis(300);
+    })
+    .await;
+    let (mut redis, mut waiting) = (client(&ring, 0).await, client(&ring, 0).await);
+    waiting.write("blpop list 0\r\n").await;
+    let is_blocked = "blocked_clients:1\r\n";
+    until(async || redis.ask("info clients").await.contains(is_blocked)).await;
+    waiting.write(vec![b'\n'; 1 << 20]).await;
+    drop(waiting);
+    until(async || !redis.ask("info clients").await.contains(is_blocked)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_key_is_meanwhile_does_not_end_a_wait() {
     let ring = ring().await;
     let (mut redis, mut waiting) = (client(&ring, 0).await, client(&ring, 0).await);
