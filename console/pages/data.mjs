@@ -126,7 +126,7 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
   </section>`;
 }
 
-const version = ({ written_ms, bytes: size }) => `${size === undefined ? 'the delete' : bytes(size)} of ${clock(written_ms)}`;
+const version = ({ written_ms, expires_ms, bytes: size }) => `${size !== undefined ? bytes(size) : expires_ms ? 'the expired value' : 'the delete'} of ${clock(written_ms)}`;
 
 /** What an owner has of a key, in words. */
 function has({ copy, has: versions, lacks, silent }) {

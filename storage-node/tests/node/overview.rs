@@ -168,6 +168,18 @@ async fn it_is_told_which_owner_has_which_version_of_a_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_value_that_has_expired_has_no_size() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let put = ring.send(0, "PUT", "/v1/data/x", r#"{"value": 1, "ttl": 1}"#);
+    assert!(put.await.status < 300);
+    until(async || ring.get(0, "/v1/data/x").await.status == 404).await;
+    let told = ring.get(0, "/v1/copies?keyspace=data&key=x").await.body;
+    assert_eq!(told["owners"][0]["node"], "node-0", "{told}");
+    let version = &told["owners"][0]["versions"][0];
+    assert_eq!(version["bytes"], Value::Null, "{told}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn it_is_told_what_concurrent_values_began_with() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
     let told = async |key: &str| {

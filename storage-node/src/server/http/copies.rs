@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_causality::{Content, KeyState, Sibling};
+use annulus_causality::{KeyState, Sibling};
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::KeyCopy;
 use annulus_proto::model::{FieldRefused, RequestError};
@@ -11,6 +11,7 @@ use axum::extract::State;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::Uri;
 use serde::Serialize;
 
@@ -50,7 +51,7 @@ impl Ancestor {
         let value = version.value(now_ms);
         Self {
             value: value.map(|value| STANDARD.encode(value)),
-            version: Version::of(version, None),
+            version: Version::of(version, None, now_ms),
         }
     }
 }
@@ -84,15 +85,12 @@ struct Version {
 
 impl Version {
     /// Describes one version. `merged` is the merged state of all owners.
-    fn of(sibling: &Sibling, merged: Option<&KeyState>) -> Self {
+    fn of(sibling: &Sibling, merged: Option<&KeyState>, now_ms: u64) -> Self {
         let mut current = merged.into_iter().flat_map(KeyState::siblings);
         Self {
             id: sibling.dot.to_string(),
             written_ms: sibling.stamp.ms(),
-            bytes: match &sibling.content {
-                Content::Value(value) => Some(value.len()),
-                Content::Tombstone | Content::Sum(_) => None,
-            },
+            bytes: sibling.value(now_ms).map(Bytes::len),
             expires_ms: sibling.expires_at_ms,
             replaced: !current.any(|current| current.dot == sibling.dot),
         }
@@ -100,10 +98,10 @@ impl Version {
 }
 
 impl Owner {
-    fn of(copy: KeyCopy, merged: Option<&KeyState>) -> Self {
+    fn of(copy: KeyCopy, merged: Option<&KeyState>, now_ms: u64) -> Self {
         let versions = copy.state.as_ref().ok().map(|state| {
             let siblings = state.iter().flat_map(KeyState::siblings);
-            let versions = siblings.map(|sibling| Version::of(sibling, merged));
+            let versions = siblings.map(|sibling| Version::of(sibling, merged, now_ms));
             versions.collect()
         });
         Self {
@@ -139,7 +137,9 @@ pub(super) async fn get(
     });
     let body = Body {
         partition: found.partition.0,
-        owners: owners.map(|copy| Owner::of(copy, merged)).collect(),
+        owners: owners
+            .map(|copy| Owner::of(copy, merged, found.now_ms))
+            .collect(),
         ancestors,
     };
     Ok(super::counted(&edge, &body)?)
