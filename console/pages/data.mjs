@@ -10,7 +10,7 @@ import { bytes, clock, count, putting, several, span } from '../words.mjs';
 
 const PAGE = 50;
 
-/** How soon copies are looked at again that differ, in milliseconds; then ever later, up to the second. */
+/** How soon copies that differ, or a keyspace that is not known, are looked at again, in milliseconds; then ever later, up to the second. */
 const AGAIN = [1000, 30_000];
 
 const LEVELS = { one: 'one owner', quorum: 'a quorum', local_quorum: 'a quorum', all: 'all owners' };
@@ -28,7 +28,11 @@ const SPARING = { siblings: '--blind', strong: '--if-absent' };
 /** `at`: keyspace and key. */
 export function Data({ state, ring, at: [keyspace = 'kv', key = ''] }) {
   const [keyspaces, setKeyspaces] = useState([]);
-  useEffect(() => { ask('v1/keyspaces').then(found => setKeyspaces(found.keyspaces), () => {}); }, []);
+  useEffect(() => {
+    const stop = new AbortController();
+    followKeyspaces(keyspace, stop.signal, setKeyspaces);
+    return () => stop.abort();
+  }, [keyspace]);
   const rules = keyspaces.find(one => one.name === keyspace);
   const policy = rules?.conflict ?? (keyspace === 'types' ? 'types' : 'siblings');
   return html`<h1>Data</h1>
@@ -57,6 +61,19 @@ function Ask({ keyspaces, keyspace, name }) {
     <label>Key <${Field} name="key" value=${name} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
     <button>Read</button>
   </form>`;
+}
+
+/** Tells `onFound` which keyspaces there are, and again until `name` is among them or `signal` ends it. */
+export function followKeyspaces(name, signal, onFound) {
+  let timer;
+  const look = async wait => {
+    const found = await ask('v1/keyspaces', signal).catch(() => null);
+    if (signal.aborted) return;
+    if (found) onFound(found.keyspaces);
+    if (!found?.keyspaces.some(one => one.name === name)) timer = setTimeout(() => look(Math.min(2 * wait, AGAIN[1])), wait);
+  };
+  signal.addEventListener('abort', () => clearTimeout(timer));
+  return look(AGAIN[0]);
 }
 
 /** Tells `onFound` which owner has what of a key, and again while they differ, until `signal` ends it. */

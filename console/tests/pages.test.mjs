@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { followCopies } from '../pages/data.mjs';
+import { followCopies, followKeyspaces } from '../pages/data.mjs';
 import { TryIt } from '../pages/gossip.mjs';
 import { Learn } from '../pages/learn.mjs';
 import { headline } from '../pages/now.mjs';
@@ -46,4 +46,14 @@ test('copies that differ are looked at again, but not for a hidden page', async 
   await second;
   assert.equal(fetched.mock.callCount(), 2);
   stop.abort();
+});
+
+test('keyspaces are asked for until the chosen one is among them', async t => {
+  const timers = [], found = [], keyspaces = [{ name: 'new' }];
+  const answers = [new Response('', { status: 503 }), Response.json({ keyspaces: [] }), Response.json({ keyspaces })];
+  t.mock.method(globalThis, 'setTimeout', look => { timers.push(look); });
+  t.mock.method(globalThis, 'fetch', async () => answers.shift());
+  await followKeyspaces('new', new AbortController().signal, news => found.push(news));
+  while (timers.length) await timers.shift()();
+  assert.deepEqual(found, [[], keyspaces]);
 });
