@@ -42,7 +42,8 @@ impl Losses {
     /// Whether the member need not wait for another that is being replaced or getting another disk now.
     ///
     /// A member cannot wait for the one whose place it took, nor for a replacement that lacks nodes to end. Without
-    /// vnodes it waits for no replacement, which may in turn wait for it to join.
+    /// vnodes it waits for no replacement, which may in turn wait for it to join. Disks that are named as destroyed
+    /// do not wait once a partition has no others, because one of their replacements will never end.
     fn has_turn(
         &self,
         member: &Node,
@@ -54,7 +55,10 @@ impl Losses {
         let is_free = self.stranded.values().all(Option::is_some);
         let is_first = replaced.all(|it| it.addresses == member.addresses);
         let is_empty = !is_owner(member.id, ring);
-        is_free && (is_first || is_empty || self.lacks_nodes(ring, observed, desired))
+        let waits_in_vain =
+            observed.destroyed.contains(&member.id) && has_destroyed_partition(ring, observed);
+        is_free
+            && (is_first || is_empty || waits_in_vain || self.lacks_nodes(ring, observed, desired))
     }
 
     /// Whether the replacements under way cannot end, because fewer nodes than copies can take what is planned for them.
@@ -75,6 +79,15 @@ impl Losses {
         };
         desired.nodes.keys().filter(takes).count() < usize::from(desired.replication_factor)
     }
+}
+
+/// Whether some partition has several owners, and a person has named all of them as destroyed.
+fn has_destroyed_partition(ring: &Placement, observed: &Observed) -> bool {
+    ring.partitions().ids().any(|partition| {
+        let owners = ring.old_owners(partition);
+        let mut ids = owners.iter().map(|owner| ring.node(owner).id);
+        owners.len() > 1 && ids.all(|id| observed.destroyed.contains(&id))
+    })
 }
 
 /// Finds the lost members and decides what is done about each.

@@ -8,6 +8,7 @@
 //!   and can still be cancelled are cancelled, and count as not done.
 //! - A partition has only one move at a time, so at most one of its owners changes at a time.
 //! - Lost copies come first, then missing ones, then those of leaving nodes, then surplus ones, then balance.
+//! - A partition whose several owners are all away or gone waits while lost copies of others can be restored.
 //! - No move for balance begins until the removal of every surplus copy has begun.
 //! - A node that is no longer desired is drained. It stays a member as long as it owns vnodes or takes part in a move.
 
@@ -93,6 +94,14 @@ pub fn next_batch(
     if planned.iter().any(|it| it.planned.add.is_none()) {
         planned.retain(|it| it.urgency != Urgency::Balance);
     }
+    // The moves of a partition without any source may never end, and would keep their room for ever.
+    let has_no_source = |it: &ToBegin| lacks_all_owners(placement, desired, it.planned.partition);
+    let saves = |it: &ToBegin| {
+        it.urgency == Urgency::CopyLost && !has_no_source(it) && may_begin(placement, desired, it)
+    };
+    if planned.iter().any(saves) {
+        planned.retain(|it| !has_no_source(it));
+    }
     let mut room = Room::new(placement, limits);
     for it in planned {
         if may_begin(placement, desired, &it) && room.admits(placement, &it.planned) {
@@ -155,6 +164,12 @@ fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool
     let mut owners = placement.owner_ids(it.planned.partition);
     let restores = it.urgency <= Urgency::CopyMissing;
     !needed.into_iter().any(|node| away(&node)) && (restores || !owners.any(|node| away(&node)))
+}
+
+/// Whether the partition has several owners, and all of them are away or gone.
+fn lacks_all_owners(placement: &Placement, desired: &Desired<'_>, partition: PartitionId) -> bool {
+    let is_absent = |node: NodeId| desired.away.contains(&node) || desired.gone.contains(&node);
+    placement.owners(partition).len() > 1 && placement.owner_ids(partition).all(is_absent)
 }
 
 /// Whether the owners that are given up would be half or more of those that stay, if this sound one left without a

@@ -104,3 +104,29 @@ fn a_second_lost_disk_that_moves_wait_for_has_to_be_named() {
         world.is_as_desired();
     }
 }
+
+#[test]
+fn a_partition_whose_owners_are_all_destroyed_moves_after_those_that_can_be_saved() {
+    let mut world = World::new(6, 1);
+    let first = world.ring.partitions().ids().next().unwrap();
+    let lost: BTreeSet<NodeId> = world.ring.owner_ids(first).collect();
+    let partitions = world.ring.partitions().ids();
+    let (doomed, others): (Vec<_>, Vec<_>) =
+        partitions.partition(|it| world.ring.owner_ids(*it).all(|id| lost.contains(&id)));
+    for node in 0..6 {
+        if lost.contains(&world.disk(node).id) {
+            destroy(&mut world, node);
+            restart(&mut world, node);
+        }
+    }
+    let has_begun = (0..MAX_ROUNDS).any(|_| {
+        world.round(usize::MAX);
+        doomed.iter().any(|it| world.ring.move_of(*it).is_some())
+    });
+    assert!(has_begun, "{:#?}", world.plan());
+    for partition in others {
+        let mut owners = world.ring.new_owners(partition).iter();
+        let lacks_copy = owners.any(|it| lost.contains(&world.ring.node(it).id));
+        assert!(!lacks_copy, "{partition} still waits for a move");
+    }
+}
