@@ -62,7 +62,7 @@ pub(super) fn is_left_out(name: &str, world: &ObservedCluster) -> bool {
 }
 
 /// Whether the node is alone, though it has had time to find the others.
-fn is_cut_off(report: &NodeReport) -> bool {
+pub(super) fn is_cut_off(report: &NodeReport) -> bool {
     report.health.has_settled && is_alone(report)
 }
 

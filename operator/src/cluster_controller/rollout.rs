@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::cluster_controller::cut_off::is_cut_off;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::growth::holds_up_moves;
 use crate::cluster_controller::new_nodes::holds_up;
@@ -315,7 +316,25 @@ impl<'a> Nodes<'a> {
         let may_be_awaited = !self.serves(name) || holds_up_moves(name, self.world);
         self.others_serve(name)
             && (may_be_awaited || !self.world.moves())
-            && (self.rules.can_spare)(name)
+            && ((self.rules.can_spare)(name) || self.may_have_cut_all_off(name))
+    }
+
+    /// Whether all members are cut off, and this node alone runs a change that was taken back.
+    ///
+    /// In a ring of two, a change that cuts one node off does so to both. The node's revision must be younger than the
+    /// wanted one: otherwise the node is the last without the change, and would get it, too.
+    fn may_have_cut_all_off(&self, name: &str) -> bool {
+        let is_alone = |member: &str| {
+            let report = self.view(member).and_then(|view| view.report.as_ref());
+            report.is_some_and(is_cut_off)
+        };
+        let is_as_wanted =
+            |member: &str| self.runs(member) == self.rules.wanted.get(member).map(String::as_str);
+        let present = self.runs(name).and_then(self.rules.made);
+        let made = present.zip((self.rules.made)(&self.rules.wanted[name]));
+        let mut members = self.rules.members.iter();
+        made.is_some_and(|(present, wanted)| present > wanted)
+            && members.all(|it| is_alone(it) && (it == name || is_as_wanted(it)))
     }
 
     /// Whether the node has served nobody for a while, so that nothing is lost by restarting it. Only one such node at

@@ -111,6 +111,37 @@ async fn no_node_is_restarted_while_all_are_cut_off() {
 }
 
 #[tokio::test]
+async fn a_change_that_cuts_two_nodes_apart_does_not_spread_and_can_be_taken_back() {
+    let lab = Lab::new(2);
+    let date_new_revisions = |year: u32| {
+        for mut map in lab.api.all::<Value>("configmaps") {
+            if map["metadata"]["creationTimestamp"].is_null() {
+                map["metadata"]["creationTimestamp"] = json!(format!("{year}-01-01T00:00:00Z"));
+                lab.api.put("configmaps", map);
+            }
+        }
+    };
+    lab.edit(|cluster| cluster.spec.replication_factor = 2);
+    lab.run_until("Ready").await;
+    let before = lab.cluster().spec.image;
+    date_new_revisions(1968);
+    lab.set_image("node:2");
+    for _ in 0..6 {
+        if !lab.images().iter().any(|it| it == "node:2") {
+            lab.run().await.unwrap();
+        }
+    }
+    date_new_revisions(1969);
+    lab.isolate(&['0', '1']);
+    lab.run_times(4).await;
+    assert_eq!(lab.images(), ["node:2", "node:1"]);
+
+    lab.edit(|cluster| cluster.spec.image = before);
+    lab.run_times(4).await;
+    assert_eq!(lab.images(), ["node:1"; 2]);
+}
+
+#[tokio::test]
 async fn a_silent_node_follows_a_corrected_spec_though_requests_need_every_copy() {
     let lab = Lab::new(3);
     lab.edit(|cluster| cluster.spec.replication_factor = 2);
