@@ -53,6 +53,8 @@ pub(crate) enum AuthoritiesView {
 pub(crate) struct Certified {
     /// Progress of the nodes towards encrypted connections, and what they wait for.
     pub(crate) progress: Option<(Reason, String)>,
+    /// Whether all nodes refuse plain connections from each other.
+    pub(crate) refuses_plain: bool,
     /// Events to publish.
     pub(crate) events: Vec<(Reason, String)>,
 }
@@ -158,10 +160,15 @@ pub(crate) async fn certify<N>(
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
     let mut progress = of_stages(&stages, &presumed, stage, target);
+    let refuses_plain = progress.0 == Reason::ConnectionsEncrypted;
     let mut events = Vec::new();
     if stage == 0 && !world.nodes.values().any(NodeView::is_certified) {
         let progress = refused(world).or(Some(progress));
-        return Ok(Certified { progress, events });
+        return Ok(Certified {
+            progress,
+            refuses_plain,
+            events,
+        });
     }
     let kept = authorities(cluster, world, context, &mut events).await?;
     note_ring(cluster, world, context).await;
@@ -200,7 +207,11 @@ pub(crate) async fn certify<N>(
         now,
     });
     let progress = refused(world).or(Some(progress));
-    Ok(Certified { progress, events })
+    Ok(Certified {
+        progress,
+        refuses_plain,
+        events,
+    })
 }
 
 /// Notes that the KVRing is this cluster's. Only a later cluster needs that, so a failure holds no certificate up.

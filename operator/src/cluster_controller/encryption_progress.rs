@@ -97,7 +97,7 @@ impl Change {
     /// Adds this change to what is told of the stages. Its reason counts once those are done.
     pub(super) fn beside(self, (reason, stages): (Reason, String)) -> (Reason, String) {
         let what = self.what;
-        if reason != Reason::ConnectionsEncrypted {
+        if reason == Reason::EncryptionChanging {
             (reason, format!("{what}; {stages}"))
         } else if self.waits.is_empty() {
             (self.reason, what.to_owned())

@@ -125,6 +125,7 @@ pub(crate) fn gather_facts(
         rollout_paused,
         growing: growth.under_way,
         encryption: round.certified.progress.clone(),
+        refuses_plain: round.certified.refuses_plain,
         backups: state_of_backups(cluster, world, due_since),
         backup_due_since: due_since,
         events: round.events(),

@@ -464,12 +464,13 @@ fn compared(facts: &Facts) -> Verdict {
 fn encrypted(facts: &Facts) -> Verdict {
     match &facts.encryption {
         Some((reason, message)) => {
-            let is_encrypted = matches!(
-                reason,
-                Reason::ConnectionsEncrypted
-                    | Reason::AuthorityChanging
-                    | Reason::AuthorityAnnounced
-            );
+            let is_encrypted = facts.refuses_plain
+                && matches!(
+                    reason,
+                    Reason::ConnectionsEncrypted
+                        | Reason::AuthorityChanging
+                        | Reason::AuthorityAnnounced
+                );
             let news = verdict(is_encrypted, *reason, message.clone());
             if is_encrypted {
                 if_told(facts, news)

@@ -12,6 +12,7 @@ use crate::status::reason::Reason;
 
 /// Everything that is known about a cluster after a run of the reconcile loop.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Facts {
     /// The `metadata.generation` of the spec that the run used.
     pub(crate) generation: i64,
@@ -52,6 +53,8 @@ pub(crate) struct Facts {
     pub(crate) growing: Vec<String>,
     /// Progress of the nodes towards encrypted connections; `None` if it was not determined.
     pub(crate) encryption: Option<(Reason, String)>,
+    /// Whether all nodes refuse plain connections from each other.
+    pub(crate) refuses_plain: bool,
     /// State of the scheduled backups; `None` if it was not determined.
     pub(crate) backups: Option<(Reason, String)>,
     /// Time since when a scheduled backup has been due, and none has ended well.

@@ -232,6 +232,18 @@ async fn the_former_authority_counts_for_as_long_as_people_keep_it() {
 }
 
 #[tokio::test]
+async fn a_change_of_the_authority_has_its_reason_while_plain_connections_are_taken() {
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Optional, None);
+    lab.run_until("Ready").await;
+    lab.run_until_encryption_is("PlainStillTaken").await;
+    lab.encrypt(Encryption::Optional, Some("another"));
+    lab.run_until_encryption_is("AuthorityChanging").await;
+    assert_eq!(lab.condition("Encrypted").0, "False");
+    lab.run_until_encryption_is("PlainStillTaken").await;
+}
+
+#[tokio::test]
 async fn a_cluster_is_not_called_encrypted_while_nodes_take_clients_that_they_should_refuse() {
     let lab = Lab::new(3);
     lab.encrypt(Encryption::Required, None);
