@@ -21,6 +21,7 @@
 //! | [`shrink`] | reduces a failure to fewer faults |
 //! | [`scenarios`] | combinations of faults that random seeds may miss |
 //! | `damaged_source`, `replaced`, `two_losses` | tests of a lost copy beside damage, a cut, or a second loss |
+//! | `many_copies` | tests of two lost disks at once among four or five copies |
 //! | `partial_cut` | tests of two owners that do not reach each other |
 //! | [`gossip`] | gossip alone, for a day or in large rings |
 //! | [`slow_disks`] | tests that nodes find out which disk is slow |
@@ -47,6 +48,7 @@ mod invariants;
 mod judgement;
 mod losses;
 mod many;
+mod many_copies;
 mod minted;
 mod mistakes;
 mod narrow_ways;

@@ -26,7 +26,7 @@ fn keys() -> impl Iterator<Item = (KeyspaceName, Key)> {
     })
 }
 
-fn terms() -> Terms {
+pub(crate) fn terms() -> Terms {
     Terms {
         timeout: Duration::from_secs(1),
         ..Terms::default()

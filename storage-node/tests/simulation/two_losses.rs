@@ -44,7 +44,7 @@ pub(crate) async fn start(node: &Arc<SimNode>) {
 }
 
 /// Takes a snapshot of a node's disk, and has the others hear of a later run.
-async fn outdated_snapshot(node: &Arc<SimNode>) -> Snapshot {
+pub(crate) async fn outdated_snapshot(node: &Arc<SimNode>) -> Snapshot {
     let snapshot = node.snapshot();
     node.crash();
     start(node).await;
@@ -52,7 +52,7 @@ async fn outdated_snapshot(node: &Arc<SimNode>) -> Snapshot {
     snapshot
 }
 
-async fn restore(node: &Arc<SimNode>, snapshot: Snapshot) {
+pub(crate) async fn restore(node: &Arc<SimNode>, snapshot: Snapshot) {
     node.crash();
     node.restore(snapshot);
     start(node).await;
