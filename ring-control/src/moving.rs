@@ -28,11 +28,11 @@ mod presence;
 mod progress;
 mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{
-    Advance, Batch, Change, Node, NodeId, NodeState, Placement, PlanError, RoundError, Rules,
-    WaitReason, advance, next_batch,
+    Advance, Batch, Change, Node, NodeId, NodeState, PartitionId, Placement, PlanError, RoundError,
+    Rules, WaitReason, advance, next_batch_except,
 };
 
 pub use approval::PlanSummary;
@@ -42,7 +42,7 @@ pub use progress::Remaining;
 
 use crate::moving::approval::{plan_id, summary};
 use crate::moving::evidence::evidence;
-use crate::moving::losses::has_lost_disk;
+use crate::moving::losses::{destroyed_partitions, has_lost_disk};
 use crate::moving::progress::remaining;
 use crate::moving::target::{Target, target};
 use crate::view::{Desired, Observed};
@@ -110,7 +110,9 @@ pub(crate) fn plan_change(
     losses: &Losses,
 ) -> (Option<Moving>, Option<Placement>) {
     let target = target(ring, observed, desired, losses);
-    let planned = next_batch(ring, &target.on_the_way(), desired.limits);
+    // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
+    let destroyed = destroyed_partitions(ring, observed);
+    let planned = next_batch_except(ring, &target.on_the_way(), desired.limits, &destroyed);
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
     let (batch, problem) = allowed(planned, approved, &target);
@@ -139,7 +141,9 @@ pub(crate) fn plan_change(
             .filter(|plan| plan.moves > 0),
         plan_id,
         remaining: remaining(ring, observed, left),
-        waits: to_be_named(ring, observed, desired.rules, losses, &stages)
+        waits: lost_data(ring, &destroyed)
+            .into_iter()
+            .chain(to_be_named(ring, observed, desired.rules, losses, &stages))
             .chain(away.unwrap_or_default())
             .chain(waits(&target, losses, &stages, observed))
             .collect(),
@@ -214,6 +218,17 @@ fn phase(ring: &Placement, target: &Target, left: usize, pending: bool, blocked:
     } else {
         Phase::Leaving
     }
+}
+
+/// Reports the partitions whose owners are all destroyed. Those with a move are left out: its new owner may have a copy.
+fn lost_data(ring: &Placement, destroyed: &BTreeSet<PartitionId>) -> Option<String> {
+    let mut lost = destroyed.iter().filter(|it| ring.move_of(**it).is_none());
+    let first = lost.next()?;
+    let count = 1 + lost.count();
+    Some(format!(
+        "all owners of {count} partitions are destroyed (the first is {first}), so their data is lost: restore a \
+         backup into a new cluster. Until then, further lost disks are replaced once they are named as destroyed"
+    ))
 }
 
 /// Asks a person to name lost disks as destroyed, where moves cannot go on until then.

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use annulus_ring::{Move, Node, NodeId, Placement, partitions_below};
+use annulus_ring::{Move, Node, NodeId, PartitionId, Placement, partitions_below};
 use jiff::Timestamp;
 
 use crate::moving::presence::{Presence, is_displaced, is_owner, owns_all, presence};
@@ -55,8 +55,8 @@ impl Losses {
         let is_free = self.stranded.values().all(Option::is_some);
         let is_first = replaced.all(|it| it.addresses == member.addresses);
         let is_empty = !is_owner(member.id, ring);
-        let waits_in_vain =
-            observed.destroyed.contains(&member.id) && has_destroyed_partition(ring, observed);
+        let waits_in_vain = observed.destroyed.contains(&member.id)
+            && !destroyed_partitions(ring, observed).is_empty();
         is_free
             && (is_first || is_empty || waits_in_vain || self.lacks_nodes(ring, observed, desired))
     }
@@ -81,13 +81,16 @@ impl Losses {
     }
 }
 
-/// Whether some partition has several owners, and a person has named all of them as destroyed.
-fn has_destroyed_partition(ring: &Placement, observed: &Observed) -> bool {
-    ring.partitions().ids().any(|partition| {
-        let owners = ring.old_owners(partition);
-        let mut ids = owners.iter().map(|owner| ring.node(owner).id);
-        owners.len() > 1 && ids.all(|id| observed.destroyed.contains(&id))
-    })
+/// Returns the partitions that have several owners, all of which a person has named as destroyed. None of them answers.
+pub(super) fn destroyed_partitions(ring: &Placement, observed: &Observed) -> BTreeSet<PartitionId> {
+    let is_destroyed = |member: &Node| {
+        observed.destroyed.contains(&member.id) && observed.report_of(member).is_none()
+    };
+    let has_no_copy = |partition: &PartitionId| {
+        let owners = ring.old_owners(*partition);
+        owners.len() > 1 && owners.iter().all(|owner| is_destroyed(ring.node(owner)))
+    };
+    ring.partitions().ids().filter(has_no_copy).collect()
 }
 
 /// Finds the lost members and decides what is done about each.

@@ -77,6 +77,18 @@ pub fn next_batch(
     desired: &Desired<'_>,
     limits: MoveLimits,
 ) -> Result<Batch, PlanError> {
+    next_batch_except(placement, desired, limits, &BTreeSet::new())
+}
+
+/// Returns what [`next_batch`] does, but begins no move that gives one of the `held` partitions a new owner.
+///
+/// Such moves take no room, and count as left. Those that are under way go on.
+pub fn next_batch_except(
+    placement: &Placement,
+    desired: &Desired<'_>,
+    limits: MoveLimits,
+    held: &BTreeSet<PartitionId>,
+) -> Result<Batch, PlanError> {
     let cancel = superseded(placement, desired)?;
     let mut planned = to_begin(placement, desired, &cancel)?;
     planned.sort_by_key(|it| (it.urgency, it.planned.partition));
@@ -89,6 +101,7 @@ pub fn next_batch(
     batch
         .changes
         .extend(replicas(placement, desired.replication_factor));
+    planned.retain(|it| it.planned.add.is_none() || !held.contains(&it.planned.partition));
     // Which surplus copies go is chosen anew for each plan, and a move for balance changes that choice, so the next plan
     // may undo the move. All other moves lower the number of lost, missing, leaving or surplus copies.
     if planned.iter().any(|it| it.planned.add.is_none()) {

@@ -106,7 +106,7 @@ fn a_second_lost_disk_that_moves_wait_for_has_to_be_named() {
 }
 
 #[test]
-fn a_partition_whose_owners_are_all_destroyed_moves_after_those_that_can_be_saved() {
+fn a_partition_whose_owners_are_all_destroyed_stays_with_them_and_holds_up_no_other() {
     let mut world = World::new(6, 1);
     let first = world.ring.partitions().ids().next().unwrap();
     let lost: BTreeSet<NodeId> = world.ring.owner_ids(first).collect();
@@ -119,14 +119,19 @@ fn a_partition_whose_owners_are_all_destroyed_moves_after_those_that_can_be_save
             restart(&mut world, node);
         }
     }
-    let has_begun = (0..MAX_ROUNDS).any(|_| {
-        world.round(usize::MAX);
-        doomed.iter().any(|it| world.ring.move_of(*it).is_some())
-    });
-    assert!(has_begun, "{:#?}", world.plan());
-    for partition in others {
-        let mut owners = world.ring.new_owners(partition).iter();
-        let lacks_copy = owners.any(|it| lost.contains(&world.ring.node(it).id));
-        assert!(!lacks_copy, "{partition} still waits for a move");
-    }
+    let restore_others = |world: &mut World| {
+        let are_restored = (0..MAX_ROUNDS).any(|_| {
+            world.round(usize::MAX);
+            assert!(doomed.iter().all(|it| world.ring.move_of(*it).is_none()));
+            let mut owners = others.iter().flat_map(|it| world.ring.owner_ids(*it));
+            owners.all(|id| !world.destroyed.contains(&id)) && world.ring.moves().is_empty()
+        });
+        assert!(are_restored, "{:#?}", world.plan());
+    };
+    restore_others(&mut world);
+    destroy(&mut world, 0);
+    restart(&mut world, 0);
+    restore_others(&mut world);
+    let waits = world.moving().waits;
+    assert!(waits[0].contains("their data is lost"), "{waits:#?}");
 }
