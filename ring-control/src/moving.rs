@@ -227,7 +227,7 @@ fn lost_data(ring: &Placement, destroyed: &BTreeSet<PartitionId>) -> Option<Stri
     let count = 1 + lost.count();
     Some(format!(
         "all owners of {count} partitions are destroyed (the first is {first}), so their data is lost: restore a \
-         backup into a new cluster. Until then, further lost disks are replaced once they are named as destroyed"
+         backup into a new cluster. Until then, keep these disks named as destroyed, and add any further lost disk"
     ))
 }
 
