@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use annulus_client::{Client, ClusterState, ErrorCode, GetOptions, Key, KeyspaceName};
+use annulus_client::{Client, ClusterState, Consistency, ErrorCode, GetOptions, Key, KeyspaceName};
 use annulus_ring::{NodeId, NodeIndex, PartitionId, Placement, partitions_below};
 use annulus_ring_control::Cuts;
 use futures::{StreamExt, stream};
@@ -31,7 +31,7 @@ pub(crate) enum State {
     Well,
     /// Some nodes are not healthy, but all keys can be read and written.
     Degraded,
-    /// Some keys can't be read or written at quorum.
+    /// Some keys can't be read or written at quorum, or at the cluster's default consistency.
     Unavailable,
 }
 
@@ -66,6 +66,10 @@ pub(crate) struct NodeHealth<'a> {
     pub(crate) disconnected: BTreeSet<NodeId>,
     /// What it does with writes while it serves.
     pub(crate) writes: Writes,
+    /// Consistency of reads that name none.
+    pub(crate) default_read: Consistency,
+    /// Consistency of writes that name none.
+    pub(crate) default_write: Consistency,
     /// Whether the node has no problem.
     pub(crate) is_well: bool,
 }
@@ -78,23 +82,24 @@ impl Health {
             named.map(|node| node.name).collect::<Vec<_>>().join(", ")
         };
         let (away, unwell) = (names(|node| !node.serves), names(|node| !node.is_well));
-        let owners = usize::from(placement.fewest_owners());
-        let quorum = owners / 2 + 1;
-        let below = unserved(placement, nodes, quorum).len();
-        let refusing = unwritable(placement, nodes, quorum).len();
+        let reads = needed(nodes, |node| node.default_read);
+        let writes = needed(nodes, |node| node.default_write);
+        let below = unserved(placement, nodes, &reads, &writes).len();
+        let refusing = unwritable(placement, nodes, &writes).len();
         let all = placement.partitions().get();
         let serving = nodes.iter().filter(|node| node.serves);
         let cuts = Cuts::among(
             placement,
             serving.clone().map(|it| (it.id, &it.disconnected)),
         );
-        let unreached = cuts.below_quorum(&serving.map(|node| node.id).collect(), |_| quorum);
+        let both = |owners: usize| reads(owners).max(writes(owners));
+        let unreached = cuts.below_quorum(&serving.map(|node| node.id).collect(), both);
         let cuts: Vec<_> = cuts.in_words().into_iter().take(CUTS_NAMED).collect();
         let cuts = cuts.join(", ");
         let (state, summary) = if below > 0 {
             let summary = format!(
-                "{below} of {all} partitions can't be read or written: fewer than {quorum} of their {owners} \
-                 copies answer; see {unwell}"
+                "{below} of {all} partitions can't be read or written: too few of their copies answer for a quorum, \
+                 or for the default consistency; see {unwell}"
             );
             (State::Unavailable, summary)
         } else if unreached > 0 {
@@ -216,15 +221,30 @@ impl Health {
     }
 }
 
+/// Returns a function that says how many of so many owners a request needs: a majority, or more if a node's default
+/// asks for more.
+fn needed(
+    nodes: &[NodeHealth<'_>],
+    default: fn(&NodeHealth<'_>) -> Consistency,
+) -> impl Fn(usize) -> usize + use<> {
+    let mut levels: Vec<_> = nodes.iter().map(default).collect();
+    levels.dedup();
+    move |owners: usize| {
+        let asked = levels.iter().map(|it| it.resolve(owners).unwrap_or(owners));
+        asked.fold(owners / 2 + 1, usize::max)
+    }
+}
+
 /// Returns the partitions that can't be read or written. A copy that is still being filled takes part in writes only.
 fn unserved(
     placement: &Placement,
     nodes: &[NodeHealth<'_>],
-    quorum: usize,
+    reads: impl Fn(usize) -> usize,
+    writes: impl Fn(usize) -> usize,
 ) -> BTreeSet<PartitionId> {
     let absent = ids(nodes, |node| !node.serves);
-    let mut unserved: BTreeSet<_> = partitions_below(placement, &absent, |_| quorum).collect();
-    unserved.extend(short_of(placement, nodes, quorum, |_| true));
+    let mut unserved: BTreeSet<_> = partitions_below(placement, &absent, writes).collect();
+    unserved.extend(short_of(placement, nodes, reads, |_| true));
     unserved
 }
 
@@ -232,14 +252,17 @@ fn unserved(
 fn unwritable(
     placement: &Placement,
     nodes: &[NodeHealth<'_>],
-    quorum: usize,
+    writes: impl Fn(usize) -> usize,
 ) -> BTreeSet<PartitionId> {
     let without_room = ids(nodes, |node| !node.serves || node.writes == Writes::Refuses);
-    let below = partitions_below(placement, &without_room, |_| quorum);
+    let below = partitions_below(placement, &without_room, writes);
     let mut unwritable: BTreeSet<_> = below.collect();
-    unwritable.extend(short_of(placement, nodes, 1, |node| {
-        node.writes == Writes::Stamps
-    }));
+    unwritable.extend(short_of(
+        placement,
+        nodes,
+        |_| 1,
+        |node| node.writes == Writes::Stamps,
+    ));
     unwritable
 }
 
@@ -252,7 +275,7 @@ fn ids(nodes: &[NodeHealth<'_>], those: fn(&NodeHealth<'_>) -> bool) -> Vec<Node
 fn short_of(
     placement: &Placement,
     nodes: &[NodeHealth<'_>],
-    needed: usize,
+    needed: impl Fn(usize) -> usize,
     such: fn(&NodeHealth<'_>) -> bool,
 ) -> impl Iterator<Item = PartitionId> {
     let mut unsound = vec![None; placement.nodes().len()];
@@ -265,7 +288,8 @@ fn short_of(
         let counts = |owner: &&NodeIndex| {
             unsound[usize::from(owner.0)].is_some_and(|unsound| !unsound.contains(partition))
         };
-        placement.owners(*partition).iter().filter(counts).count() < needed
+        let owners = placement.owners(*partition);
+        owners.iter().filter(counts).count() < needed(owners.len())
     })
 }
 
@@ -291,6 +315,7 @@ fn one_of_each_group(placement: &Placement) -> Vec<Key> {
 #[cfg(test)]
 mod tests {
     use annulus_proto::cluster::v1::Problem;
+    use annulus_ring::PlacementDocument;
 
     use super::*;
     use crate::dev::fixtures::{founded, founded_in};
@@ -305,6 +330,8 @@ mod tests {
             unsound: BTreeSet::new(),
             disconnected: away.iter().map(|at| ring.nodes()[*at].id).collect(),
             writes: Writes::Stamps,
+            default_read: Consistency::Quorum,
+            default_write: Consistency::Quorum,
             id: node.id,
             name: &node.name,
             serves: !away.contains(&at),
@@ -388,6 +415,32 @@ mod tests {
         let two = health(&ring, &[0, 1], &[]);
         assert_eq!(two.state, State::Unavailable);
         assert!(!two.line().contains("256 of 256"), "{}", two.line());
+    }
+
+    #[test]
+    fn while_copies_are_added_each_partition_needs_most_of_its_own() {
+        let mut document = PlacementDocument::from(&founded(3));
+        document.fingerprint = None;
+        document.owners[..3].copy_from_slice(&[NodeIndex(0), NodeIndex::VACANT, NodeIndex::VACANT]);
+        let ring = Placement::try_from(document).unwrap();
+        let health = health(&ring, &[1, 2], &[]);
+        assert_eq!(health.state, State::Unavailable);
+        assert!(health.summary.starts_with("255 of 256"), "{health:?}");
+    }
+
+    #[test]
+    fn a_default_above_a_majority_needs_that_many_copies() {
+        let ring = founded(3);
+        let state = |away: &[usize], read: &str, write: &str| {
+            let mut nodes = standings(&ring, away, &[]);
+            nodes[0].default_read = read.parse().unwrap();
+            nodes[0].default_write = write.parse().unwrap();
+            Health::of(&ring, &nodes).state
+        };
+        assert_eq!(state(&[2], "one", "all"), State::Unavailable);
+        assert_eq!(state(&[2], "3", "one"), State::Unavailable);
+        assert_eq!(state(&[2], "2", "2"), State::Degraded);
+        assert_eq!(state(&[], "5", "5"), State::Well, "as many as there are");
     }
 
     #[test]

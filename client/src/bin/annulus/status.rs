@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use annulus_client::Consistency;
 use annulus_proto::admin::v1::{GetStatusResponse, NodePhase, ReapingStatus};
 use annulus_ring::{Node, NodeState, Placement};
 use futures::future::join_all;
@@ -278,6 +279,10 @@ async fn standing<'a>(
     let peers = status.iter().flat_map(|status| &status.peers);
     let missed = peers.filter(|peer| !peer.connected);
     let is_serving = status.is_some_and(|status| status.phase() == NodePhase::Serving);
+    let level = |text: Option<&String>| {
+        let level = text.and_then(|text| text.parse::<Consistency>().ok());
+        level.unwrap_or(Consistency::Quorum)
+    };
     NodeHealth {
         disconnected: missed.filter_map(|it| it.node_id.parse().ok()).collect(),
         id: node.id,
@@ -285,6 +290,8 @@ async fn standing<'a>(
         serves: is_serving && !shown.seen.disk_hangs,
         unsound,
         writes: status.map_or(Writes::Refuses, writes),
+        default_read: level(status.map(|status| &status.default_read)),
+        default_write: level(status.map(|status| &status.default_write)),
         is_well: shown.problem.is_none(),
     }
 }
