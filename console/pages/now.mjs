@@ -22,11 +22,14 @@ export const Now = ({ state, ring, now }) => html`
   </div>`;
 
 /** The first line at three in the morning, and what it means. */
-export function headline(state) {
-  const [worst] = state.problems;
+export function headline(state, ring) {
+  const [worst] = state.problems, most = state.replication_factor;
+  // While the number of copies changes, some partitions have fewer.
+  const fewest = (ring?.owners ?? []).reduce((least, row) => Math.min(least, row.length), most);
+  const copies = `${fewest < most ? `${fewest} to ` : ''}${several(most, 'copy', 'copies')}`;
   return {
     founding: ['The ring is being founded', `${state.asked} runs, and waits to be told who owns what. Requests are refused until then.`],
-    healthy: ['All is well', `${several(Object.keys(state.nodes).length, 'node')} hold ${several(state.replication_factor, 'copy', 'copies')} of every key.`],
+    healthy: ['All is well', `${several(Object.keys(state.nodes).length, 'node')} hold ${copies} of every key.`],
     // With a critical problem some requests may fail.
     degraded: [worst?.severity === 'critical' ? worst.title : `Serving. ${worst?.title}`, worst?.text],
     unavailable: [worst?.title, worst?.text],
@@ -34,7 +37,7 @@ export function headline(state) {
 }
 
 function Verdict({ state, ring, now }) {
-  const [worst] = state.problems, [title, text] = headline(state);
+  const [worst] = state.problems, [title, text] = headline(state, ring);
   const shown = ['degraded', 'unavailable'].includes(state.verdict) ? worst : null;
   return html`<section class=${`verdict ${state.verdict}`} data-verdict=${state.verdict}>
     ${ring && html`<${Band} state=${state} ring=${ring}/>`}

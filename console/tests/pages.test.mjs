@@ -57,3 +57,9 @@ test('keyspaces are asked for until the chosen one is among them', async t => {
   while (timers.length) await timers.shift()();
   assert.deepEqual(found, [[], keyspaces]);
 });
+
+test('the headline claims no copies that some keys lack', () => {
+  const state = { verdict: 'healthy', nodes: { a: {}, b: {}, c: {} }, problems: [], replication_factor: 3 };
+  assert.equal(headline(state, { owners: [[0, 1, 2], [1]] })[1], '3 nodes hold 1 to 3 copies of every key.');
+  assert.equal(headline(state, { owners: [[0, 1, 2], [1, 2, 0]] })[1], '3 nodes hold 3 copies of every key.');
+});

@@ -21,7 +21,7 @@ export function Quorum({ state }) {
       Each request may choose.</p>
     <div class="split">
       <div>
-        <${Slider} name="n" value=${n} max="7" set=${set} text="copies of each key"/>
+        <${Slider} name="n" value=${n} max=${Math.max(7, copies)} set=${set} text="copies of each key"/>
         <${Slider} name="w" value=${w} max=${n} set=${set} text="must have a write on disk"/>
         <${Slider} name="r" value=${r} max=${n} set=${set} text="must answer a read"/>
         <p>As here: ${keyspaces.filter(keyspace => keyspace.read).map(keyspace => html`<button key=${keyspace.name} type="button" onClick=${() => take(keyspace)}>${keyspace.name}</button> `)}</p>
