@@ -353,6 +353,30 @@ async fn keyspaces_come_back_with_their_rules_and_without_what_an_earlier_one_ha
     assert_eq!(rules, [Some("lww".to_owned())]);
 }
 
+#[test]
+fn levels_that_are_numbers_are_judged_by_the_copies_of_the_new_ring() {
+    let [old, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(old.path(), 2, &[]);
+    let levels = ["--read-consistency=one", "--write-consistency=2"];
+    let create = [&["keyspace", "create", "carts"][..], &levels].concat();
+    ring.annulus(1, &create).ok();
+    ring.annulus(1, &["put", "k", "v", "--keyspace=carts"]).ok();
+    ring.annulus(1, &["backup", "create", place]).ok();
+    ring.kill_everything();
+
+    let fewer = (1, "keyspace carts in the backup needs more copies");
+    let more = (3, "keyspace carts reads 1 and writes 2 of this cluster's 3");
+    for (nodes, warning) in [fewer, more] {
+        let new = tempfile::tempdir().unwrap();
+        let ring = DevRing::start(new.path(), nodes, &[]);
+        let restored = ring.annulus(1, &["backup", "restore", place]).ok();
+        assert!(restored.stderr.contains(warning), "{restored:?}");
+        ring.annulus(1, &["get", "k", "--keyspace=carts"]).ok();
+        ring.kill_everything();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_keyspace_is_made_again_and_what_another_can_t_keep_is_told() {
     let [dir, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());

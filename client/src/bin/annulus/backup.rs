@@ -7,6 +7,7 @@
 //! | [`checkpoints`] | how far a restore has come |
 //! | [`chosen`] | which backup is read |
 //! | [`cluster`], [`keyspaces`] | the way to the cluster; its keyspaces |
+//! | [`levels`] | what a keyspace's consistency levels mean with another number of copies |
 //! | [`marks`] | which cluster a whole backup may be restored into |
 //! | [`rewrite`] | restoring one keyspace into a running cluster |
 //! | [`progress`] | progress reports |
@@ -21,6 +22,7 @@ mod cluster;
 mod create;
 mod folder;
 mod keyspaces;
+mod levels;
 mod list;
 mod marks;
 mod place;

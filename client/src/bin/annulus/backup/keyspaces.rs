@@ -4,6 +4,7 @@ use annulus_backup::Kept;
 use annulus_client::{Client, KeyspaceName};
 use anyhow::Context as _;
 
+use super::levels;
 use super::waiting::insist;
 use crate::exit::UsageError;
 use crate::output::say;
@@ -36,12 +37,20 @@ pub(super) async fn check_still_there<'a>(
     Ok(())
 }
 
+/// Returns the number of copies that the cluster keeps of each key.
+pub(super) async fn copies(client: &Client) -> anyhow::Result<usize> {
+    let ring = insist(|| client.ring()).await?;
+    Ok(ring.replication_factor().get().into())
+}
+
 /// Creates the keyspaces that the cluster lacks; existing ones keep their rules. Fails before creating any if an
 /// existing one resolves concurrent writes in a different way, or has become a cache.
 pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
     let there = all(client).await?;
+    let copies = copies(client).await?;
+    let kept: Vec<Kept> = kept.iter().map(|it| fitted(it, copies)).collect();
     let mut missing = Vec::new();
-    for wanted in kept {
+    for wanted in &kept {
         let held = there.iter().find(|held| held.name == wanted.name);
         let is_known = wanted.rules.conflict.is_some();
         match held {
@@ -73,6 +82,28 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
         created.with_context(|| format!("create keyspace {name} with the rules that it had; if they don't fit this cluster, create it with others first"))?;
     }
     Ok(())
+}
+
+/// Returns the keyspace with levels that this number of copies can meet. Warns if they lose their meaning here.
+fn fitted(kept: &Kept, copies: usize) -> Kept {
+    let (name, rules) = (&kept.name, levels::fitted(&kept.rules, copies));
+    if rules != kept.rules {
+        say(format_args!(
+            "warning: a consistency level of keyspace {name} in the backup needs more copies than the {copies} of this \
+             cluster, and counts as `all`"
+        ));
+    }
+    if let Some((reads, writes)) = levels::apart(&rules, copies) {
+        say(format_args!(
+            "warning: with its levels from the backup, keyspace {name} reads {reads} and writes {writes} of this \
+             cluster's {copies} copies, so a read may miss an acknowledged write. To prevent that: `annulus keyspace \
+             set {name} --read-consistency quorum --write-consistency quorum`"
+        ));
+    }
+    Kept {
+        rules,
+        ..kept.clone()
+    }
 }
 
 /// Names the rules of the backup that an existing keyspace lacks. Even a new cluster has `kv`, `data` and `types`.

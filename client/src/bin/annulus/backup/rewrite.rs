@@ -15,7 +15,7 @@ use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::{keyspaces, report};
+use super::{keyspaces, levels, report};
 use crate::clock;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
@@ -75,6 +75,8 @@ struct Writing<'a> {
     target: &'a KeyspaceName,
     /// Rules of the keyspace that is written to.
     rules: &'a Kept,
+    /// Number of copies of each key.
+    copies: usize,
     prefix: &'a [u8],
     overwrite: bool,
     tally: Mutex<Tally>,
@@ -94,6 +96,7 @@ pub(super) async fn run(
         source,
         target,
         rules: &rules,
+        copies: keyspaces::copies(client).await?,
         prefix: how.prefix.as_deref().unwrap_or_default().as_bytes(),
         overwrite: how.overwrite,
         tally: Mutex::default(),
@@ -218,10 +221,10 @@ impl Writing<'_> {
         if is_cut {
             values.drain(..before_last);
         }
-        // A single copy may lack the write that is to be replaced, or kept.
-        let reads_one = matches!(self.rules.rules.read.as_deref(), Some("one" | "1"));
+        // Fewer copies than a quorum may lack the write that is to be replaced, or kept.
+        let reads_too_few = levels::reads_too_few(&self.rules.rules, self.copies);
         let read = GetOptions {
-            consistency: reads_one.then_some(Consistency::Quorum),
+            consistency: reads_too_few.then_some(Consistency::Quorum),
             ..GetOptions::of(self.target.clone())
         };
         let found = self.client.get(&key, &read).await?;
@@ -379,6 +382,7 @@ mod tests {
             source: &kept,
             target: &KeyspaceName::kv(),
             rules: &kept,
+            copies: 3,
             prefix: b"",
             overwrite: false,
             tally: Mutex::default(),
