@@ -82,7 +82,7 @@ pub enum ReplicaError {
         detail: String,
     },
     /// The vnode is being filled from other owners, and does not have all its data yet.
-    #[error("partition {partition} is being rebuilt on this node; other owners have it")]
+    #[error("partition {partition} is being rebuilt on this node, if other owners have its data")]
     Rebuilding {
         /// The partition.
         partition: PartitionId,
@@ -193,7 +193,7 @@ impl ReplicaError {
         match self {
             Self::Corrupt { partition, .. } => {
                 format!(
-                    "partition {partition}: a record is damaged on this node; other owners have it"
+                    "partition {partition}: a record is damaged on this node; it is repaired if another owner has it"
                 )
             }
             Self::Engine(EngineError::NoSpace { .. })
