@@ -93,6 +93,16 @@ struct Medium {
     synced_states: Decoded,
 }
 
+impl Medium {
+    fn durable_state(&mut self, stored_key: &[u8]) -> Result<Option<Arc<KeyState>>, String> {
+        let record = self.durable.get(Space::Data, stored_key);
+        let record = record.expect("memory does not fail");
+        let key = Bytes::copy_from_slice(stored_key);
+        let state = record.map(|record| self.synced_states.get(&key, &record));
+        state.transpose()
+    }
+}
+
 /// Cache of decoded states by stored key, each with the record that it was decoded from.
 #[derive(Default)]
 struct Decoded(HashMap<Bytes, (Bytes, Arc<KeyState>)>);
@@ -235,12 +245,7 @@ impl SimDisk {
     /// # Errors
     /// When its record is damaged.
     pub fn durable_state(&self, stored_key: &[u8]) -> Result<Option<Arc<KeyState>>, String> {
-        let medium = &mut *self.0.medium.lock();
-        let record = medium.durable.get(Space::Data, stored_key);
-        let record = record.expect("memory does not fail");
-        let key = Bytes::copy_from_slice(stored_key);
-        let state = record.map(|record| medium.synced_states.get(&key, &record));
-        state.transpose()
+        self.0.medium.lock().durable_state(stored_key)
     }
 
     /// Describes the record of a key for people: as the node reads it, and what a crash would leave.
@@ -378,7 +383,7 @@ impl SimEngine {
 }
 
 impl SimEngine {
-    fn report_hint_removal(&self, medium: &Medium, key: &Bytes) {
+    fn report_hint_removal(&self, medium: &mut Medium, key: &Bytes) {
         let before = medium.live.get(Space::Hints, key);
         let before = before.expect("memory does not fail");
         let hint = before.and_then(|record| Hint::decode(key, &record).ok());
@@ -390,6 +395,7 @@ impl SimEngine {
                 written_ms: hint.written.ms(),
                 sloppy: hint.sloppy,
                 state: &hint.state,
+                own: medium.durable_state(stored_key),
             });
         }
     }

@@ -108,6 +108,9 @@ pub struct HintRemoved<'a> {
     pub sloppy: bool,
     /// State in the hint.
     pub state: &'a KeyState,
+    /// Durable state of the key on the node's own disk, which observers can't read during this event. An error: the
+    /// record is damaged.
+    pub own: Result<Option<Arc<KeyState>>, String>,
 }
 
 /// Observer of events inside nodes. It is called in order, on the simulation's thread.

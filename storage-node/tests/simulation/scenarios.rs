@@ -145,6 +145,17 @@ fn a_minute_of_moves_in_seeds_that_once_broke() {
     }
 }
 
+/// A ring goes from two copies to one, and the holder of a sloppy hint becomes the only owner of its key.
+#[test]
+fn a_hint_may_end_at_the_node_that_kept_it() {
+    let plan = Plan {
+        lasts: Duration::from_secs(600),
+        only: Some(vec![37, 49, 53, 54, 55]),
+        ..Plan::of(1_798_945_377).reshaped().contended()
+    };
+    judge(&plan, &run(&plan));
+}
+
 #[test]
 fn a_healthy_cluster_serves_and_repairs_nothing() {
     // This fault has no effect, because all links are already open.

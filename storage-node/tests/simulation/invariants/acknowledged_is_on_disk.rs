@@ -7,8 +7,9 @@
 //! coordinator held then.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use annulus_causality::VersionVector;
+use annulus_causality::{KeyState, VersionVector};
 use annulus_node::simulation::{Done, Layout, UNSYNCED_KEYSPACE};
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_ring::{NodeIndex, OwnerSet, Placement, RingEpoch};
@@ -180,8 +181,17 @@ fn kept_for(
 
 /// Returns whether the event is durable on the disk of the node at this position.
 pub(super) fn is_on_disk(layout: &Layout, at: usize, stored: &[u8], event: &VersionVector) -> bool {
-    match layout.disks()[at].durable_state(stored) {
-        Ok(state) => state.is_some_and(|state| knows(stored, &state, event)),
+    is_in(&layout.disks()[at].durable_state(stored), stored, event)
+}
+
+/// Returns whether the event is in what a disk has durably of a key.
+pub(super) fn is_in(
+    durable: &Result<Option<Arc<KeyState>>, String>,
+    stored: &[u8],
+    event: &VersionVector,
+) -> bool {
+    match durable {
+        Ok(state) => state.as_ref().is_some_and(|it| knows(stored, it, event)),
         Err(_) => true, // it was there before the record was damaged, or nobody can tell
     }
 }

@@ -10,8 +10,7 @@ use annulus_replica::storage::key_encoding;
 use annulus_ring::{NodeIndex, PartitionId, Placement, Stage};
 use bytes::Bytes;
 
-use super::acknowledged_is_on_disk::is_on_disk;
-use super::knows;
+use super::acknowledged_is_on_disk::{is_in, is_on_disk};
 use crate::broken::Broken;
 use crate::faults::JUMP_MS;
 
@@ -29,13 +28,8 @@ pub(super) fn removed(
     let Some(target) = nodes.find(|node| node.id() == removed.target) else {
         return Ok(());
     };
-    let has_it = match target.disk().durable_state(removed.stored_key) {
-        Ok(state) => {
-            state.is_some_and(|state| knows(removed.stored_key, &state, removed.state.clock()))
-        }
-        Err(_) => true, // it was there before the record was damaged, or nobody can tell
-    };
-    if has_it
+    let durable = target.disk().durable_state(removed.stored_key);
+    if is_in(&durable, removed.stored_key, removed.state.clock())
         || owners_have_it(cluster, removed)
         || (!removed.sloppy && may_be_expired(cluster, removed, ttl))
     {
@@ -66,9 +60,12 @@ fn owners_have_it(cluster: &SimCluster, removed: &HintRemoved<'_>) -> bool {
     };
     let has_it = |owner: NodeIndex| {
         let owner = current.node(owner).id;
-        let at = layout.position_of(owner);
-        // The removing node's own disk is being written, so it can't be read here.
-        owner != removed.node && is_on_disk(layout, at, removed.stored_key, removed.state.clock())
+        let (stored, event) = (removed.stored_key, removed.state.clock());
+        if owner == removed.node {
+            is_in(&removed.own, stored, event)
+        } else {
+            is_on_disk(layout, layout.position_of(owner), stored, event)
+        }
     };
     if takes_writes(&current) && known.as_deref().is_none_or(takes_writes) {
         // Before streaming begins, what its source has on disk is certain to reach a joining node.
