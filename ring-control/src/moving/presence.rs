@@ -47,10 +47,12 @@ pub fn is_owner(id: NodeId, ring: &Placement) -> bool {
     index.is_some_and(|index| !ring.is_unused(index))
 }
 
-/// Whether a node that owns nothing still holds copies, because it has not taken the recorded placement.
+/// Whether a node that owns nothing may keep copies, because it has not taken the recorded placement.
+///
+/// That it has none now proves nothing: another node may still pass it a placement in between, which gives it some.
 pub(super) fn missed_its_release(report: &NodeReport, ring: &Placement) -> bool {
     let is_behind = report.holds.is_some_and(|held| held.epoch < ring.epoch());
-    is_behind && report.vnodes > 0 && !is_owner(report.id, ring)
+    is_behind && !is_owner(report.id, ring)
 }
 
 /// Whether the node owns every partition, so that no plan can give it another.

@@ -73,6 +73,25 @@ fn a_leaver_stays_until_it_has_heard_that_its_moves_are_called_off() {
     world.is_as_desired();
 }
 
+/// A member that lags behind may still pass it the placement with those moves, and nobody would pass it a later one.
+#[test]
+fn a_leaver_stays_although_it_has_not_even_heard_that_its_moves_began() {
+    let mut world = World::new(3, 1);
+    world.scale(4);
+    world.idle = [name(3)].into();
+    while world.disk(3).holds.is_none() {
+        world.rounds(1);
+    }
+    run_without_hand_overs_to_the_fourth(&mut world);
+    assert!(!world.ring.moves().is_empty());
+    world.scale(3);
+    run_without_hand_overs_to_the_fourth(&mut world);
+    assert!(world.disk(3).holds.as_ref().unwrap().moves().is_empty());
+    assert_eq!(world.members().len(), 4, "only members get placements");
+    world.settle();
+    world.is_as_desired();
+}
+
 #[test]
 fn a_lost_disk_is_replaced_although_a_leaver_takes_no_placement() {
     let mut world = with_moves_to_a_fourth();
