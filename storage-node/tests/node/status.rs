@@ -9,7 +9,11 @@ use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::ring_client::RingClient;
 use annulus_proto::kv::v1::{GetRequest, GetRingRequest};
 use annulus_proto::ring::v1::Placement as WirePlacement;
-use annulus_ring::{Placement, PlacementDocument, RingEpoch};
+use annulus_ring::{PartitionCount, Placement, PlacementDocument, RingEpoch};
+use axum::body::Body;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
@@ -45,6 +49,55 @@ async fn large_health_checks_are_refused_before_they_take_the_memory_of_others()
     let service = "x".repeat(2_000);
     let refused = client.check(HealthCheckRequest { service }).await;
     assert_eq!(refused.unwrap_err().code(), Code::OutOfRange);
+}
+
+/// The placement of many partitions is a large answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn placements_that_are_not_taken_hold_only_so_many_bytes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config(dir.path(), "a", EngineKind::Memory);
+    config.limits.max_answer_bytes = 64 << 20;
+    config.limits.max_streams_per_connection = 5000;
+    let node = Node::start(config).await.unwrap();
+    let placement = Some(changed(&node, |document| {
+        document.partitions = PartitionCount::new(16_384).unwrap();
+        document.owners = vec![document.owners[0]; 16_384];
+    }));
+    let mut admin = pb::admin_client::AdminClient::new(connect(node.addresses().admin).await);
+    let request = pb::InstallPlacementRequest { placement };
+    admin.install_placement(request).await.unwrap();
+    let mut ring = RingClient::new(connect(node.addresses().grpc).await);
+    let mut ask = async |known_epoch| ring.get_ring(GetRingRequest { known_epoch }).await;
+    until(async || ask(0).await.is_ok()).await;
+
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build::<_, Body>(connector);
+    let url = format!(
+        "http://{}/annulus.kv.v1.Ring/GetRing",
+        node.addresses().grpc
+    );
+    let mut untaken = Vec::new();
+    loop {
+        let call = http::Request::post(&url).header("content-type", "application/grpc");
+        let empty_message = Body::from(vec![0_u8; 5]);
+        let answer = client.request(call.body(empty_message).unwrap()).await;
+        let answer = answer.unwrap();
+        if let Some(refused) = tonic::Status::from_header_map(answer.headers()) {
+            assert_eq!(refused.code(), Code::ResourceExhausted);
+            break;
+        }
+        untaken.push(answer);
+        assert!(untaken.len() <= 4096, "no end");
+    }
+    ask(1)
+        .await
+        .expect("a client that is up to date is told so");
+    drop(untaken);
+    until(async || ask(0).await.is_ok()).await;
 }
 
 /// Returns the founding placement of a node with a change.

@@ -6,9 +6,10 @@ use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::ring_server::Ring;
 use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use annulus_ring::RingEpoch;
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
-use super::edge_for;
+use super::{edge_for, held};
 use crate::server::client_edge::ClientEdge;
 
 /// The service that gives clients the placement. Cheap to clone.
@@ -54,10 +55,12 @@ impl Ring for RingService {
         };
         let slotted = edge.agreement().keyspaces().with_slots().into_iter();
         let slotted = slotted.filter(may_use).map(|name| name.to_string());
-        Ok(Response::new(pb::GetRingResponse {
+        let answer = pb::GetRingResponse {
             epoch,
             placement,
             slotted_keyspaces: slotted.collect(),
-        }))
+        };
+        let room = edge.room(answer.encoded_len())?;
+        Ok(held(answer, Some(room)))
     }
 }
