@@ -140,7 +140,7 @@ impl Coordinator {
         wanted: &Wanted,
     ) -> Result<Vec<Known>, RoundError> {
         let needed = quorum_of("r", wanted.read, wanted.keyspace.read, &placement)?;
-        let ask = |owner| self.heads(&placement, owner, partition, wanted);
+        let ask = |owner, _| self.heads(&placement, owner, partition, wanted);
         self.ask_several(&placement, (partition, needed), "listed their keys", ask)
             .await
     }

@@ -148,13 +148,8 @@ impl Coordinator {
         let needed = self.needed(placement, &read.address, read.needed);
         // The preferred owner sends whole states, and those that are asked beside it send digests. An owner that is asked
         // later may stand in for the preferred one, so it sends states: otherwise each member would be read by itself.
-        let owners = self.by_preference(placement, partition);
-        let at_first = needed.among(owners.len());
-        let owners = self.up(placement, owners);
-        let ask = |owner: NodeIndex| {
-            let is_beside = owners.iter().take(at_first).skip(1).any(|it| *it == owner);
-            self.members_of(placement, owner, read, (wanted, !is_beside))
-        };
+        let ask =
+            |owner, is_beside: bool| self.members_of(placement, owner, read, (wanted, !is_beside));
         let what = "listed the members";
         let pages = self.ask_several(placement, (partition, needed), what, ask);
         pages.await
@@ -356,7 +351,7 @@ impl Coordinator {
     ) -> Result<Counts, RoundError> {
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
-        let ask = |owner| self.crowd_of(placement, owner, read, (cut, enough == ALL_MEMBERS));
+        let ask = |owner, _| self.crowd_of(placement, owner, read, (cut, enough == ALL_MEMBERS));
         let mut counts = Counts::default();
         for asked in 1.. {
             let what = "counted the members";

@@ -36,13 +36,13 @@ impl Coordinator {
     }
 
     /// Asks a partition's owners, in order of preference, until `needed` of them have answered. `what` says what they
-    /// do, for errors.
+    /// do, for errors. `ask` is also told whether the owner is asked at once beside the preferred one.
     pub(super) async fn ask_several<T, F>(
         &self,
         placement: &Placement,
         (partition, needed): (PartitionId, Quorum),
         what: &'static str,
-        ask: impl Fn(NodeIndex) -> F,
+        ask: impl Fn(NodeIndex, bool) -> F,
     ) -> Result<Vec<T>, RoundError>
     where
         F: Future<Output = Result<T, OwnerFailure>>,
@@ -55,7 +55,8 @@ impl Coordinator {
             let what = are_up(count - up.len(), count);
             return Err(too_few(&what, up.len(), needed, None, Outcome::Rejected).into());
         }
-        let mut more = up.iter().map(|owner| ask(*owner));
+        let ranked = up.iter().enumerate();
+        let mut more = ranked.map(|(rank, owner)| ask(*owner, (1..needed).contains(&rank)));
         let mut answers: FuturesUnordered<_> = more.by_ref().take(needed).collect();
         let mut late = self.0.clock.now() + PATIENCE;
         let (mut known, mut last_failure) = (Vec::new(), None);
