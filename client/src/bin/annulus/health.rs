@@ -202,6 +202,23 @@ impl Health {
         }
     }
 
+    /// Withdraws "well" while the endpoint's node reports a critical problem, which is printed below it.
+    ///
+    /// That node may only lag behind what the others say of themselves, but its clients may meet errors meanwhile.
+    pub(crate) fn unless_contradicted(self, believed: &ClusterState) -> Self {
+        let mut problems = believed.problems.iter();
+        match problems.find(|problem| problem.severity == "critical") {
+            Some(critical) if self.state == State::Well => Self {
+                state: State::Degraded,
+                summary: format!(
+                    "{}, but the endpoint's node reports: {}",
+                    self.summary, critical.title
+                ),
+            },
+            _ => self,
+        }
+    }
+
     /// Returns the exit code: a cluster that can't serve counts as a failure, for scripts.
     pub(crate) fn exit(&self) -> Exit {
         match self.state {
@@ -484,6 +501,30 @@ mod tests {
         };
         let health = Health::outside(2, Vec::new(), &believed);
         assert_eq!(health.state, State::Unavailable);
+    }
+
+    #[test]
+    fn a_cluster_is_not_called_well_above_a_critical_problem() {
+        let believed = ClusterState {
+            problems: vec![Problem {
+                severity: "critical".to_owned(),
+                title: "node-1: copies are being mended".to_owned(),
+                ..Problem::default()
+            }],
+            ..ClusterState::default()
+        };
+        let after = |state, believed: &ClusterState| {
+            let summary = "all 3 nodes serve".to_owned();
+            Health { state, summary }.unless_contradicted(believed)
+        };
+        assert_eq!(
+            after(State::Well, &believed).line(),
+            "degraded: all 3 nodes serve, but the endpoint's node reports: node-1: copies are being mended"
+        );
+        let unavailable = after(State::Unavailable, &believed);
+        assert_eq!(unavailable.state, State::Unavailable);
+        let well = after(State::Well, &ClusterState::default());
+        assert_eq!(well.state, State::Well);
     }
 
     #[test]

@@ -71,10 +71,7 @@ async fn is_for_clients(address: &str) -> bool {
         return false;
     };
     let mut ring = RingClient::new(endpoint.connect_timeout(ANSWER_TIMEOUT).connect_lazy());
-    // Asks for a placement newer than any epoch, so that the answer contains none.
-    let asked = ring.get_ring(GetRingRequest {
-        known_epoch: u64::MAX,
-    });
+    let asked = ring.get_ring(GetRingRequest::default());
     match timeout(ANSWER_TIMEOUT, asked).await {
         Ok(Ok(_)) => true,
         // Errors of a node carry details, unlike those of other gRPC servers.
