@@ -255,6 +255,7 @@ impl Gossip {
             return;
         }
         let is_only = self.members.len() == 0;
+        self.recognition.holds(self.own.facts.epoch);
         let verdict = self.recognition.tick(self.alone || is_only, now);
         let sole = self.recognition.waited(is_only, now);
         let verdicts = verdict.into_iter().chain(sole);
@@ -533,6 +534,36 @@ mod tests {
         gossip.on_gossip(OTHER, &[], now);
         let notices = gossip.take_notices();
         assert!(notices.is_empty(), "{notices:?}");
+    }
+
+    /// Its disk may be a snapshot from the time when it was an owner: it would use its dots a second time.
+    #[test]
+    fn a_removed_node_vouches_for_its_disk_only_under_the_placement_of_the_others() {
+        let under = |epoch| NodeFacts {
+            generation: 5,
+            epoch: annulus_ring::RingEpoch(epoch),
+            ..NodeFacts::default()
+        };
+        let mut gossip = Gossip::new(OWN, under(12), GossipOptions::default(), 7);
+        gossip.set_members([OWN, OTHER]);
+        let mut other = Gossip::new(OTHER, under(78), GossipOptions::default(), 8);
+        other.set_members([OTHER]);
+        let mut verdicts = |seconds: std::ops::Range<u64>, epoch| {
+            for now in seconds.map(Duration::from_secs) {
+                other.tick(now, under(78));
+                for action in gossip.tick(now, under(epoch)) {
+                    if let Action::Tell { probe, rumors, .. } = action {
+                        let (answer, _) = other.on_gossip(OWN, &rumors, now);
+                        gossip.answered(probe, OTHER, &answer, now);
+                    }
+                }
+            }
+            gossip.take_notices()
+        };
+        let forgotten = [Verdict::Sole, Verdict::Forgotten].map(Notice::Recognised);
+        assert_eq!(verdicts(0..100, 12), forgotten);
+        let taken_back = [Notice::Recognised(Verdict::Unwitnessed)];
+        assert_eq!(verdicts(100..102, 78), taken_back);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use annulus_ring::NodeId;
+use annulus_ring::{NodeId, RingEpoch};
 
 use super::rumor::MemberState;
 use super::runs::{NEVER, Seen};
@@ -42,6 +42,9 @@ pub enum Verdict {
     Unwitnessed,
     /// Other nodes are heard again. They may know of a later run, so this node must ask before it answers.
     Met,
+    /// Other nodes know nothing of this one, and hold a later placement. So it was probably removed, and nobody can tell
+    /// whether its disk is the latest. It must not act as the owner that its own placement names.
+    Forgotten,
     /// The disk is an older copy: a later run has written data that it lacks.
     OlderDisk,
     /// Another process runs as this node, and was there first.
@@ -65,6 +68,11 @@ pub(super) struct Recognition {
     /// When another node was heard first, or again after this node had been alone.
     met: Option<Duration>,
     answered: BTreeSet<NodeId>,
+    /// Epoch of this node's placement.
+    held: RingEpoch,
+    /// Latest epoch among the nodes that know nothing of this one. They forget a node that is no member.
+    unknown_under: RingEpoch,
+    is_told_forgotten: bool,
     vouched: bool,
     judged: bool,
     /// Nodes that would have heard a second process of this node, and have not.
@@ -84,6 +92,9 @@ impl Recognition {
             began: None,
             met: None,
             answered: BTreeSet::new(),
+            held: RingEpoch(0),
+            unknown_under: RingEpoch(0),
+            is_told_forgotten: false,
             vouched: is_first,
             judged: is_first,
             hear_no_other: BTreeSet::new(),
@@ -101,6 +112,21 @@ impl Recognition {
         (self.began, self.met) = (Some(now), None);
     }
 
+    /// Sets the epoch of this node's placement.
+    pub(super) fn holds(&mut self, epoch: RingEpoch) {
+        self.held = epoch;
+    }
+
+    /// Notes the epoch of a node that answered, and knows of no other run of this one.
+    pub(super) fn is_unknown_under(&mut self, epoch: RingEpoch) {
+        self.unknown_under = self.unknown_under.max(epoch);
+    }
+
+    /// Returns whether this node may have been removed by a placement that it does not hold.
+    fn may_be_forgotten(&self) -> bool {
+        !self.judged && self.held < self.unknown_under
+    }
+
     fn age(&mut self, now: Duration) -> Duration {
         now.saturating_sub(*self.began.get_or_insert(now))
     }
@@ -115,7 +141,12 @@ impl Recognition {
     pub(super) fn tick(&mut self, is_alone: bool, now: Duration) -> Option<Verdict> {
         self.age(now);
         let among_others = self.met.map(|met| now.saturating_sub(met));
-        self.judged |= among_others >= Some(PROBATION);
+        if self.may_be_forgotten() && !is_alone {
+            let is_due = among_others >= Some(PATIENCE) && !self.vouched;
+            let is_new = is_due && !std::mem::replace(&mut self.is_told_forgotten, true);
+            return is_new.then_some(Verdict::Forgotten);
+        }
+        self.judged |= among_others >= Some(PROBATION) && !self.may_be_forgotten();
         (is_alone || among_others >= Some(PATIENCE))
             .then(|| self.vouch(Verdict::Unwitnessed))
             .flatten()
@@ -140,7 +171,7 @@ impl Recognition {
             return None;
         }
         self.answered.insert(from);
-        if self.answered.len() < members {
+        if self.answered.len() < members || self.may_be_forgotten() {
             return None;
         }
         self.judged = true;

@@ -51,7 +51,7 @@ impl Reasons {
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed => self.is_in_doubt = false,
             Verdict::Met | Verdict::OlderDisk => self.is_in_doubt = true,
-            Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
+            Verdict::Forgotten | Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
         }
         // If this disk is known to be older, those of the nodes that say so may be, too.
         let may_be_older = matches!(verdict, Verdict::Unwitnessed | Verdict::OlderDisk);
@@ -143,6 +143,10 @@ impl Vouching {
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed => self.settle_ids().await?,
             Verdict::Met => {}
+            Verdict::Forgotten => tracing::warn!(
+                "the other nodes hold a later placement and know nothing of this node, so it was probably removed: it \
+                 serves nothing until it is added to the ring again"
+            ),
             Verdict::Sole => replica.set_sole(true),
             Verdict::OlderDisk if mistake::is_made(Mistake::OlderDiskServes) => {
                 self.switch.change(|reasons| reasons.is_in_doubt = false);

@@ -49,7 +49,7 @@ impl Faults {
         let ring = self.arena.api.recorded();
         let is_sure = |at: usize| {
             let node = &self.nodes()[at];
-            node.is_judged() && is_whole(node, &ring)
+            waits_outside(node, &ring) || (node.is_judged() && is_whole(node, &ring))
         };
         self.damaged.is_none()
             && self.mended.is_none_or(is_sure)
@@ -203,7 +203,7 @@ impl Faults {
             let index = ring.index_of(node.id());
             return index.is_none_or(|index| ring.is_unused(index));
         }
-        is_whole(node, &ring)
+        waits_outside(node, &ring) || is_whole(node, &ring)
     }
 
     /// Checks whether the node with data loss has recovered. That takes some extra time: a request that began to read
@@ -343,6 +343,11 @@ async fn insist<E>(
         sleep(Duration::from_millis(200)).await;
     }
     false
+}
+
+/// Returns whether the node has left the ring, and serves nothing. It may do so until it is added again.
+fn waits_outside(node: &SimNode, ring: &Placement) -> bool {
+    ring.index_of(node.id()).is_none() && node.is_up() && !node.vouches()
 }
 
 /// Returns whether the node vouches for its disk, finds no damage there, and serves all of its copies.

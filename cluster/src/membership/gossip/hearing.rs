@@ -99,6 +99,9 @@ impl Gossip {
         let sole = self.recognition.listened(who, silent, now);
         self.notices.extend(sole.map(Notice::Recognised));
         let Some((told, seen)) = other else {
+            if let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from)) {
+                self.recognition.is_unknown_under(said.epoch);
+            }
             let verdict = self.recognition.answered(from, self.members.len());
             self.notices.extend(verdict.map(Notice::Recognised));
             return;
