@@ -113,6 +113,7 @@ pub(crate) fn plan_change(
     // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
     let destroyed = destroyed_partitions(ring, observed);
     let planned = next_batch_except(ring, &target.on_the_way(), desired.limits, &destroyed);
+    let planned = planned.or_else(|error| target.admission(ring).ok_or(error));
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
     let (batch, problem) = allowed(planned, approved, &target);

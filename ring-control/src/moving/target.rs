@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_ring::{
-    Desired as RingDesired, Node, NodeId, NodeState, Placement, ReplicationFactor, Zone,
+    Batch, Change, Desired as RingDesired, Node, NodeId, NodeState, Placement, ReplicationFactor,
+    Zone,
 };
 
 use crate::moving::Kind;
@@ -92,6 +93,30 @@ impl Target {
     /// Returns the final state of the ring, as far as its nodes are known.
     pub(super) fn goal(&self) -> RingDesired<'_> {
         self.end.desired(self.replication_factor)
+    }
+
+    /// Returns the batch that only makes the new nodes members, if there are too few nodes for a plan without them.
+    ///
+    /// That happens when a change to fewer copies and nodes is taken back halfway. Only members can pass the join barrier.
+    pub(super) fn admission(&self, ring: &Placement) -> Option<Batch> {
+        let copies = self.replication_factor_now;
+        let needs_them = !self.now.are_enough_for(copies) && self.end.are_enough_for(copies);
+        let known = self.now.nodes.iter();
+        let new: Vec<&Node> = known
+            .filter(|it| ring.node_by_id(it.id).is_none())
+            .collect();
+        // A node that replaces a member needs the plan, which takes the name from that one.
+        let replaces = |node: &&Node| ring.nodes().iter().any(|it| it.name == node.name);
+        if !needs_them || self.joining.is_empty() || new.iter().any(replaces) {
+            return None;
+        }
+        let mut batch = Batch::default();
+        if !new.is_empty() {
+            let mut members: Vec<Node> = ring.nodes().iter().chain(new).cloned().collect();
+            members.sort_by_key(|node| node.id);
+            batch.changes.push(Change::Members(members));
+        }
+        Some(batch)
     }
 
     /// Whether any node is joining, leaving or starting, even if no vnode moves.

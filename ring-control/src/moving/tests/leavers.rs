@@ -105,3 +105,26 @@ fn a_lost_disk_is_replaced_although_a_leaver_takes_no_placement() {
     world.settle();
     world.is_as_desired();
 }
+
+/// The placement still asks for five copies, and only four members stay, so there is no plan without the new node.
+#[test]
+fn a_node_joins_after_a_change_to_fewer_copies_was_taken_back() {
+    let mut world = World::new(5, 1);
+    world.desired.replication_factor = 5;
+    world.settle();
+    world.desired.replication_factor = 3;
+    world.scale(3);
+    while world
+        .ring
+        .nodes()
+        .iter()
+        .all(|it| it.state == NodeState::Active)
+    {
+        world.rounds(1);
+    }
+    world.desired.replication_factor = 5;
+    world.scale(6);
+    world.desired.nodes.remove(&name(4));
+    world.settle();
+    world.is_as_desired();
+}
