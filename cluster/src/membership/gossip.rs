@@ -560,7 +560,7 @@ mod tests {
             }
             gossip.take_notices()
         };
-        let forgotten = [Verdict::Sole, Verdict::Forgotten].map(Notice::Recognised);
+        let forgotten = [Verdict::Forgotten, Verdict::Sole].map(Notice::Recognised);
         assert_eq!(verdicts(0..100, 12), forgotten);
         let taken_back = [Notice::Recognised(Verdict::Unwitnessed)];
         assert_eq!(verdicts(100..102, 78), taken_back);

@@ -58,6 +58,10 @@ pub enum Verdict {
 
 /// What is known so far about other runs of this node.
 #[derive(Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each says that another verdict was given"
+)]
 pub(super) struct Recognition {
     generation: u64,
     written: u64,
