@@ -325,10 +325,12 @@ impl Comparison<'_> {
 
     /// Returns whether the state is a tombstone that is just being removed. If it was copied back, it would have to be
     /// removed again. The owner that still has it notices, and finishes the removal. Tombstones that are kept for
-    /// other sites may stay for long, so all owners need them.
+    /// other sites may stay for long, so all owners need them. So may that of a collection, which stays as long as any
+    /// record of a member: an owner without it would keep the deleted members, and that would keep the tombstone.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
         let now_ms = self.clock.wall_ms();
         let leaves = self.purpose == Purpose::Upkeep
+            && !address.may_have_members()
             && self.site_notes.obstacle(address.keyspace()).is_none()
             && self.replica.tombstone_rule().is_due(state, now_ms);
         if leaves {

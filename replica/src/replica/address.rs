@@ -7,7 +7,7 @@ use annulus_ring::{PartitionId, Placement, Token};
 use bytes::Bytes;
 
 use crate::hash_tree::Leaf;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{ConflictPolicy, Keyspace};
 use crate::storage::Space;
 use crate::storage::key_encoding::{self, Member};
 
@@ -92,6 +92,11 @@ impl KeyAddress {
     /// Returns the member that the record belongs to; `None`: the record is the key's own.
     pub fn member(&self) -> Option<&Member> {
         self.member.as_ref()
+    }
+
+    /// Returns whether records of members can belong to this record: it is a key's own, in a keyspace of types.
+    pub fn may_have_members(&self) -> bool {
+        self.member.is_none() && self.keyspace.conflict == ConflictPolicy::Types
     }
 
     /// Returns the encoded key in the storage engine, for other modules that store records by it or inspect disks.

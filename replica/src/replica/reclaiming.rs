@@ -259,7 +259,7 @@ impl Committer {
         vnode: &Vnode,
         batch: &CommitBatch,
     ) -> Result<bool, ReplicaError> {
-        if address.member().is_some() || address.keyspace().conflict != ConflictPolicy::Types {
+        if !address.may_have_members() {
             return Ok(false);
         }
         let range = key_encoding::members_range(address.stored(), &[]);

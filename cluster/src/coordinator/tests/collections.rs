@@ -13,6 +13,7 @@ use annulus_replica::types::{
 use super::adds::change_key;
 use super::cluster::{Ask, Cluster, Fault, TestNode};
 use super::hints::until;
+use crate::components::Job;
 
 /// Adds a member to the set `s`.
 async fn add(node: &TestNode, member: &'static str) -> Result<Updated, RequestError> {
@@ -93,6 +94,22 @@ async fn a_set_goes_completely_some_time_after_its_last_member() {
     cluster.converged(&Ask::key("kept").typed()).await;
     let kept = node.copy(&Ask::key("kept").typed()).await;
     assert_eq!(kept.unwrap().ended_at_ms(), None);
+}
+
+/// The reaper does not touch the key's own record while members are left, so it does not send it either.
+#[tokio::test]
+async fn an_old_deletion_of_a_set_reaches_an_owner_that_has_missed_all_of_it() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let (owners, _) = cluster.owners(&Ask::key("s").typed());
+    let node = &cluster.nodes[owners[0]];
+    cluster.fail(owners[2], Fault::Down);
+    add(node, "member").await.unwrap();
+    let deleted = change_key(node, "s", Change::Delete, Duration::from_secs(5));
+    deleted.await.unwrap();
+    cluster.heal();
+    assert_eq!(holders(&cluster).await, 2);
+    node.run(Job::AntiEntropy);
+    until("all owners have it", async || holders(&cluster).await == 3).await;
 }
 
 /// The owners of a busy collection always differ.
