@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{
     Advance, Batch, Change, Node, NodeId, NodeState, PartitionId, Placement, PlanError, RoundError,
-    Rules, WaitReason, advance, next_batch_except,
+    Rules, WaitReason, advance, next_batch_except, next_members,
 };
 
 pub use approval::PlanSummary;
@@ -112,8 +112,15 @@ pub(crate) fn plan_change(
     let target = target(ring, observed, desired, losses);
     // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
     let destroyed = destroyed_partitions(ring, observed);
-    let planned = next_batch_except(ring, &target.on_the_way(), desired.limits, &destroyed);
-    let planned = planned.or_else(|error| target.admission(ring).ok_or(error));
+    let way = target.on_the_way();
+    let planned = match next_batch_except(ring, &way, desired.limits, &destroyed) {
+        // Only members can pass the join barrier, so they become members without a plan.
+        Err(PlanError::TooFewNodes { .. }) if target.depends_on_joining() => Ok(Batch {
+            changes: next_members(ring, way.nodes).into_iter().collect(),
+            ..Batch::default()
+        }),
+        planned => planned,
+    };
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
     let (batch, problem) = allowed(planned, approved, &target);

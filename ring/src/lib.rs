@@ -73,7 +73,7 @@ pub use moves::{
     Advance, ApplyError, Batch, Change, Desired, Estimate, Evidence, InvalidMoveId, InvalidStage,
     Move, MoveError, MoveId, MoveLimits, MoveReport, NodeLoad, NodeReport, OwnerSet, PlannedMove,
     Round, RoundError, Rules, Stage, Standing, Streamed, SyncSources, Wait, WaitReason, WriteSets,
-    advance, estimate, next_batch, next_batch_except, outline, round,
+    advance, estimate, next_batch, next_batch_except, next_members, outline, round,
 };
 pub use node::{Capacity, Node, NodeAddresses, NodeId, NodeIndex, NodeState, Zone};
 pub use partition::{

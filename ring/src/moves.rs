@@ -60,6 +60,7 @@ pub use estimate::{Estimate, NodeLoad, estimate};
 pub use evidence::{Evidence, MoveReport, NodeReport, Standing, Streamed};
 pub use id::{InvalidMoveId, MoveId};
 pub use limits::MoveLimits;
+pub use members::next_members;
 pub use plan::{Batch, Desired, next_batch, next_batch_except, outline};
 pub use record::Move;
 pub use round::{Round, RoundError, round};

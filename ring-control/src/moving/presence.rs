@@ -49,7 +49,7 @@ pub fn is_owner(id: NodeId, ring: &Placement) -> bool {
 
 /// Whether a node that owns nothing may keep copies, because it has not taken the recorded placement.
 ///
-/// That it has none now proves nothing: another node may still pass it a placement in between, which gives it some.
+/// A node without copies counts, too: another node may still pass it a placement in between, which gives it some.
 pub(super) fn missed_its_release(report: &NodeReport, ring: &Placement) -> bool {
     let is_behind = report.holds.is_some_and(|held| held.epoch < ring.epoch());
     is_behind && !is_owner(report.id, ring)

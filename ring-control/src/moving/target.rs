@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_ring::{
-    Batch, Change, Desired as RingDesired, Node, NodeId, NodeState, Placement, ReplicationFactor,
-    Zone,
+    Desired as RingDesired, Node, NodeId, NodeState, Placement, ReplicationFactor, Zone,
 };
 
 use crate::moving::Kind;
@@ -95,28 +94,14 @@ impl Target {
         self.end.desired(self.replication_factor)
     }
 
-    /// Returns the batch that only makes the new nodes members, if there are too few nodes for a plan without them.
+    /// Whether there are too few nodes for a plan until the joining ones have passed the join barrier.
     ///
-    /// That happens when a change to fewer copies and nodes is taken back halfway. Only members can pass the join barrier.
-    pub(super) fn admission(&self, ring: &Placement) -> Option<Batch> {
+    /// A ring gets there when a change to fewer copies and nodes is taken back halfway.
+    pub(super) fn depends_on_joining(&self) -> bool {
         let copies = self.replication_factor_now;
-        let needs_them = !self.now.are_enough_for(copies) && self.end.are_enough_for(copies);
-        let known = self.now.nodes.iter();
-        let new: Vec<&Node> = known
-            .filter(|it| ring.node_by_id(it.id).is_none())
-            .collect();
-        // A node that replaces a member needs the plan, which takes the name from that one.
-        let replaces = |node: &&Node| ring.nodes().iter().any(|it| it.name == node.name);
-        if !needs_them || self.joining.is_empty() || new.iter().any(replaces) {
-            return None;
-        }
-        let mut batch = Batch::default();
-        if !new.is_empty() {
-            let mut members: Vec<Node> = ring.nodes().iter().chain(new).cloned().collect();
-            members.sort_by_key(|node| node.id);
-            batch.changes.push(Change::Members(members));
-        }
-        Some(batch)
+        !self.joining.is_empty()
+            && !self.now.are_enough_for(copies)
+            && self.end.are_enough_for(copies)
     }
 
     /// Whether any node is joining, leaving or starting, even if no vnode moves.

@@ -11,7 +11,7 @@ use crate::placement::Placement;
 /// The next members are the desired nodes, and those current members that still own vnodes or take part in a move,
 /// which are marked as draining. If a desired node has taken over the name of such a member (its disk was wiped), the
 /// member is renamed to its id.
-pub(crate) fn members(placement: &Placement, desired: &[Node]) -> Option<Change> {
+pub fn next_members(placement: &Placement, desired: &[Node]) -> Option<Change> {
     let mut nodes = desired.to_vec();
     let names: BTreeSet<&str> = desired.iter().map(|node| node.name.as_str()).collect();
     for index in placement.node_indexes() {

@@ -18,7 +18,7 @@ use super::cancel::superseded;
 use super::change::{Change, PlannedMove};
 use super::id::MoveId;
 use super::limits::MoveLimits;
-use super::members::members;
+use super::members::next_members;
 use super::room::Room;
 use super::swap::{Swap, swaps};
 use crate::node::{Node, NodeId, NodeState};
@@ -97,7 +97,7 @@ pub fn next_batch_except(
         cancel,
         changes: Vec::new(),
     };
-    batch.changes.extend(members(placement, desired.nodes));
+    batch.changes.extend(next_members(placement, desired.nodes));
     batch
         .changes
         .extend(replicas(placement, desired.replication_factor));
