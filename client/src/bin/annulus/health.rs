@@ -187,36 +187,32 @@ impl Health {
         }
     }
 
-    /// Adds what the status of nodes does not show: a site that is joining others refuses the keys that it shares.
-    pub(crate) fn unless_joining(self, believed: &ClusterState) -> Self {
-        let mut problems = believed.problems.iter();
-        match problems.find(|problem| problem.id == "AnnulusSiteJoining") {
-            Some(joining) if self.state != State::Unavailable => Self {
-                state: State::Unavailable,
-                summary: format!(
+    /// Adds what the endpoint's node reports, and the status of nodes does not show.
+    ///
+    /// A site that is joining others refuses the keys that it shares. Any other critical problem withdraws "well": the
+    /// node may only lag behind what the others say of themselves, but its clients may meet errors meanwhile.
+    pub(crate) fn with_problems(self, believed: &ClusterState) -> Self {
+        let problems = || believed.problems.iter();
+        let joining = problems().find(|problem| problem.id == "AnnulusSiteJoining");
+        let critical = problems().find(|problem| problem.severity == "critical");
+        let (state, summary) = match (self.state, joining, critical) {
+            (State::Well | State::Degraded, Some(joining), _) => (
+                State::Unavailable,
+                format!(
                     "{}: shared keyspaces can't be read or written",
                     joining.title
                 ),
-            },
-            _ => self,
-        }
-    }
-
-    /// Withdraws "well" while the endpoint's node reports a critical problem, which is printed below it.
-    ///
-    /// That node may only lag behind what the others say of themselves, but its clients may meet errors meanwhile.
-    pub(crate) fn unless_contradicted(self, believed: &ClusterState) -> Self {
-        let mut problems = believed.problems.iter();
-        match problems.find(|problem| problem.severity == "critical") {
-            Some(critical) if self.state == State::Well => Self {
-                state: State::Degraded,
-                summary: format!(
+            ),
+            (State::Well, _, Some(critical)) => (
+                State::Degraded,
+                format!(
                     "{}, but the endpoint's node reports: {}",
                     self.summary, critical.title
                 ),
-            },
-            _ => self,
-        }
+            ),
+            _ => return self,
+        };
+        Self { state, summary }
     }
 
     /// Returns the exit code: a cluster that can't serve counts as a failure, for scripts.
@@ -515,7 +511,7 @@ mod tests {
         };
         let after = |state, believed: &ClusterState| {
             let summary = "all 3 nodes serve".to_owned();
-            Health { state, summary }.unless_contradicted(believed)
+            Health { state, summary }.with_problems(believed)
         };
         assert_eq!(
             after(State::Well, &believed).line(),

@@ -246,7 +246,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
     };
     Ok(Status {
         cluster_id: placement.cluster_id().to_string(),
-        health: health.unless_joining(&state).unless_contradicted(&state),
+        health: health.with_problems(&state),
         problems: state.problems.into_iter().map(Problem::from).collect(),
         ring: RingStatus {
             epoch: placement.epoch().0,
