@@ -143,7 +143,7 @@ pub enum Mistake {
     NoPauseBetweenSites,
     /// A site that joins serves before it has the data of the others.
     JoiningSiteServes,
-    /// A node of a site keeps its vnode ids although no node has heard its run before.
+    /// A node keeps its vnode ids although it can't tell whether its disk is an older copy.
     UnwitnessedKeepsIds,
     /// A node does not compare its copies again with a site that has started anew.
     UnwitnessedStartIgnored,

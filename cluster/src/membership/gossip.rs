@@ -562,7 +562,7 @@ mod tests {
         };
         let forgotten = [Verdict::Forgotten, Verdict::Sole].map(Notice::Recognised);
         assert_eq!(verdicts(0..100, 12), forgotten);
-        let taken_back = [Notice::Recognised(Verdict::Unwitnessed)];
+        let taken_back = [Notice::Recognised(Verdict::Unchecked)];
         assert_eq!(verdicts(100..102, 78), taken_back);
     }
 

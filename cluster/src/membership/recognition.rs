@@ -35,11 +35,14 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// What follows from other nodes' knowledge about this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// This is the latest run: a node that has heard the run before knows of nothing that this disk lacks.
+    /// This is the latest run: a node has heard the run before vouch for this disk, and knows of nothing that it lacks.
     Latest,
     /// Nobody knows of a later run, but no node that answered has heard the run before. So the whole ring may have
     /// been restored from older disks.
     Unwitnessed,
+    /// Other nodes are heard, but not all have answered in time, and none has heard the run before. This node serves,
+    /// although those that are missing may know of a later run.
+    Unchecked,
     /// Other nodes are heard again. They may know of a later run, so this node must ask before it answers.
     Met,
     /// Other nodes know nothing of this one, and hold a later placement. So it was probably removed, and nobody can tell
@@ -122,7 +125,7 @@ impl Recognition {
     }
 
     /// Notes the epoch of a node that answered, and knows of no other run of this one.
-    pub(super) fn is_unknown_under(&mut self, epoch: RingEpoch) {
+    pub(super) fn note_unknown_under(&mut self, epoch: RingEpoch) {
         self.unknown_under = self.unknown_under.max(epoch);
     }
 
@@ -151,8 +154,12 @@ impl Recognition {
             return is_new.then_some(Verdict::Forgotten);
         }
         self.judged |= among_others >= Some(PROBATION) && !self.may_be_forgotten();
-        (is_alone || among_others >= Some(PATIENCE))
-            .then(|| self.vouch(Verdict::Unwitnessed))
+        if is_alone {
+            // It writes nothing until it has compared its clock with others, and then it asks again.
+            return self.vouch(Verdict::Unwitnessed);
+        }
+        (among_others >= Some(PATIENCE))
+            .then(|| self.vouch(Verdict::Unchecked))
             .flatten()
     }
 
@@ -200,8 +207,9 @@ impl Recognition {
         }
         let has_more = other.written_in() >= self.settled && other.facts.written > self.written;
         let is_later = other.generation >= self.generation || has_more;
-        if !is_later && seen.silent == NEVER {
-            // That node has not heard this node's previous run itself, and may not know of it.
+        if !is_later && (seen.silent == NEVER || !other.has_vouched()) {
+            // That node has not heard this node's previous run itself, and may not know of it. Or that run has ended
+            // before it knew about its disk.
             return (true, self.answered(from, members));
         }
         self.judged = true;
@@ -331,6 +339,16 @@ mod tests {
     }
 
     #[test]
+    fn a_run_that_never_vouched_proves_nothing_for_the_next() {
+        let mut aborted = other(4, 100);
+        aborted.facts.written_in = 3;
+        for told in [aborted, other(4, 0)] {
+            let said = began(5, 100).heard_of(FROM, &told, seen(3, true), Duration::ZERO);
+            assert_eq!(said, (true, None));
+        }
+    }
+
+    #[test]
     fn of_two_that_live_the_second_is_told_to_go() {
         let now = Duration::from_secs(9);
         let (mut first, mut second) = (began(4, 0), began(5, 0));
@@ -383,7 +401,7 @@ mod tests {
         let mut recognition = began(4, 0);
         assert_eq!(recognition.met(false, Duration::ZERO), None);
         let hour = Duration::from_secs(3600);
-        assert_eq!(recognition.tick(false, hour), Some(Verdict::Unwitnessed));
+        assert_eq!(recognition.tick(false, hour), Some(Verdict::Unchecked));
         let said = recognition.heard_of(FROM, &other(9, 0), seen(20, false), hour);
         assert_eq!(said, (true, None), "a copy of it has come and gone");
     }
@@ -396,7 +414,7 @@ mod tests {
         assert_eq!(recognition.answered(id(2), 2), Some(Verdict::Unwitnessed));
         let mut heard = began(4, 0);
         assert_eq!(heard.met(false, Duration::ZERO), None);
-        assert_eq!(heard.tick(false, PATIENCE), Some(Verdict::Unwitnessed));
+        assert_eq!(heard.tick(false, PATIENCE), Some(Verdict::Unchecked));
         let mut alone = began(4, 0);
         assert_eq!(alone.tick(false, PATIENCE), None, "others may be heard yet");
         assert_eq!(alone.tick(true, PATIENCE), Some(Verdict::Unwitnessed));

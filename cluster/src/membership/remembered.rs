@@ -258,7 +258,7 @@ mod tests {
         let mut victim = starts(VICTIM, facts(4, 300), b"");
         let learns = ask(&mut victim, &mut witness, facts(4, 0));
         assert_eq!(learns, [Notice::Recognised(Verdict::OlderDisk)]);
-        for (forgets, verdict) in [(false, Verdict::Latest), (true, Verdict::Unwitnessed)] {
+        for forgets in [false, true] {
             if forgets {
                 let record = witness.take_memory(Duration::ZERO).unwrap();
                 witness = starts(WITNESS, facts(8, 0), &record);
@@ -266,7 +266,7 @@ mod tests {
             let mut victim = starts(VICTIM, facts(5 + u64::from(forgets), 400), b"");
             victim.settled(4);
             let learns = ask(&mut victim, &mut witness, facts(5, 0));
-            assert_eq!(learns, [Notice::Recognised(verdict)]);
+            assert_eq!(learns, [Notice::Recognised(Verdict::Unwitnessed)]);
         }
     }
 }

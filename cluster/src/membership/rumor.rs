@@ -157,6 +157,11 @@ impl MemberState {
         };
     }
 
+    /// Returns whether this run has itself reported how far its disk is written, which it does once it vouches for it.
+    pub(super) fn has_vouched(&self) -> bool {
+        self.facts.written > 0 && self.written_in() == self.generation
+    }
+
     /// Returns the restart count of the run that reported how far the node's disk is written.
     pub(super) fn written_in(&self) -> u64 {
         match self.facts.written_in {

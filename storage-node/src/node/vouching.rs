@@ -5,6 +5,9 @@
 //! are complete again. A second process with the same identity ends. Until it is certain that there is no such process,
 //! this node has no vote in agreements between the owners of a key, because the votes of both would count as one.
 //!
+//! A node that serves among others without a witness, while some have not answered, may be on an older disk. So it
+//! takes new vnode ids first.
+//!
 //! If all disks of a ring are restored, none of its nodes can tell, but other sites still have the dots that they have
 //! forgotten. So a node that shares keyspaces with other sites takes new vnode ids whenever no node has heard its run
 //! before.
@@ -49,15 +52,16 @@ impl Switch {
 impl Reasons {
     fn take(&mut self, verdict: Verdict) {
         match verdict {
-            Verdict::Latest | Verdict::Unwitnessed => self.is_in_doubt = false,
+            Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.is_in_doubt = false,
             Verdict::Met | Verdict::OlderDisk => self.is_in_doubt = true,
             Verdict::Forgotten | Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
         }
-        // If this disk is known to be older, those of the nodes that say so may be, too.
-        let may_be_older = matches!(verdict, Verdict::Unwitnessed | Verdict::OlderDisk);
-        if may_be_older && self.ids == VnodeIds::NeedWitness {
-            self.ids = VnodeIds::Suspect;
-        }
+        self.ids = match (self.ids, verdict) {
+            (VnodeIds::NeedAnswers | VnodeIds::NeedWitness, Verdict::Unchecked)
+            // If this disk is known to be older, those of the nodes that say so may be, too.
+            | (VnodeIds::NeedWitness, Verdict::Unwitnessed | Verdict::OlderDisk) => VnodeIds::Suspect,
+            (ids, _) => ids,
+        };
     }
 }
 
@@ -106,8 +110,11 @@ pub(crate) fn begin(
     // A disk that was never used before holds nothing that could be outdated.
     let is_used = replica.generation() > 1;
     replica.set_sole(!is_used || !has_others);
-    let ids = replica.ids_at_start();
-    let is_in_doubt = is_used && (has_others || ids != VnodeIds::Safe);
+    let ids = match replica.ids_at_start() {
+        VnodeIds::NeedAnswers if !has_others => VnodeIds::Safe,
+        ids => ids,
+    };
+    let is_in_doubt = ids != VnodeIds::Safe;
     replica.set_vouches(!is_in_doubt);
     let switch = Switch {
         replica: replica.clone(),
@@ -141,7 +148,7 @@ impl Vouching {
     async fn act(&self, verdict: Verdict) -> Result<(), ReplicaError> {
         let replica = &self.switch.replica;
         match verdict {
-            Verdict::Latest | Verdict::Unwitnessed => self.settle_ids().await?,
+            Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.settle_ids().await?,
             Verdict::Met => {}
             Verdict::Forgotten => tracing::warn!(
                 "the other nodes hold a later placement and know nothing of this node, so it was probably removed: it \
@@ -177,11 +184,11 @@ impl Vouching {
     async fn settle_ids(&self) -> Result<(), ReplicaError> {
         let ids = self.switch.reasons.lock().ids;
         match ids {
-            VnodeIds::Safe => return Ok(()),
+            VnodeIds::Safe | VnodeIds::NeedAnswers => return Ok(()),
             VnodeIds::NeedWitness => self.switch.replica.confirm_ids().await?,
             VnodeIds::Suspect => {
                 tracing::info!(
-                    "no node confirms that this disk is the latest: its copies get new ids, and other sites compare all data"
+                    "no node confirms that this disk is the latest: its copies keep their data under new ids"
                 );
                 self.switch.replica.rename_vnodes().await?;
             }
@@ -269,7 +276,19 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_replaced_only_beside_other_sites_and_without_a_witness() {
+    fn ids_are_replaced_if_other_nodes_have_not_answered() {
+        for ids in [VnodeIds::NeedAnswers, VnodeIds::NeedWitness] {
+            assert_eq!(
+                after(ids, &[Verdict::Unchecked]),
+                (false, VnodeIds::Suspect)
+            );
+        }
+        let answered = after(VnodeIds::NeedAnswers, &[Verdict::Unwitnessed]);
+        assert_eq!(answered, (false, VnodeIds::NeedAnswers));
+    }
+
+    #[test]
+    fn beside_other_sites_ids_are_replaced_without_a_witness() {
         let (latest, alone) = ([Verdict::Latest], [Verdict::Unwitnessed]);
         assert_eq!(
             after(VnodeIds::NeedWitness, &latest),

@@ -52,6 +52,7 @@ mod many_copies;
 mod minted;
 mod mistakes;
 mod narrow_ways;
+mod older_majority;
 mod operator;
 mod outside;
 mod partial_cut;

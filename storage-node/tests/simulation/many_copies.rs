@@ -86,7 +86,8 @@ async fn change_without(holder: &SimNode, behind: &[Arc<SimNode>]) {
     sleep(HEARD).await;
 }
 
-fn cut_off(arena: &Arena, holder: &SimNode, others: &[Arc<SimNode>]) {
+/// Cuts all ways between a node and the others.
+pub(crate) fn cut_off(arena: &Arena, holder: &SimNode, others: &[Arc<SimNode>]) {
     let network = arena.cluster.network();
     for other in others {
         network.set_way(other.id(), holder.id(), Way::Cut);

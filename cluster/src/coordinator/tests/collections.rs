@@ -108,7 +108,9 @@ async fn an_old_deletion_of_a_set_reaches_an_owner_that_has_missed_all_of_it() {
     deleted.await.unwrap();
     cluster.heal();
     assert_eq!(holders(&cluster).await, 2);
-    node.run(Job::AntiEntropy);
+    for node in &cluster.nodes {
+        node.run(Job::AntiEntropy);
+    }
     until("all owners have it", async || holders(&cluster).await == 3).await;
 }
 

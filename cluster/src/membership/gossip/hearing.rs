@@ -100,7 +100,7 @@ impl Gossip {
         self.notices.extend(sole.map(Notice::Recognised));
         let Some((told, seen)) = other else {
             if let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from)) {
-                self.recognition.is_unknown_under(said.epoch);
+                self.recognition.note_unknown_under(said.epoch);
             }
             let verdict = self.recognition.answered(from, self.members.len());
             self.notices.extend(verdict.map(Notice::Recognised));

@@ -1,8 +1,8 @@
-//! Gives vnodes new ids: all, if other sites may have dots that this disk has forgotten (rule V1); and those that have
-//! nearly used up their key epochs.
+//! Gives vnodes new ids: all, if other nodes or sites may have dots that this disk has forgotten (rule V1); and those
+//! that have nearly used up their key epochs.
 //!
-//! Invariant: before a run speaks to other nodes, its disk records that the ids are in question. So a run that ends
-//! before it has a witness or new ids leaves the renaming to the next one.
+//! Invariant: before a run of a site's node speaks to other nodes, its disk records that the ids are in question. So a
+//! run that ends before it has a witness or new ids leaves the renaming to the next one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,8 +26,10 @@ const FEW_EPOCHS: u32 = 1 << 27;
 /// Whether the vnodes may name events under their present ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VnodeIds {
-    /// They may: they are new in this run, or no other site can have their dots.
+    /// They may: they are new in this run, or nobody can have dots of theirs that this disk lacks.
     Safe,
+    /// They may, if the other nodes of the ring know of no later run.
+    NeedAnswers,
     /// They may, if another node has heard the run before.
     NeedWitness,
     /// They must be replaced first.
@@ -38,6 +40,8 @@ pub enum VnodeIds {
 #[derive(Debug)]
 pub(super) struct Renaming {
     at_start: VnodeIds,
+    /// Whether the disk has been part of a site. Only then is the record kept.
+    had_sites: bool,
     renamed_at_ms: AtomicU64,
 }
 
@@ -55,8 +59,9 @@ impl Renaming {
             Some((at_ms, flag)) => (u64::from_le_bytes(*at_ms), flag.first().copied()),
             None => (0, None),
         };
-        let at_start = match (had_sites && is_used, flag) {
-            (false, _) => VnodeIds::Safe,
+        let at_start = match (had_sites, flag) {
+            _ if !is_used => VnodeIds::Safe,
+            (false, _) => VnodeIds::NeedAnswers,
             (true, Some(1)) => VnodeIds::Suspect,
             (true, _) => VnodeIds::NeedWitness,
         };
@@ -66,6 +71,7 @@ impl Renaming {
         let renamed_at_ms = AtomicU64::new(at_ms);
         Ok(Self {
             at_start,
+            had_sites,
             renamed_at_ms,
         })
     }
@@ -123,14 +129,17 @@ impl Replica {
         }
     }
 
-    /// Returns when [`Self::rename_vnodes`] last ended, in any run, in milliseconds since 1970; 0: never. The number
-    /// grows each time, whatever the clock shows.
+    /// Returns when [`Self::rename_vnodes`] last ended, in milliseconds since 1970; 0: never. The number grows each
+    /// time, whatever the clock shows. Only a node of a site keeps it over restarts.
     pub fn renamed_at_ms(&self) -> u64 {
         self.shared.renaming.renamed_at_ms.load(Ordering::Acquire)
     }
 
     async fn settle_ids(&self, renamed_at_ms: u64) -> Result<(), ReplicaError> {
-        let (engine, batch) = (self.shared.engine.clone(), record(renamed_at_ms, false));
+        // An empty batch syncs the new ids, too.
+        let had_sites = self.shared.renaming.had_sites;
+        let batch = had_sites.then(|| record(renamed_at_ms, false));
+        let (engine, batch) = (self.shared.engine.clone(), batch.unwrap_or_default());
         let kept = self.on_disk_patiently(move || engine.write(&batch, Persistence::Synced));
         kept.await??;
         let known = &self.shared.renaming.renamed_at_ms;

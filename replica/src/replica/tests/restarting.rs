@@ -227,7 +227,11 @@ async fn renamed_vnodes_keep_their_data_and_their_new_ids() {
         let vnodes = fixture.replica.vnodes();
         vnodes.iter().map(|vnode| vnode.vnode_id).collect()
     };
-    let fixture = Fixture::new().await;
+    let options = ReplicaOptions {
+        has_sites: true,
+        ..ReplicaOptions::default()
+    };
+    let fixture = Fixture::with(options).await;
     let (key, before) = (fixture.kv("k"), ids(&fixture));
     fixture.put(&key, "v").await;
     assert_eq!(fixture.replica.renamed_at_ms(), 0);
@@ -246,7 +250,10 @@ async fn renamed_vnodes_keep_their_data_and_their_new_ids() {
 #[tokio::test]
 async fn ids_stay_in_question_until_a_run_has_settled_them_also_without_sites() {
     let alone = Fixture::new().await.restart().await;
-    assert_eq!(alone.replica.ids_at_start(), VnodeIds::Safe);
+    assert_eq!(alone.replica.ids_at_start(), VnodeIds::NeedAnswers);
+    alone.replica.rename_vnodes().await.unwrap();
+    let alone = alone.restart().await;
+    assert_eq!(alone.replica.ids_at_start(), VnodeIds::NeedAnswers);
     let options = ReplicaOptions {
         has_sites: true,
         ..ReplicaOptions::default()

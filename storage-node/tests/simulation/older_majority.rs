@@ -1,0 +1,89 @@
+//! Two nodes of three start on older disks while the only one that knows it is cut off. Their writes must not take the
+//! dots of those that they have forgotten (V1).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use annulus_node::simulation::{Mistake, SimNode, Terms};
+use annulus_proto::model::{Consistency, Key, KeyspaceName};
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use crate::many_copies::cut_off;
+use crate::plan::Plan;
+use crate::replaced::{AMPLE, terms};
+use crate::run::{arena, begin, in_simulation};
+use crate::two_losses::{HEARD, restore, start};
+
+fn key() -> (KeyspaceName, Key) {
+    let space = KeyspaceName::new("kv").expect("a name");
+    (space, Key::new("k").expect("a key"))
+}
+
+fn at(level: Consistency) -> Terms {
+    Terms {
+        read: Some(level),
+        write: Some(level),
+        ..terms()
+    }
+}
+
+async fn write(node: &SimNode, value: &'static str, level: Consistency) {
+    let ((space, key), terms) = (key(), at(level));
+    let written = node.put(&space, &key, Bytes::from(value), &terms).await;
+    written.expect("enough owners take it");
+}
+
+async fn read(node: &SimNode) -> BTreeSet<Bytes> {
+    let (space, key) = key();
+    let found = node.get(&space, &key, &at(Consistency::All)).await;
+    let found = found.expect("all owners serve");
+    let siblings = found.state.siblings().iter();
+    let values = siblings.filter_map(|sibling| sibling.value(found.now_ms));
+    values.cloned().collect()
+}
+
+/// Returns the values that are left of a write before the disks are restored, and of one after it. `restarts`: the
+/// first run on a restored disk ends before it serves.
+fn values_in_the_end(mistake: Option<Mistake>, restarts: bool) -> BTreeSet<Bytes> {
+    let plan = Plan::three_at_rest(mistake);
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        let (older, sound) = arena.cluster.nodes().split_at(2);
+        let snapshots: Vec<_> = older.iter().map(|node| node.snapshot()).collect();
+        for node in older {
+            node.crash();
+            start(node).await;
+            sleep(HEARD).await;
+        }
+        write(&older[0], "before", Consistency::All).await;
+        cut_off(&arena, &sound[0], older);
+        for node in older {
+            node.crash();
+        }
+        for (node, snapshot) in older.iter().zip(snapshots) {
+            arena.invariants.restored(node.id());
+            restore(node, snapshot).await;
+        }
+        if restarts {
+            sleep(Duration::from_secs(2)).await;
+            older[0].crash();
+            start(&older[0]).await;
+        }
+        sleep(HEARD).await;
+        write(&older[0], "after", Consistency::Quorum).await;
+        arena.cluster.network().open_all();
+        sleep(2 * AMPLE).await;
+        read(&sound[0]).await
+    })
+}
+
+#[test]
+fn writes_on_older_disks_that_nobody_has_recognised_replace_no_others() {
+    let both = BTreeSet::from(["before", "after"].map(Bytes::from));
+    assert_eq!(values_in_the_end(None, false), both);
+    assert_eq!(values_in_the_end(None, true), both);
+    let under_old_ids = values_in_the_end(Some(Mistake::UnwitnessedKeepsIds), false);
+    assert_eq!(under_old_ids.len(), 1, "{under_old_ids:?}");
+}
