@@ -295,11 +295,13 @@ impl Turn<'_> {
         if !self.is_seen(address) {
             return Err(Stop::Unsure);
         }
-        // Members of this kind that were added while the key was deleted stay.
-        let cut = if found.existed {
-            found.cut.clone()
-        } else {
+        // Only a change of kind deletes members: those that the former kind has hidden. Otherwise the cut stays, since a
+        // wider one would cover additions that are still on their way here, and that nobody has deleted.
+        let changes_kind = !found.existed && whole.is_some() && !is_of_kind;
+        let cut = if changes_kind {
             found.cut_all.clone()
+        } else {
+            found.cut.clone()
         };
         Ok(Collection {
             kind,

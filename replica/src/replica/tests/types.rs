@@ -283,6 +283,27 @@ async fn a_deleted_key_keeps_only_what_came_at_the_same_time() {
 }
 
 #[tokio::test]
+async fn a_set_that_seems_empty_begins_anew_without_losing_a_member_on_its_way() {
+    let (one, other, set) = two(vec![members(Kind::Set, [put("y")])]).await;
+    let expire = PlacedStep {
+        expiry: Expiry::In(Duration::from_secs(60)),
+        ..step(&set, Change::Expire)
+    };
+    try_update(&one, vec![expire]).await.unwrap();
+    exchange(&one, &other).await;
+    update(&other, &set, members(Kind::Set, [put("x")])).await;
+    update(&other, &set, members(Kind::Set, [remove("y")])).await;
+    // The removal overtakes the addition.
+    let y = member_named(HashSeed(1), Kind::Set, b"y");
+    let y = set.clone().with_member(y);
+    let removed = other.replica.read(&y).await.unwrap().unwrap();
+    one.replica.merge(merge(&y, &removed)).await.unwrap();
+    update(&one, &set, members(Kind::Set, [put("z")])).await;
+    exchange(&one, &other).await;
+    assert_eq!(show(&one, &set).await.1, ["x", "z"]);
+}
+
+#[tokio::test]
 async fn what_expired_is_gone_with_its_members_and_can_be_made_anew() {
     let (one, _, set) = two(vec![members(Kind::Set, [put("old")])]).await;
     let expire = PlacedStep {
