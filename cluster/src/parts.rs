@@ -7,11 +7,12 @@ use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::Replica;
+use annulus_ring::NodeId;
 
 use crate::hints::Hints;
 use crate::membership::MembershipView;
 use crate::overload::{BackgroundClass, Overload, Pacer, RateLimiter};
-use crate::peer::Peers;
+use crate::peer::{Peers, Reachability};
 use crate::placement::PlacementStore;
 use crate::site_notes::SiteNotes;
 use crate::tasks::Tasks;
@@ -44,6 +45,13 @@ pub struct NodeParts {
 }
 
 impl NodeParts {
+    /// Returns whether it makes sense to send a request to a node.
+    pub(crate) fn is_live(&self, node: NodeId) -> bool {
+        node == self.placement.node()
+            || (!self.membership.is_down(node)
+                && self.peers.reachability(node) != Reachability::Unreachable)
+    }
+
     /// Creates the pacer of one kind of background work. Its unused rate accumulates for `saves` at most.
     pub(crate) fn pacer(
         &self,

@@ -51,7 +51,10 @@ pub enum ComparisonError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// To keep the replicas of owners equal.
-    Upkeep,
+    Upkeep {
+        /// Whether the owners can remove tombstones now. Then those that are due for it are not copied.
+        is_reaping: bool,
+    },
     /// To make a joining replica equal to its source, including tombstones that are due for removal.
     Join,
     /// To make sure that the other replica lacks nothing before this one is given up. Nothing is copied in the other
@@ -329,7 +332,7 @@ impl Comparison<'_> {
     /// record of a member: an owner without it would keep the deleted members, and that would keep the tombstone.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
         let now_ms = self.clock.wall_ms();
-        let leaves = self.purpose == Purpose::Upkeep
+        let leaves = self.purpose == Purpose::Upkeep { is_reaping: true }
             && !address.may_have_members()
             && self.site_notes.obstacle(address.keyspace()).is_none()
             && self.replica.tombstone_rule().is_due(state, now_ms);

@@ -321,11 +321,15 @@ impl AntiEntropy {
     async fn compare_pair(&self, (partition, peer): PairId) -> Result<Outcome, ComparisonError> {
         let parts = &self.0.parts;
         let settings = &self.0.settings;
+        let placement = parts.placement.require()?;
+        // While the reaper waits, old tombstones that nobody copies could hide all differences behind them.
+        let is_reaping = placement.move_of(partition).is_none()
+            && placement.owner_ids(partition).all(|it| parts.is_live(it));
         let comparison = Comparison {
             partition,
             peer,
-            purpose: Purpose::Upkeep,
-            placement: parts.placement.require()?,
+            purpose: Purpose::Upkeep { is_reaping },
+            placement,
             replica: &parts.replica,
             peers: &parts.peers,
             keyspaces: &parts.keyspaces,

@@ -103,7 +103,7 @@ impl Moves {
         let peers = parts.peers.in_session(job.mv.id);
         let direction = match purpose {
             Purpose::Leave => Direction::Out,
-            Purpose::Join | Purpose::Upkeep => Direction::In,
+            Purpose::Join | Purpose::Upkeep { .. } => Direction::In,
         };
         let comparison = Comparison {
             partition,

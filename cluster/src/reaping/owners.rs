@@ -16,7 +16,7 @@ use super::site_phases::same_sites;
 use super::tally::{Blocked, Reason};
 use crate::coordinator::merge_replies;
 use crate::parts::NodeParts;
-use crate::peer::{NamedTombstone, PeerFailure, Reachability};
+use crate::peer::{NamedTombstone, PeerFailure};
 use crate::site_notes::Obstacle;
 
 /// The way to the owners of this site's partitions.
@@ -27,19 +27,13 @@ pub(super) struct Owners<'a> {
 }
 
 impl Owners<'_> {
-    /// Returns whether it makes sense to send a request to a node.
-    pub(super) fn is_live(&self, node: NodeId) -> bool {
-        let parts = &self.parts;
-        node == parts.placement.node()
-            || (!parts.membership.is_down(node)
-                && parts.peers.reachability(node) != Reachability::Unreachable)
-    }
-
     /// Returns those of these nodes that have to answer before a tombstone goes at all sites: all of them.
     pub(super) fn needed(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
         let by_some = mistake::is_made(Mistake::SiteConfirmsBySome);
         let nodes = nodes.into_iter();
-        nodes.filter(|it| !by_some || self.is_live(*it)).collect()
+        nodes
+            .filter(|it| !by_some || self.parts.is_live(*it))
+            .collect()
     }
 
     /// Returns all nodes of the ring.
@@ -59,7 +53,7 @@ impl Owners<'_> {
             let (reason, node) = (Reason::Moving, None);
             return Some(Blocked { reason, node });
         }
-        let down = owners.iter().find(|owner| !self.is_live(**owner))?;
+        let down = owners.iter().find(|owner| !self.parts.is_live(**owner))?;
         Some(Blocked {
             reason: Reason::OwnerDown,
             node: Some(*down),

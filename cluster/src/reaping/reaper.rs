@@ -241,7 +241,7 @@ impl Reaper {
         };
         let owners: Vec<_> = placement.owner_ids(partition).collect();
         let own = self.parts.placement.node();
-        let Some(place) = turn::place(&owners, own, |owner| self.owners().is_live(owner)) else {
+        let Some(place) = turn::place(&owners, own, |owner| self.parts.is_live(owner)) else {
             return; // a newer placement is just being installed
         };
         let blocked = self.owners().standing_block(&placement, partition, &owners);

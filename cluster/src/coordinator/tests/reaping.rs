@@ -116,6 +116,22 @@ async fn with_an_owner_away_a_tombstone_is_copied_to_those_that_lack_it() {
 }
 
 #[tokio::test]
+async fn with_an_owner_away_anti_entropy_leaves_no_tombstone_to_the_reaper() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let ask = Ask::key("k");
+    deleted(&cluster, &ask).await;
+    cluster.nodes[0].remove_tombstone(&ask).await;
+    cluster.fail(2, Fault::Down);
+    for node in &cluster.nodes[..2] {
+        node.run(Job::AntiEntropy);
+    }
+    until("the owner gets it back", async || {
+        cluster.nodes[0].copy(&ask).await.is_some()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn contexts_of_a_reaped_key_are_still_good() {
     let cluster = Cluster::start_forgetful(3).await;
     for ask in [Ask::key("k"), Ask::key("k").lww()] {
