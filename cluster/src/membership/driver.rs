@@ -548,7 +548,7 @@ fn read_facts(parts: &MembershipParts) -> NodeFacts {
         hint_backlog_bytes: (parts.own.hint_backlog_bytes)(),
         epoch: placement.as_ref().map_or(RingEpoch(0), |held| held.epoch()),
         fingerprint: placement.map_or(0, |held| held.fingerprint()),
-        written: (parts.own.written)().max(1), // 0 is for runs that don't vouch for their disk
+        written: (parts.own.written)().max(1), // 0 is for runs that are not sure of their disk
         written_in: 0,
         version: ProgramVersion::new(own.program),
         speaks: own.peer,

@@ -279,7 +279,7 @@ impl Gossip {
         (answer, actions)
     }
 
-    /// Handles any other request of another node.
+    /// Handles any other sign of life of another node: a request, or an answer with its time.
     pub fn asked(&mut self, now: Duration) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.heard_somebody(now) {

@@ -16,11 +16,14 @@ use super::runs::{NEVER, Seen};
 /// heard later is a second process.
 const LAST_BREATH: Duration = Duration::from_secs(5);
 
-/// Silence after which another run of this node counts as over.
+/// Silence after which another run of this node counts as over. A whole further run may have passed unheard in it.
 const OVER: Duration = Duration::from_secs(15);
 
 /// Time after which a node vouches for its data if it hears others, and none of them says anything about it.
 const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Most answers that a node waits for if its only witnesses have not heard it for long.
+const MOST_WITNESSES: usize = 8;
 
 /// Time within which other nodes hear a second process that runs as this node.
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
@@ -35,13 +38,13 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// What follows from other nodes' knowledge about this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// This is the latest run: a node has heard the run before vouch for this disk, and knows of nothing that it lacks.
+    /// This is the latest run: a node has heard the run before, and knows of nothing that this disk lacks.
     Latest,
     /// Nobody knows of a later run, but no node that answered has heard the run before. So the whole ring may have
     /// been restored from older disks.
     Unwitnessed,
-    /// Other nodes are heard, but not all have answered in time, and none has heard the run before. This node serves,
-    /// although those that are missing may know of a later run.
+    /// Other nodes were heard, but too few have answered in time, and none has lately heard the run before. This node
+    /// serves, although those that are missing may know of a later run.
     Unchecked,
     /// Other nodes are heard again. They may know of a later run, so this node must ask before it answers.
     Met,
@@ -63,7 +66,7 @@ pub enum Verdict {
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each says that another verdict was given"
+    reason = "they are independent findings"
 )]
 pub(super) struct Recognition {
     generation: u64,
@@ -75,6 +78,8 @@ pub(super) struct Recognition {
     /// When another node was heard first, or again after this node had been alone.
     met: Option<Duration>,
     answered: BTreeSet<NodeId>,
+    /// Whether one of those has heard the run before, if long ago.
+    has_witness: bool,
     /// Epoch of this node's placement.
     held: RingEpoch,
     /// Latest epoch among the nodes that know nothing of this one. They forget a node that is no member.
@@ -99,6 +104,7 @@ impl Recognition {
             began: None,
             met: None,
             answered: BTreeSet::new(),
+            has_witness: false,
             held: RingEpoch(0),
             unknown_under: RingEpoch(0),
             is_told_forgotten: false,
@@ -148,17 +154,17 @@ impl Recognition {
     pub(super) fn tick(&mut self, is_alone: bool, now: Duration) -> Option<Verdict> {
         self.age(now);
         let among_others = self.met.map(|met| now.saturating_sub(met));
-        if self.may_be_forgotten() && !is_alone {
+        if self.may_be_forgotten() {
             let is_due = among_others >= Some(PATIENCE) && !self.vouched;
             let is_new = is_due && !std::mem::replace(&mut self.is_told_forgotten, true);
             return is_new.then_some(Verdict::Forgotten);
         }
-        self.judged |= among_others >= Some(PROBATION) && !self.may_be_forgotten();
-        if is_alone {
+        self.judged |= among_others >= Some(PROBATION);
+        if is_alone && self.met.is_none() {
             // It writes nothing until it has compared its clock with others, and then it asks again.
             return self.vouch(Verdict::Unwitnessed);
         }
-        (among_others >= Some(PATIENCE))
+        (is_alone || among_others >= Some(PATIENCE))
             .then(|| self.vouch(Verdict::Unchecked))
             .flatten()
     }
@@ -176,17 +182,24 @@ impl Recognition {
         vouched.then_some(Verdict::Met)
     }
 
-    /// Notes that a node answered and knows of no other run.
+    /// Notes that a node answered and knows of no later run.
+    ///
+    /// A run that wrote was heard by a majority. So beside a witness, more than half of the others are enough.
     pub(super) fn answered(&mut self, from: NodeId, members: usize) -> Option<Verdict> {
         if self.judged {
             return None;
         }
         self.answered.insert(from);
-        if self.answered.len() < members || self.may_be_forgotten() {
+        let (needed, verdict) = if self.has_witness {
+            ((members / 2 + 1).min(MOST_WITNESSES), Verdict::Latest)
+        } else {
+            (members, Verdict::Unwitnessed)
+        };
+        if self.answered.len() < needed || self.may_be_forgotten() {
             return None;
         }
         self.judged = true;
-        self.vouch(Verdict::Unwitnessed)
+        self.vouch(verdict)
     }
 
     /// Handles an answer that tells of another run of this node. Returns whether that run is over, and the verdict.
@@ -207,9 +220,10 @@ impl Recognition {
         }
         let has_more = other.written_in() >= self.settled && other.facts.written > self.written;
         let is_later = other.generation >= self.generation || has_more;
-        if !is_later && (seen.silent == NEVER || !other.has_vouched()) {
-            // That node has not heard this node's previous run itself, and may not know of it. Or that run has ended
-            // before it knew about its disk.
+        // Hearsay may be of any age, and a run that was not sure of its disk proves nothing about it.
+        let is_witness = seen.silent != NEVER && other.was_sure_of_its_disk();
+        if !is_later && (!is_witness || seen.silent >= OVER) {
+            self.has_witness |= is_witness;
             return (true, self.answered(from, members));
         }
         self.judged = true;
@@ -339,13 +353,33 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_never_vouched_proves_nothing_for_the_next() {
+    fn a_run_that_was_not_sure_of_its_disk_proves_nothing_for_the_next() {
         let mut aborted = other(4, 100);
         aborted.facts.written_in = 3;
         for told in [aborted, other(4, 0)] {
             let said = began(5, 100).heard_of(FROM, &told, seen(3, true), Duration::ZERO);
             assert_eq!(said, (true, None));
         }
+    }
+
+    #[test]
+    fn a_witness_of_long_ago_needs_most_other_nodes_beside_it() {
+        let (from, now) = (
+            |number| (NodeId(Uuid::from_u128(number)), 4),
+            Duration::ZERO,
+        );
+        let mut recognition = began(5, 100);
+        let mut ask =
+            |number| recognition.heard_of(from(number), &other(4, 100), seen(90, true), now);
+        let verdicts = [1, 2, 3].map(|number| ask(number).1);
+        assert_eq!(verdicts, [None, None, Some(Verdict::Latest)]);
+    }
+
+    #[test]
+    fn who_has_heard_another_and_is_then_alone_goes_on_unchecked() {
+        let mut recognition = began(4, 0);
+        assert_eq!(recognition.met(false, Duration::ZERO), None);
+        assert_eq!(recognition.tick(true, PATIENCE), Some(Verdict::Unchecked));
     }
 
     #[test]

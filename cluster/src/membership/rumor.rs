@@ -157,8 +157,8 @@ impl MemberState {
         };
     }
 
-    /// Returns whether this run has itself reported how far its disk is written, which it does once it vouches for it.
-    pub(super) fn has_vouched(&self) -> bool {
+    /// Returns whether this run was sure that its disk is no older copy: only then does it report how far that is written.
+    pub(super) fn was_sure_of_its_disk(&self) -> bool {
         self.facts.written > 0 && self.written_in() == self.generation
     }
 

@@ -22,6 +22,7 @@
 //! | [`scenarios`] | combinations of faults that random seeds may miss |
 //! | `damaged_source`, `replaced`, `two_losses` | tests of a lost copy beside damage, a cut, or a second loss |
 //! | `many_copies` | tests of two lost disks at once among four or five copies |
+//! | `unrecognised_disks` | tests of older disks that serve while the node that knows better is cut off |
 //! | `partial_cut` | tests of two owners that do not reach each other |
 //! | [`gossip`] | gossip alone, for a day or in large rings |
 //! | [`slow_disks`] | tests that nodes find out which disk is slow |
@@ -52,7 +53,6 @@ mod many_copies;
 mod minted;
 mod mistakes;
 mod narrow_ways;
-mod older_majority;
 mod operator;
 mod outside;
 mod partial_cut;
@@ -68,5 +68,6 @@ mod slow_disks;
 mod strong;
 mod two_losses;
 mod typed;
+mod unrecognised_disks;
 mod wishes;
 mod workload;

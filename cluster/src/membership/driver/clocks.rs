@@ -47,6 +47,8 @@ impl Membership {
         let MembershipParts { peers, clock, .. } = &self.0.parts;
         let asked = clock.now();
         let reply = peers.gossip(to, message, deadline).await?;
+        // First, because a node that served alone must stop before its clock lets it write.
+        self.with(|gossip, now| ((), gossip.asked(now)));
         clock.hear(to, reply.wall_ms, asked);
         Ok(reply)
     }

@@ -1,5 +1,5 @@
-//! Two nodes of three start on older disks while the only one that knows it is cut off. Their writes must not take the
-//! dots of those that they have forgotten (V1).
+//! Nodes start on older disks while the only one that knows it is cut off. Their writes must not take the dots of those
+//! that they have forgotten (V1).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::many_copies::cut_off;
 use crate::plan::Plan;
 use crate::replaced::{AMPLE, terms};
 use crate::run::{arena, begin, in_simulation};
-use crate::two_losses::{HEARD, restore, start};
+use crate::two_losses::{HEARD, outdated_snapshot, restore, start};
 
 fn key() -> (KeyspaceName, Key) {
     let space = KeyspaceName::new("kv").expect("a name");
@@ -86,4 +86,32 @@ fn writes_on_older_disks_that_nobody_has_recognised_replace_no_others() {
     assert_eq!(values_in_the_end(None, true), both);
     let under_old_ids = values_in_the_end(Some(Mistake::UnwitnessedKeepsIds), false);
     assert_eq!(under_old_ids.len(), 1, "{under_old_ids:?}");
+}
+
+#[test]
+fn a_node_that_has_missed_a_whole_run_does_not_make_an_older_disk_the_latest() {
+    let plan = Plan::three_at_rest(None);
+    let values = in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        let (nodes, network) = (arena.cluster.nodes(), arena.cluster.network());
+        let [missed, older, sound] = nodes else {
+            panic!("the plan has three nodes");
+        };
+        sleep(HEARD).await;
+        cut_off(&arena, missed, &nodes[1..]);
+        let snapshot = outdated_snapshot(older).await;
+        write(older, "before", Consistency::Quorum).await;
+        older.crash();
+        network.open_all();
+        cut_off(&arena, sound, &nodes[..2]);
+        arena.invariants.restored(older.id());
+        restore(older, snapshot).await;
+        sleep(HEARD).await;
+        write(older, "after", Consistency::Quorum).await;
+        network.open_all();
+        sleep(2 * AMPLE).await;
+        read(sound).await
+    });
+    assert_eq!(values, BTreeSet::from(["before", "after"].map(Bytes::from)));
 }
