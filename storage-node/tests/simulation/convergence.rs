@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::broken::Broken;
 use crate::copies::{self, Copy};
+use crate::losses::waits_outside;
 use crate::workload::Arena;
 
 /// Additional time for the last comparison, and for a tombstone whose removal was interrupted: the other owners wait
@@ -134,15 +135,19 @@ async fn come_together(arena: &Arc<Arena>, within: Duration) -> Result<(), Broke
 fn marked(arena: &Arena) -> Option<String> {
     let ring = arena.api.recorded();
     let has_left = |node| ring.index_of(node).is_none();
-    arena.cluster.nodes().iter().find_map(|node| {
-        // Only members get placements, so a former one never hears that another has left after it.
-        let counts = |(_, target): &(_, _)| !(has_left(node.id()) && has_left(*target));
-        let (partition, target) = node.repairs_needed().into_iter().find(counts)?;
-        let here = node.name();
-        Some(format!(
-            "{here} has partition {partition} marked for repair at {target}"
-        ))
-    })
+    // A former member that does not vouch for its disk must not pass on what that holds.
+    let nodes = arena.cluster.nodes().iter();
+    nodes
+        .filter(|it| !waits_outside(it, &ring))
+        .find_map(|node| {
+            // Only members get placements, so a former one never hears that another has left after it.
+            let counts = |(_, target): &(_, _)| !(has_left(node.id()) && has_left(*target));
+            let (partition, target) = node.repairs_needed().into_iter().find(counts)?;
+            let here = node.name();
+            Some(format!(
+                "{here} has partition {partition} marked for repair at {target}"
+            ))
+        })
 }
 
 /// Describes two owners of a partition whose hash trees differ; `None` if there are none.

@@ -346,7 +346,7 @@ async fn insist<E>(
 }
 
 /// Returns whether the node has left the ring, and serves nothing. It may do so until it is added again.
-fn waits_outside(node: &SimNode, ring: &Placement) -> bool {
+pub(crate) fn waits_outside(node: &SimNode, ring: &Placement) -> bool {
     ring.index_of(node.id()).is_none() && node.is_up() && !node.vouches()
 }
 
