@@ -17,7 +17,6 @@ use super::schedule::{ComparisonStatus, Next, PairId, Reason, Schedule, Timing};
 use crate::hints::MarkNumber;
 use crate::overload::{BackgroundClass, Pacer};
 use crate::parts::NodeParts;
-use crate::peer::Reachability;
 use crate::placement::{comparable, takes_writes};
 
 /// Time between two checks which other nodes can be reached.
@@ -184,13 +183,8 @@ impl AntiEntropy {
         let now = self.0.parts.clock.now();
         let mut schedule = self.0.schedule.lock();
         for peer in schedule.peers() {
-            schedule.observe(peer, self.is_away(peer), now);
+            schedule.observe(peer, !self.0.parts.is_live(peer), now);
         }
-    }
-
-    fn is_away(&self, peer: NodeId) -> bool {
-        self.0.parts.membership.is_down(peer)
-            || self.0.parts.peers.reachability(peer) == Reachability::Unreachable
     }
 
     /// Requests comparisons for partitions whose hints were dropped, once each: after a failure the schedule retries by
@@ -226,7 +220,7 @@ impl AntiEntropy {
         let mut failed = BTreeSet::new();
         for pair in left {
             let (partition, peer) = pair;
-            if failed.contains(&peer) || self.is_away(peer) {
+            if failed.contains(&peer) || !self.0.parts.is_live(peer) {
                 continue;
             }
             let Some(mark) = self.0.parts.hints.mark(partition, peer) else {
