@@ -296,6 +296,11 @@ impl VnodeClock {
         let (dot, total, since) = if let Some(next) = next {
             next
         } else {
+            // A dropped sum would occupy its actor for good, so each deletion of the key would add one.
+            let is_own = |it: &Sibling| it.dot.actor.vnode == self.vnode_id;
+            state
+                .siblings
+                .retain(|it| !(is_own(it) && is_dropped(it, sight.cut)));
             let dot = self.next_dot(local, &VersionVector::new(), &state)?;
             let older = self.take_over(&mut state);
             (dot, by.wrapping_add(older), dot.counter)
@@ -338,6 +343,12 @@ impl VnodeClock {
 /// Returns the time at which a value expired, in milliseconds since 1970; `None` if it has not.
 fn ended_ms(base: &Sibling, now_ms: u64) -> Option<u64> {
     base.expires_at_ms.filter(|at| *at <= now_ms)
+}
+
+/// Whether a sibling was deleted with its key, and holds nothing any more: see [`KeyState::drop_cut`].
+fn is_dropped(sibling: &Sibling, cut: &Cut) -> bool {
+    let is_empty = sibling.content == Content::Tombstone && sibling.notes.is_none();
+    is_empty && cut.covers(sibling.dot.actor.vnode, sibling.stamp)
 }
 
 /// Whether a sum was deleted, or ended with the value that it was added to.

@@ -1,5 +1,7 @@
 //! Tests of the removal of what deleted keys and members leave behind.
 
+use annulus_causality::Sight;
+
 use super::*;
 use crate::replica::{Reclaim, ReclaimStep, Reclaimed, digest_together};
 
@@ -60,6 +62,32 @@ async fn the_members_of_a_deleted_key_go_before_its_own_record() {
     }
     update(&one, &set, members(Kind::Set, [put("new")])).await;
     assert_eq!(show(&one, &set).await.1, ["new"]);
+}
+
+#[tokio::test]
+async fn a_field_that_counts_again_after_each_deletion_of_its_key_does_not_grow() {
+    let (one, other, map) = two(Vec::new()).await;
+    let field = member_named(HashSeed(1), Kind::Map, b"f");
+    let field = map.clone().with_member(field);
+    let add = || members(Kind::Map, [change("f", MemberWrite::Add(1))]);
+    for second in 1..=20 {
+        update(&one, &map, add()).await;
+        update(&one, &map, Change::Delete).await;
+        exchange(&one, &other).await;
+        for owner in [&one, &other] {
+            owner.clock.set_wall_ms(NOW_MS + second * 1000);
+        }
+        let dropped = reclaim(&one, &field, ReclaimStep::DropExpired).await;
+        assert!(matches!(dropped, Reclaimed::Dropped { .. }), "{dropped:?}");
+    }
+    update(&one, &map, add()).await;
+    exchange(&one, &other).await;
+    for owner in [&one, &other] {
+        let state = owner.replica.read(&field).await.unwrap().unwrap();
+        assert_eq!((state.siblings().len(), state.clock().len()), (1, 1));
+        let (cut, now_ms) = (&Cut::default(), NOW_MS);
+        assert_eq!(state.shown(Sight { cut, now_ms }).added, Some(1));
+    }
 }
 
 #[tokio::test]
