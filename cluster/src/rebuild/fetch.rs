@@ -86,10 +86,13 @@ impl CopyFetcher<'_> {
             };
             let asked = (from, question(after));
             let page = self.page_of(job, asked, answer, rebuilding, throttle);
-            let page = match page.await? {
+            let mut page = match page.await? {
                 Ok(page) => page,
                 Err(end) => return Ok(end),
             };
+            if !rebuilding.accepts(page.serving) {
+                page.states.clear();
+            }
             // The merge, the rate limit and the next request run concurrently. One after the other, both nodes would be
             // slower than the rate allows.
             let (taken, (), next) = join3(

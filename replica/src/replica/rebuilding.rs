@@ -135,11 +135,17 @@ impl Rebuilding {
         source.is_some_and(|source| source.done && source.serving)
     }
 
+    /// Returns whether states may be merged from a vnode that serves, or from one that does not. The latter may be on
+    /// an older disk, and hold keys that were deleted since.
+    pub fn accepts(&self, is_serving: bool) -> bool {
+        is_serving || self.is_content_with_all()
+    }
+
     /// Records a page whose states are merged and on disk, and that began after [`Self::position`]. Returns whether
     /// it counts. If the owner's vnode has changed since the last page, reading it starts again; pages of a vnode
     /// that proves nothing are ignored.
     pub fn take(&mut self, owner: NodeId, page: &Page) -> bool {
-        if !page.serving && !self.is_content_with_all() {
+        if !self.accepts(page.serving) {
             self.sources.remove(&owner);
             return false;
         }

@@ -23,14 +23,17 @@ pub(super) struct Operator {
     pub(super) cluster: Cluster,
     document: PlacementDocument,
     partition: PartitionId,
-    leaver: usize,
+    pub(super) leaver: usize,
     pub(super) stayers: [usize; 2],
     pub(super) joiner: usize,
 }
 
 impl Operator {
     pub(super) async fn start() -> Self {
-        let cluster = Cluster::start(4).await;
+        Self::of(Cluster::start(4).await)
+    }
+
+    pub(super) fn of(cluster: Cluster) -> Self {
         for node in &cluster.nodes {
             node.run(Job::Moves);
         }
@@ -128,7 +131,7 @@ impl Operator {
     }
 
     /// Takes the move through all stages up to this one, each as soon as the nodes report what the one before needs.
-    async fn walk_to(&mut self, last: Stage) {
+    pub(super) async fn walk_to(&mut self, last: Stage) {
         for stage in Stage::ALL.into_iter().filter(|stage| *stage <= last) {
             self.walk_on(stage).await;
         }

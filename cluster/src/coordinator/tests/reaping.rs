@@ -7,11 +7,12 @@ use annulus_proto::model::{KeyspaceName, TimeToLive};
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
-use annulus_ring::PartitionId;
+use annulus_ring::{PartitionId, Stage};
 
 use super::ask::put_of;
 use super::cluster::{Ask, Cluster, Fault, TestNode, shown};
 use super::hints::until;
+use super::moves::Operator;
 use crate::components::Job;
 use crate::placement::examples::placement_of;
 use crate::reaping::Pace;
@@ -328,6 +329,33 @@ async fn an_older_disk_brings_nothing_back_while_the_others_restart_in_turn() {
     cluster.heal();
     older.until_whole().await;
     assert_eq!(older.copy(&ask).await, None);
+}
+
+#[tokio::test]
+async fn an_older_disk_brings_nothing_back_through_a_copy_that_joins() {
+    let mut operator = Operator::of(Cluster::start_forgetful(4).await);
+    let (older, joiner) = (operator.leaver, operator.joiner);
+    let ask = Ask::key("k").w("all");
+    operator.node(older).put(&ask, "value").await.unwrap();
+    let snapshot = operator.node(older).copy(&ask).await.unwrap();
+    operator.node(older).delete(&ask).await.unwrap();
+    for owner in operator.cluster.owners(&ask).0 {
+        operator.node(owner).remove_tombstone(&ask).await;
+    }
+    operator.walk_to(Stage::Dual).await;
+
+    operator.node(older).merge(&ask, &snapshot).await;
+    operator.cluster.fail(operator.stayers[0], Fault::Down);
+    operator.node(older).replica.doubt_disk().await.unwrap();
+    operator.enter(Some(Stage::Stream)).await;
+    tokio::time::sleep(Duration::from_millis(1500)).await; // paced: the joiner tries to read the older copy
+    operator.cluster.heal();
+    operator.node(older).until_whole().await;
+    for stage in Stage::ALL.into_iter().filter(|it| *it >= Stage::Stream) {
+        operator.walk_on(stage).await;
+    }
+    operator.enter(None).await;
+    assert_eq!(operator.node(joiner).copy(&ask).await, None);
 }
 
 #[tokio::test]
