@@ -34,6 +34,7 @@ use super::record::Record;
 use super::tombstones::{ReclaimStep, Reclaimed};
 use super::unsettled::Unsettled;
 use super::vnode::Vnode;
+use crate::clock::milliseconds;
 use crate::keyspace::Durability;
 use crate::mistake::{self, Mistake};
 use crate::storage::{Batch, Engine, EngineError, Persistence, Space, recovery};
@@ -423,6 +424,11 @@ impl Committer {
             // When the keyspace is deleted, all its promises are void.
             ReclaimStep::Forget => None,
             ReclaimStep::Confirm { .. } | ReclaimStep::Remove { .. } => {
+                // The key begins again with the time as its round, which must be above this one on every clock.
+                let skew_us = milliseconds(self.tombstones.max_clock_skew).saturating_mul(1000);
+                if ballot.round.saturating_add(skew_us) > self.now_us() {
+                    return Ok(Some(Reclaimed::Other));
+                }
                 let promises = &mut self.votes.of(self.engine.as_ref(), vnode)?.promises;
                 if mistake::is_made(Mistake::PromisesAreReaped) {
                     promises.forget(address.stored());

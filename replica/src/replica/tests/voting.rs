@@ -135,19 +135,55 @@ enum Between {
     Reaping,
 }
 
+/// Starts an owner whose tombstones are due as soon as they are written.
+async fn reaping_at_once(max_clock_skew: Duration) -> Fixture {
+    let age = Duration::ZERO;
+    let options = ReplicaOptions {
+        committers: 1,
+        tombstones: TombstoneRule {
+            age,
+            max_clock_skew,
+        },
+        ..ReplicaOptions::default()
+    };
+    Fixture::in_tasks(options).await
+}
+
+/// Asks the owner to remove its record of the key. Returns whether the record is gone.
+async fn remove(fixture: &Fixture) -> bool {
+    let key = key(fixture);
+    let held = fixture.replica.read(&key).await.unwrap().unwrap();
+    let vnodes = fixture.replica.vnodes();
+    let own = vnodes.iter().find(|it| it.partition == key.partition());
+    let reclaim = Reclaim {
+        address: key.clone(),
+        through: None,
+        step: ReclaimStep::Remove {
+            digest: held.record_digest(),
+            vnode: own.unwrap().vnode_id,
+        },
+        deadline: soon(),
+        fence: EPOCH,
+    };
+    fixture.replica.reclaim(reclaim).await.unwrap();
+    fixture.replica.read(&key).await.unwrap().is_none()
+}
+
+#[tokio::test]
+async fn a_tombstone_stays_until_its_round_has_passed_on_all_clocks() {
+    let fixture = reaping_at_once(Duration::from_secs(5)).await;
+    let ahead = accept(ballot(30 * SECOND));
+    assert_eq!(ask(&fixture, ahead).await, Vote::Accepted);
+    for (seconds, is_gone) in [(10, false), (34, false), (35, true)] {
+        fixture.clock.set_wall_ms(NOW_MS + seconds * 1000);
+        assert_eq!(remove(&fixture).await, is_gone, "after {seconds} s");
+    }
+}
+
 /// Returns whether the owner finally accepts a state that it should have refused. `made` is an injected bug.
 async fn breaks_its_word(between: Between, made: Option<Mistake>) -> bool {
     let _made = mistake::make(made);
-    let at_once = TombstoneRule {
-        age: Duration::ZERO,
-        max_clock_skew: Duration::ZERO,
-    };
-    let options = ReplicaOptions {
-        committers: 1,
-        tombstones: at_once,
-        ..ReplicaOptions::default()
-    };
-    let mut fixture = Fixture::in_tasks(options).await;
+    let mut fixture = reaping_at_once(Duration::ZERO).await;
     let key = key(&fixture);
     assert_eq!(ask(&fixture, accept(ballot(0))).await, Vote::Accepted);
     let promised = ask(&fixture, ProposalStep::Prepare(ballot(2 * SECOND))).await;
@@ -173,22 +209,7 @@ async fn breaks_its_word(between: Between, made: Option<Mistake>) -> bool {
                 .await
                 .is_ok();
         }
-        Between::Reaping => {
-            let held = fixture.replica.read(&key).await.unwrap().unwrap();
-            let vnodes = fixture.replica.vnodes();
-            let own = vnodes.iter().find(|it| it.partition == key.partition());
-            let reclaim = Reclaim {
-                address: key.clone(),
-                through: None,
-                step: ReclaimStep::Remove {
-                    digest: held.record_digest(),
-                    vnode: own.unwrap().vnode_id,
-                },
-                deadline: soon(),
-                fence: EPOCH,
-            };
-            fixture.replica.reclaim(reclaim).await.unwrap();
-        }
+        Between::Reaping => _ = remove(&fixture).await,
     }
     let voted = try_to_ask(&fixture, accept(early)).await;
     matches!(voted, Ok(Vote::Accepted))
