@@ -283,13 +283,16 @@ impl Reaper {
             let replica = &self.parts.replica;
             let after = scan.cursor.take();
             let page = replica.scan_for_reclaiming(scan.partition, after, PAGE, now_ms, is_deleted);
-            let page = match page.await {
+            let mut page = match page.await {
                 Ok(page) => page,
                 Err(error) => {
                     tracing::debug!(partition = %scan.partition, %error, "scan ended early");
                     break;
                 }
             };
+            if self.parts.keyspaces.has_restore_mark() {
+                page.spare_collections(now_ms);
+            }
             let ScanPage {
                 findings,
                 emptied,

@@ -14,6 +14,9 @@ pub const MAX_KEYSPACE_NAME_BYTES: usize = 63;
 /// [`SLOTTED`], if the keyspace places its keys by hash slots.
 const SEPARATOR: char = '.';
 
+/// Form of the names that mark restores: `0` stands for any hexadecimal digit. Users' own names hardly have it.
+const RESTORE_MARK: &str = "restoring-00000000t000000z-00000000";
+
 /// Name of a keyspace: 1 to 63 lower-case letters, digits and hyphens, beginning with a letter (a DNS label, so that it
 /// can name a Kubernetes object). Cheap to clone.
 ///
@@ -112,6 +115,16 @@ impl KeyspaceName {
         self.0
             .split_once(SEPARATOR)
             .map_or(&*self.0, |(given, _)| given)
+    }
+
+    /// Returns whether a keyspace with this name marks the restore of a backup that is not complete.
+    pub fn marks_a_restore(&self) -> bool {
+        let fits = |(form, letter): (u8, u8)| match form {
+            b'0' => letter.is_ascii_hexdigit(),
+            _ => letter == form,
+        };
+        let name = self.given();
+        name.len() == RESTORE_MARK.len() && RESTORE_MARK.bytes().zip(name.bytes()).all(fits)
     }
 
     /// Returns the version of the nodes' list of keyspaces that made this one; `None` if it is as old as its ring.

@@ -144,6 +144,12 @@ impl Keyspaces {
         slotted.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Returns whether a backup is being restored into the ring, or was not restored completely.
+    pub fn has_restore_mark(&self) -> bool {
+        let known = self.known.load();
+        known.given.keys().any(KeyspaceName::marks_a_restore)
+    }
+
     /// Returns the sum of the size limits of all caches on this node, in bytes; `u64::MAX` if one has no limit.
     /// `None`: no document is known yet.
     pub fn cache_bytes(&self) -> Option<u64> {

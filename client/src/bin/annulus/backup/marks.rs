@@ -5,7 +5,7 @@
 //!
 //! A mark is a keyspace because more than half of the cluster's nodes decide on each of these, one after the other: of
 //! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it is not backed
-//! up.
+//! up, and its nodes keep the records of collections whose members may still arrive.
 
 use annulus_backup::{Kept, PATIENCE, PAUSE};
 use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
@@ -16,9 +16,6 @@ use super::keyspaces;
 use super::waiting::insist;
 use crate::clock;
 use crate::exit::UsageError;
-
-/// Form of the names of marks: `0` stands for any hexadecimal digit. So users' own keyspaces are not taken for marks.
-const FORM: &str = "restoring-00000000t000000z-00000000";
 
 /// What users can do if a cluster does not take a whole backup.
 pub(super) const INSTEAD: &str =
@@ -116,15 +113,7 @@ fn is_set(
 /// Returns the names of all marks among these keyspaces.
 fn marks(there: &[Kept]) -> impl Iterator<Item = &str> {
     let names = there.iter().map(|it| it.name.as_str());
-    names.filter(|name| is_mark(name))
-}
-
-fn is_mark(name: &str) -> bool {
-    let fits = |(form, letter): (u8, u8)| match form {
-        b'0' => letter.is_ascii_hexdigit(),
-        _ => letter == form,
-    };
-    name.len() == FORM.len() && FORM.bytes().zip(name.bytes()).all(fits)
+    names.filter(|name| KeyspaceName::new(name).is_ok_and(|name| name.marks_a_restore()))
 }
 
 #[cfg(test)]
