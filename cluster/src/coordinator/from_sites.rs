@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use annulus_causality::KeyState;
-use annulus_proto::model::{Consistency, Key, RequestError};
+use annulus_proto::model::{Consistency, ErrorCode, Key, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, ReplicaError};
@@ -51,7 +51,8 @@ impl Coordinator {
     }
 
     /// Returns the digest of the state that as many owners hold as `level` says, whatever level the keyspace has for
-    /// reads; `None`: there is no record.
+    /// reads; `None`: there is no record. While this site joins, it fails if those owners differ, so that the state is
+    /// sent again.
     pub async fn digest(
         &self,
         (keyspace, key): (Arc<Keyspace>, Key),
@@ -65,9 +66,14 @@ impl Coordinator {
                 min_context: None,
                 deadline,
             };
-            self.read_round(&placement, &read).await
+            self.find_and_mend(&placement, &read).await
         };
-        let state = self.in_rounds(deadline, round).await?;
-        Ok(state.map(|state| state.digest()))
+        let finding = self.in_rounds(deadline, round).await?;
+        // A read does not repair old tombstones, nor wait for more owners than the keyspace asks for writes.
+        if !finding.stale.is_empty() && self.0.site_notes.gate().is_joining() {
+            let message = "the owners of the key differ at this site, which is still joining";
+            return Err(RequestError::rejected(ErrorCode::Unavailable, message));
+        }
+        Ok(finding.merged.map(|state| state.digest()))
     }
 }

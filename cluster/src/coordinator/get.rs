@@ -85,6 +85,15 @@ impl Coordinator {
         placement: &Arc<Placement>,
         read: &Read,
     ) -> Result<Option<KeyState>, RoundError> {
+        Ok(self.find_and_mend(placement, read).await?.merged)
+    }
+
+    /// Reads a key like [`Self::read_round`], and also tells which owners were stale before the repair.
+    pub(super) async fn find_and_mend(
+        &self,
+        placement: &Arc<Placement>,
+        read: &Read,
+    ) -> Result<Finding, RoundError> {
         let owners = self.by_preference(placement, read.address.partition());
         let count = owners.len();
         let candidates = self.up(placement, owners);
@@ -124,7 +133,7 @@ impl Coordinator {
             self.0.metrics.digest_mismatches.inc();
         }
         if read.address.keyspace().is_cache() {
-            return Ok(finding.merged); // each copy keeps what it has room for
+            return Ok(finding); // each copy keeps what it has room for
         }
         let sets = placement.write_sets(read.address.partition());
         let may_lack = differs || sets.second.is_some();
@@ -133,7 +142,7 @@ impl Coordinator {
         if may_lack && !is_reaped {
             Box::pin(self.mend(placement, &candidates, read, &finding)).await?;
         }
-        Ok(finding.merged)
+        Ok(finding)
     }
 
     /// Asks owners until the read has its result. Begins again if it has to wait for room for a large value.

@@ -49,7 +49,7 @@ impl Cluster {
         Self::start_forgetful_beside(nodes, site_notes).await
     }
 
-    async fn start_forgetful_beside(nodes: u16, site_notes: impl Fn() -> SiteNotes) -> Self {
+    pub async fn start_forgetful_beside(nodes: u16, site_notes: impl Fn() -> SiteNotes) -> Self {
         let rule = TombstoneRule {
             age: Duration::ZERO,
             max_clock_skew: Duration::ZERO,

@@ -1,9 +1,11 @@
 //! Requests that meet a deleted key in the middle of its removal, or after it; and what removals wait for.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::time::Duration;
 
-use annulus_proto::model::{KeyspaceName, TimeToLive};
+use annulus_proto::model::{Consistency, KeyspaceName, TimeToLive};
+use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
@@ -16,6 +18,7 @@ use super::moves::Operator;
 use crate::components::Job;
 use crate::placement::examples::placement_of;
 use crate::reaping::Pace;
+use crate::site_notes::{Gate, SiteNotes};
 
 /// The pace of a reaper that waits for nothing.
 const AT_ONCE: Pace = Pace {
@@ -57,6 +60,28 @@ async fn a_read_in_the_middle_of_a_removal_does_not_copy_the_tombstone_back() {
         .map(TestNode::repairs_left_to_reaping)
         .sum();
     assert!(left >= 3, "{left}");
+}
+
+#[tokio::test]
+async fn a_site_that_joins_gives_no_digest_of_what_a_single_owner_holds() {
+    let joining = || SiteNotes::default().behind(Gate::new(true, BTreeMap::new()));
+    let cluster = Cluster::start_forgetful_beside(3, joining).await;
+    let (ask, elsewhere) = (Ask::key("k"), Cluster::start(3).await);
+    deleted(&elsewhere, &ask).await;
+    let tombstone = elsewhere.nodes[0].copy(&ask).await.unwrap();
+    let node = &cluster.nodes[0];
+    let record = (node.keyspaces.get(&ask.keyspace).unwrap(), ask.key.clone());
+    let digest = || {
+        let deadline = SystemClock.now() + ask.timeout;
+        node.coordinator
+            .digest(record.clone(), (Consistency::Quorum, deadline))
+    };
+    node.merge(&ask, &tombstone).await;
+    assert_ne!(digest().await, Ok(Some(tombstone.digest())));
+    for other in &cluster.nodes[1..] {
+        other.merge(&ask, &tombstone).await;
+    }
+    assert_eq!(digest().await, Ok(Some(tombstone.digest())));
 }
 
 #[tokio::test]
