@@ -291,7 +291,7 @@ impl Reaper {
                 }
             };
             if self.parts.keyspaces.has_restore_mark() {
-                page.spare_collections(now_ms);
+                self.spare_for_restore(&mut page, now_ms);
             }
             let ScanPage {
                 findings,
@@ -326,6 +326,19 @@ impl Reaper {
             }
         }
         self.begin_round(scan).await;
+    }
+
+    /// Takes out of a page what must stay as it is until a restore is complete.
+    ///
+    /// The members of a collection may still arrive. And an expired strong key would be deleted by a ballot, after which
+    /// a vnode that crashes refuses the old ballots of all keys.
+    fn spare_for_restore(&self, page: &mut ScanPage, now_ms: u64) {
+        page.emptied.clear();
+        page.findings.retain(|it| {
+            let is_collection = it.member.is_none() && it.state.cut(now_ms).is_some();
+            let is_spared = is_collection || it.state.ballot().is_some();
+            !is_spared || self.parts.keyspaces.is_deleted(&it.keyspace)
+        });
     }
 
     async fn look_at(&mut self, scan: &mut Scan, finding: Finding) {

@@ -270,16 +270,6 @@ pub struct ScanPage {
     pub next: Option<Bytes>,
 }
 
-impl ScanPage {
-    /// Treats the own records of collections as if they had members, because those may still arrive.
-    pub fn spare_collections(&mut self, now_ms: u64) {
-        self.emptied.clear();
-        for finding in &mut self.findings {
-            finding.has_members |= finding.member.is_none() && finding.state.cut(now_ms).is_some();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use annulus_causality::{ConflictPolicy, Content, NewWrite, VersionVector, VnodeClock};

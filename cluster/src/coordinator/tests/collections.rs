@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use annulus_proto::model::{KeyspaceName, RequestError};
+use annulus_proto::model::RequestError;
 use annulus_replica::clock::{Clock as _, SystemClock};
-use annulus_replica::keyspace::document::Document;
-use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_replica::types::{
     Change, Content, CountMembers, Kind, MemberChange, MemberWrite, Only, Precision, ReadValue,
     Scalar, Updated,
@@ -23,7 +21,7 @@ async fn add(node: &TestNode, member: &'static str) -> Result<Updated, RequestEr
     change_member(node, "s", (member, put)).await
 }
 
-async fn change_member(
+pub(super) async fn change_member(
     node: &TestNode,
     set: &str,
     (member, to): (&'static str, MemberWrite),
@@ -96,45 +94,6 @@ async fn a_set_goes_completely_some_time_after_its_last_member() {
     cluster.converged(&Ask::key("kept").typed()).await;
     let kept = node.copy(&Ask::key("kept").typed()).await;
     assert_eq!(kept.unwrap().ended_at_ms(), None);
-}
-
-/// Replaces the keyspaces of all nodes by those with these names.
-fn follow_keyspaces(cluster: &Cluster, names: &[&str]) {
-    let named = |name: &&str| (KeyspaceName::new(name).unwrap(), KeyspaceRules::default());
-    let document = Document::first([cluster.nodes[0].id].into(), names.iter().map(named));
-    for node in &cluster.nodes {
-        node.keyspaces.follow(&document, Levels::QUORUM);
-    }
-}
-
-/// A restore that stops between a set's own record and its members leaves the same behind as these requests do.
-#[tokio::test]
-async fn the_records_of_sets_without_members_stay_while_a_backup_is_restored() {
-    let cluster = Cluster::start_forgetful(3).await;
-    follow_keyspaces(&cluster, &["types", "restoring-20260102t030405z-89abcdef"]);
-    let (node, patience) = (&cluster.nodes[0], Duration::from_secs(5));
-    let put = MemberWrite::Put(Scalar::Text("".into()));
-    for (set, to) in [
-        ("live", put.clone()),
-        ("live", MemberWrite::Remove),
-        ("deleted", put),
-    ] {
-        change_member(node, set, ("member", to)).await.unwrap();
-    }
-    change_key(node, "deleted", Change::Delete, patience)
-        .await
-        .unwrap();
-    let sets = ["live", "deleted"].map(|set| Ask::key(set).typed());
-    let records = async || [node.copy(&sets[0]).await, node.copy(&sets[1]).await];
-    for set in &sets {
-        cluster.converged(set).await;
-    }
-    let before = records().await;
-    cluster.reap();
-    tokio::time::sleep(Duration::from_secs(2)).await; // paced: nothing may happen
-    assert_eq!(records().await, before);
-    follow_keyspaces(&cluster, &["types"]);
-    until("both are gone", async || records().await == [None, None]).await;
 }
 
 /// The reaper does not touch the key's own record while members are left, so it does not send it either.

@@ -63,6 +63,8 @@ mod reads;
 #[cfg(test)]
 mod reaping;
 #[cfg(test)]
+mod restoring;
+#[cfg(test)]
 mod scrubs;
 mod settings;
 #[cfg(test)]

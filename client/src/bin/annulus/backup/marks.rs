@@ -5,7 +5,7 @@
 //!
 //! A mark is a keyspace because more than half of the cluster's nodes decide on each of these, one after the other: of
 //! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it is not backed
-//! up, and its nodes keep the records of collections whose members may still arrive.
+//! up, and its nodes do not reap the own records of collections, nor strong keys.
 
 use annulus_backup::{Kept, PATIENCE, PAUSE};
 use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
