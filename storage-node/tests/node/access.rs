@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use annulus_cluster::access::TestIssuer;
 use annulus_node::config::EngineKind;
+use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::copies_client::CopiesClient;
 use annulus_proto::admin::v1::{
-    Access, GetStatusRequest, Grant, InstallAccessRequest, ReadSumsRequest, User,
+    Access, GetStatusRequest, Grant, InstallAccessRequest, ListDigestsRequest, ReadSumsRequest,
+    User,
 };
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
@@ -345,6 +347,23 @@ async fn hot_keys_are_named_only_to_those_who_may_read_them() {
     seen.expect("the key is hot after the second window at the latest");
     assert_eq!(hot_keys(SHOP).await[0]["keyspace"], "data");
     assert_eq!(hot_keys(LOGIN).await, Vec::<serde_json::Value>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_admin_port_lists_no_keys_to_strangers_once_clients_must_log_in() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let address = ring.addresses(0).admin;
+    let mut operator = operator(&authority, &kept.certificate, address).await;
+    operator.install_access(access()).await.unwrap();
+    let digests = ListDigestsRequest::default();
+    let mut admin = AdminClient::new(believe(&kept.certificate, address).await.unwrap());
+    for request in [Request::new(digests), asked(digests)] {
+        let refusal = admin.list_digests(request).await.unwrap_err();
+        assert_eq!(refusal.code(), Code::PermissionDenied);
+    }
+    operator.list_digests(digests).await.unwrap();
 }
 
 /// Writes the audit log of this thread into a file, until the result is dropped.

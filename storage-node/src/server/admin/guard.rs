@@ -47,8 +47,11 @@ const OPERATORS: [&str; 2] = [
 /// Path of the `Copies` service. It reads and writes all keys, whatever rights are checked elsewhere.
 const COPIES: &str = "/annulus.admin.v1.Copies/";
 
-/// Path of the list of hot keys, which contains keys.
-const HOT_KEYS: &str = "/annulus.admin.v1.Admin/ListHotKeys";
+/// Paths of the lists that contain keys.
+const LISTS_OF_KEYS: [&str; 2] = [
+    "/annulus.admin.v1.Admin/ListHotKeys",
+    "/annulus.admin.v1.Admin/ListDigests",
+];
 
 /// Decides about each request on the admin port. Cheap to clone.
 #[derive(Clone)]
@@ -165,7 +168,7 @@ fn shown(request: &Request) -> String {
 }
 
 fn shows_keys(path: &str) -> bool {
-    path.starts_with(COPIES) || path == HOT_KEYS
+    path.starts_with(COPIES) || LISTS_OF_KEYS.contains(&path)
 }
 
 fn tell(status: &StatusSource, who: &str, path: &str) {
@@ -188,7 +191,7 @@ fn is_open(path: &str) -> bool {
 
 /// Returns the right that a user needs in all keyspaces for this request; `None` if no right allows it.
 fn right_everywhere(path: &str) -> Option<Right> {
-    if path == HOT_KEYS {
+    if LISTS_OF_KEYS.contains(&path) {
         return Some(Right::Read);
     }
     match path.strip_prefix(COPIES)? {
@@ -206,7 +209,9 @@ mod tests {
     fn what_is_not_known_to_be_harmless_is_for_the_operator() {
         let of = |method: &str| is_open(&format!("/annulus.admin.v1.Admin/{method}"));
         assert!(of("GetStatus") && is_open("/livez"));
-        assert!(!of("ListHotKeys") && right_everywhere(HOT_KEYS) == Some(Right::Read));
+        assert!(
+            !of("ListHotKeys") && LISTS_OF_KEYS.map(right_everywhere) == [Some(Right::Read); 2]
+        );
         assert!(!of("InstallPlacement") && !of("ListDigests") && !of("Later"));
         assert!(!is_open("/annulus.kv.v1.Keyspaces/DeleteKeyspace") && !is_open("/later"));
     }
@@ -214,7 +219,10 @@ mod tests {
     #[test]
     fn who_only_looks_how_a_node_is_leaves_no_trace() {
         assert!(!is_told("/metrics") && !is_told("/annulus.kv.v1.Keyspaces/ListKeyspaces"));
-        assert!(is_told(HOT_KEYS) && is_told("/annulus.admin.v1.Copies/ReadStates"));
+        assert!(
+            LISTS_OF_KEYS.into_iter().all(is_told)
+                && is_told("/annulus.admin.v1.Copies/ReadStates")
+        );
         assert!(is_told("/annulus.admin.v1.Admin/InstallAccess") && is_told("/later"));
     }
 }
