@@ -37,6 +37,31 @@ async fn a_value_that_is_named_many_times_counts_each_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_element_that_a_transaction_moves_many_times_counts_each_time() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis.ask("multi").await;
+    redis
+        .ask(&format!("rpush k {}", "v".repeat(1_000_000)))
+        .await;
+    redis.talk(&[("rpoplpush k k", "QUEUED"); 200]).await;
+    redis.ask("blpop k k 0").await;
+    let answer = redis.ask("exec").await;
+    assert!(answer.contains("read part by part"), "{answer:.200}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_elements_count_towards_the_changes_of_a_script() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let script = "local t = {} for i = 1, 7000 do t[i] = '' end \
+        for i = 1, 20 do redis.call('rpush', KEYS[1], unpack(t)) end return redis.call('del', KEYS[1])";
+    redis.write(command(&["eval", script, "1", "k"])).await;
+    let answer = redis.read().await;
+    assert!(answer.contains("changes more than"), "{answer:.200}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_read_of_many_strings_ends_once_its_answer_has_no_room() {
     let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
         config.limits.max_answer_bytes = 64 << 20;

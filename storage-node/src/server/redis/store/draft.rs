@@ -58,6 +58,9 @@ const MOST_BYTES: usize = 32 << 20;
 /// Bytes that each change counts beside its names and values.
 const CHANGE_BYTES: usize = 64;
 
+/// Bytes that each member or element counts which a change names: about the size of its entry in the draft.
+const MEMBER_BYTES: usize = 256;
+
 /// Most messages that are published at the end of a draft.
 const MOST_MESSAGES: usize = 1_000;
 
@@ -239,7 +242,7 @@ impl Draft {
         let mut answers: Vec<Answer> = Vec::with_capacity(steps.len());
         let is_whole = steps.len() == 1 && !may_stop_halfway(&steps[0].change);
         for step in steps {
-            state.grow(step.change.bytes())?;
+            state.grow(bytes_of(&step.change))?;
             let draft = state.key(&step.key)?;
             if !is_whole {
                 let draft = || draft.clone();
@@ -411,6 +414,14 @@ async fn named(
     Ok(named.collect())
 }
 
+/// Returns the memory that a change takes in a draft.
+fn bytes_of(change: &Change) -> usize {
+    match change {
+        Change::Pop { .. } => 0, // it may ask for far more than there is
+        _ => change.bytes() + change.members() * MEMBER_BYTES,
+    }
+}
+
 /// Whether a change can be refused after a part of it was made.
 fn may_stop_halfway(change: &Change) -> bool {
     match change {
@@ -444,6 +455,7 @@ async fn known(store: &Store, draft: &KeyDraft, step: &Step) -> Result<Known, Fa
                 }
                 after = next;
             }
+            reserve_edited(store, draft, known.taken.iter())?;
         }
         Change::Insert { .. } => {
             let why = "LINSERT works neither in scripts nor in a transaction whose writes read what it has changed";
