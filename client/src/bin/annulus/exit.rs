@@ -102,17 +102,14 @@ fn with_option(message: &str) -> String {
 
 fn code(error: &ClientError) -> Exit {
     match error.code {
+        // Whatever the last attempt was refused for, an earlier one may have made the write.
+        _ if error.outcome == Outcome::Unknown => Exit::NoQuorum,
         ErrorCode::InvalidArgument if lacks_keyspace(error) => Exit::NotFound,
         // Refused by a node, so an option or an argument was wrong.
         ErrorCode::InvalidArgument if error.attempts > 0 => Exit::Usage,
         ErrorCode::QuorumUnavailable | ErrorCode::Timeout => Exit::NoQuorum,
         ErrorCode::NotFound => Exit::NotFound,
-        ErrorCode::Conflict if is_unmet(error) => match error.outcome {
-            Outcome::Rejected => Exit::Unmet,
-            // An earlier attempt may have made the write, so that the condition no longer holds.
-            Outcome::Unknown => Exit::NoQuorum,
-        },
-        _ if error.outcome == Outcome::Unknown => Exit::NoQuorum,
+        ErrorCode::Conflict if is_unmet(error) => Exit::Unmet,
         _ => Exit::Failed,
     }
 }
@@ -203,6 +200,18 @@ mod tests {
         let expired =
             FieldRefused::invalid("node", "invalid peer certificate: certificate expired");
         assert!(hint(&expired.into()).expect("advice").contains("renew"));
+    }
+
+    #[test]
+    fn a_refused_retry_does_not_hide_that_the_write_may_have_been_made() {
+        for (field, why) in [
+            ("keyspace", "nope does not exist"),
+            ("sloppy", "is not allowed"),
+        ] {
+            let mut error = ClientError::from(FieldRefused::invalid(field, why));
+            (error.outcome, error.attempts) = (Outcome::Unknown, 2);
+            assert_eq!(code(&error), Exit::NoQuorum, "{error}");
+        }
     }
 
     #[test]
