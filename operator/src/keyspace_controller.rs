@@ -100,6 +100,10 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
         status.is_some_and(|status| status.ring_epoch.is_some()) && concerns(&keyspace, cluster)
     });
     let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
+    // A successor takes over at once: if its creation is taken back, this object must be gone to be created again.
+    let waits = founded.is_some()
+        && is_kept(&keyspace, (context.now)())
+        && find_successor(&keyspace, &context).await?.is_none();
     let verdict = match &founded {
         // The cluster does not exist, so there is no keyspace to delete.
         None if is_to_go => {
@@ -114,13 +118,10 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
                 keyspace.spec.cluster
             ),
         },
-        Some(_) if is_kept(&keyspace, (context.now)()) => Verdict {
+        Some(_) if waits => Verdict {
             status: "False",
             reason: DELETING,
-            message: format!(
-                "the keys are deleted after {} s, unless another KVKeyspace asks for them or the KVCluster is deleted as well",
-                KEPT_FOR.as_secs()
-            ),
+            message: why_kept(),
         },
         Some(cluster) => {
             set_finalizer(&keyspace, true, &context).await?;
@@ -170,6 +171,13 @@ fn is_kept(keyspace: &KVKeyspace, now: Timestamp) -> bool {
     let noted = noted.filter(|noted| noted.reason == DELETING);
     let since = noted.map(|noted| noted.last_transition_time.0);
     is_deleted && since.is_none_or(|since| now.duration_since(since) < KEPT_FOR)
+}
+
+fn why_kept() -> String {
+    format!(
+        "the keys are deleted after {} s, unless another KVKeyspace asks for them or the KVCluster is deleted as well",
+        KEPT_FOR.as_secs()
+    )
 }
 
 /// Returns when a failed run is tried again.
@@ -248,6 +256,13 @@ async fn carry_out_at<N: KeyspaceClient>(
             is_final: true,
         })?;
         if !is_handed_over {
+            if is_kept(keyspace, (context.now)()) {
+                // The successor has just been deleted.
+                return Err(KeyspaceFailure {
+                    message: why_kept(),
+                    is_final: true,
+                });
+            }
             nodes.delete(address, &name, &manager).await?;
         }
         return Ok(Answer::Done);
@@ -261,18 +276,26 @@ async fn carry_out_at<N: KeyspaceClient>(
     Ok(Answer::Done)
 }
 
+/// Returns the name of the object that is to take over the keyspace of a deleted one.
+async fn find_successor<N>(
+    deleted: &KVKeyspace,
+    context: &KeyspaceContext<N>,
+) -> Result<Option<String>, KeyspaceError> {
+    let all = api(deleted, context).list(&ListParams::default()).await;
+    let all = all.map_err(failed("list the KVKeyspaces"))?.items;
+    Ok(successor(deleted, &all).map(ResourceExt::name_any))
+}
+
 /// Lets another object that asks for the keyspace of a deleted one act as its manager. Returns whether there is one.
 async fn hand_over<N>(
     deleted: &KVKeyspace,
     manager: &str,
     context: &KeyspaceContext<N>,
 ) -> Result<bool, KeyspaceError> {
-    let keyspaces = api(deleted, context);
-    let all = keyspaces.list(&ListParams::default()).await;
-    let all = all.map_err(failed("list the KVKeyspaces"))?.items;
-    let Some(next) = successor(deleted, &all).map(ResourceExt::name_any) else {
+    let Some(next) = find_successor(deleted, context).await? else {
         return Ok(false);
     };
+    let keyspaces = api(deleted, context);
     let patch = Patch::Merge(json!({"metadata": {"annotations": {SUCCEEDS_ANNOTATION: manager}}}));
     let written = keyspaces
         .patch(&next, &PatchParams::default(), &patch)

@@ -404,11 +404,15 @@ impl Lab {
         self.api.put("kvkeyspaces", object);
     }
 
-    /// Deletes a KVKeyspace, and runs the loop until it is gone.
-    async fn delete_fully(&self, name: &str) {
+    fn mark_deleted(&self, name: &str) {
         let mut object = self.api.get("kvkeyspaces", name).unwrap();
         object["metadata"]["deletionTimestamp"] = json!("1969-12-31T00:00:00Z");
         self.api.put("kvkeyspaces", object);
+    }
+
+    /// Deletes a KVKeyspace, and runs the loop until it is gone.
+    async fn delete_fully(&self, name: &str) {
+        self.mark_deleted(name);
         self.run_for(name).await;
         pass(30);
         assert_eq!(self.run_for(name).await.0, json!([]));
@@ -438,4 +442,22 @@ async fn a_renamed_object_hands_its_keyspace_over() {
     lab.add("other", &json!({"cluster": "orders"}));
     lab.delete_fully("third").await;
     assert_eq!(*lab.node.keyspaces.lock(), []);
+}
+
+#[tokio::test]
+async fn a_rename_that_is_taken_back_soon_keeps_the_keys() {
+    let lab = Lab::new();
+    lab.run().await;
+    let spec = json!({"cluster": "orders", "name": "sessions"});
+    lab.add("second", &spec);
+    lab.mark_deleted("sessions");
+    // As long as the old object is there, the rollback can't create it again.
+    assert_eq!(lab.run().await.0, json!([]));
+    lab.api.remove("kvkeyspaces", "sessions");
+    assert_eq!(lab.run_for("second").await.1["status"], "True");
+    pass(20);
+    lab.add("sessions", &spec);
+    lab.delete_fully("second").await;
+    assert_eq!(lab.node.keyspaces.lock().len(), 1, "the keys are gone");
+    assert_eq!(lab.run().await.1["status"], "True");
 }
