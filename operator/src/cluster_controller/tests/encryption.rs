@@ -307,6 +307,27 @@ async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
 }
 
 #[tokio::test]
+async fn certificates_from_a_clock_that_was_ahead_are_written_anew_once() {
+    const DAY: i64 = 24 * 3600;
+    let lab = Lab::new(3);
+    lab.encrypt(Encryption::Required, None);
+    lab.run_until("Ready").await;
+    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+    for (seconds, is_rewritten) in [(40 * DAY, true), (-40 * DAY, true), (0, false)] {
+        set_clock(seconds);
+        lab.api.take_log();
+        let _ = lab.run().await;
+        let log = lab.api.take_log();
+        let is_of_node = |it: &String| it.contains("secrets/orders-default-0");
+        assert_eq!(
+            log.iter().any(is_of_node),
+            is_rewritten,
+            "{seconds}: {log:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn nodes_that_are_away_or_not_there_yet_leave_a_cluster_encrypted() {
     let lab = Lab::new(3);
     lab.encrypt(Encryption::Required, None);
