@@ -122,7 +122,8 @@ pub(crate) async fn apply<N: NodeClient>(
         is_share_needed |= is_member(name) && needs_its_share(view, &told, world.seen);
         errors.extend(told);
     }
-    errors.extend(make_room(&rollout, world, evictions, context).await.err());
+    let made_room = make_room((cluster, &rollout), world, evictions, context);
+    errors.extend(made_room.await.err());
     let unused = revisions
         .delete_unused(cluster, &rollout, world, context)
         .await;

@@ -27,7 +27,7 @@ use crate::cluster_controller::lost_machines::{
 };
 use crate::cluster_controller::orphaned_pods::certified_as;
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
-use crate::cluster_controller::pod_state::revision;
+use crate::cluster_controller::pod_state::{revision, serves};
 use crate::cluster_controller::relocating::relocated;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
@@ -161,14 +161,7 @@ impl NodeView {
 
     /// Whether the pod serves: it runs, is ready, and is not being deleted.
     pub(crate) fn serves(&self) -> bool {
-        self.pod.as_deref().is_some_and(|pod| {
-            let ready = pod
-                .status
-                .as_ref()
-                .and_then(|status| status.conditions.as_ref())
-                .is_some_and(|all| all.iter().any(|c| c.type_ == "Ready" && c.status == "True"));
-            ready && pod.metadata.deletion_timestamp.is_none()
-        })
+        self.pod.as_deref().is_some_and(serves)
     }
 
     /// Returns the time since when the pod serves; `None` if it does not.

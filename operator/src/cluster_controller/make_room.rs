@@ -4,13 +4,13 @@
 //! policy or a mistake in the spec costs no node. Then the pod is evicted, which the budget may refuse.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::api::policy::v1::{Eviction, PodDisruptionBudget};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
-use kube::api::{Api, PostParams};
+use kube::api::{Api, ListParams, PostParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
 use serde_json::Value;
@@ -22,7 +22,7 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::drive_membership::next_plan;
 use crate::cluster_controller::evictions::{Evictions, can_lose, can_spare};
 use crate::cluster_controller::new_nodes::with_way_out;
-use crate::cluster_controller::pod_state::revision;
+use crate::cluster_controller::pod_state::{revision, serves};
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::ring_first::waits_for_ring;
 use crate::cluster_controller::rollout::{Rollout, Rules, rollout};
@@ -31,7 +31,7 @@ use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::cluster_controller::{growth, restored_pods};
 use crate::context::Context;
-use crate::names::{CONTAINER, FIELD_MANAGER};
+use crate::names::{CONTAINER, FIELD_MANAGER, pod_selector_text};
 
 /// Timeout of an eviction. It is short because the client library retries a refused eviction for a long time.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -127,7 +127,7 @@ impl Planned<'_> {
 
 /// Evicts or deletes the pod that the rollout names, if any.
 pub(super) async fn make_room<N>(
-    rollout: &Rollout,
+    (cluster, rollout): (&ValidCluster, &Rollout),
     world: &ObservedCluster,
     evictions: &Evictions,
     context: &Context<N>,
@@ -135,9 +135,14 @@ pub(super) async fn make_room<N>(
     let Some((pod, view)) = goes(rollout, world) else {
         return Ok(());
     };
-    let namespace = pod.namespace().unwrap_or_default();
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &namespace);
+    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
     if !is_for_the_budget(view, evictions) {
+        if view.serves() {
+            let is_current = all_still_serve(&pods, cluster, world).await;
+            if !is_current.map_err(|error| WriteError::new(described(pod), &error))? {
+                return Ok(()); // the watch brings the change, and with it the next run
+            }
+        }
         return delete_unchanged(&pods, pod).await.map(drop); // it may serve by now
     }
     let name = pod.name_any();
@@ -148,6 +153,26 @@ pub(super) async fn make_room<N>(
         Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409 | 429) => Ok(()),
         Ok(Err(error)) => Err(WriteError::new(described(pod), &error)),
     }
+}
+
+/// Asks Kubernetes whether all pods that serve by the cache still do. Without the budget, nothing else would notice that
+/// another one was just evicted.
+async fn all_still_serve(
+    pods: &Api<Pod>,
+    cluster: &ValidCluster,
+    world: &ObservedCluster,
+) -> Result<bool, kube::Error> {
+    let labelled = ListParams::default().labels(&pod_selector_text(&cluster.name));
+    let live = pods.list(&labelled).await?;
+    let live: BTreeSet<_> = live
+        .iter()
+        .filter(|pod| serves(pod))
+        .map(ResourceExt::uid)
+        .collect();
+    let cached = world.nodes.values().filter_map(|view| view.pod.as_deref());
+    Ok(cached
+        .filter(|pod| serves(pod))
+        .all(|pod| live.contains(&pod.uid())))
 }
 
 /// Returns the pod that is to be deleted: one that has ended comes first. Another one stays if its next revision could

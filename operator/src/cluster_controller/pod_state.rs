@@ -29,6 +29,16 @@ const KILL_TOLD_FOR: SignedDuration = SignedDuration::from_secs(600);
 pub(crate) const OUT_OF_MEMORY: &str = "it was killed for lack of memory (OOMKilled) in the last ten minutes: raise \
     the request and the limit for memory in pools[].resources, both to the same value of at least 2Gi";
 
+/// Whether the pod serves: it runs, is ready, and is not being deleted.
+pub(crate) fn serves(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|it| it.conditions.iter().flatten());
+    let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
+    is_ready && pod.metadata.deletion_timestamp.is_none()
+}
+
 /// Returns the revision that the pod was made from.
 pub(crate) fn revision(pod: &Pod) -> Option<&str> {
     pod.annotations().get(names::REVISION).map(String::as_str)

@@ -414,6 +414,18 @@ async fn while_a_node_mends_its_copies_no_other_is_made_anew() {
 }
 
 #[tokio::test]
+async fn a_node_that_mends_stays_while_the_cache_has_not_seen_another_one_go() {
+    let lab = Lab::ready(3).await;
+    lab.set_image("node:2");
+    let stale = Arc::new(lab.context());
+    lab.run_without_kubelet().await;
+    assert_eq!(lab.live_pods().len(), 2, "one was evicted");
+    lab.every_node(|node| node.mending = u32::from(node.name.ends_with("-1")));
+    let _ = Box::pin(reconcile(Arc::new(lab.cluster()), stale)).await;
+    assert!(lab.api.get("pods", "orders-default-1").is_some());
+}
+
+#[tokio::test]
 async fn pods_go_by_evictions_and_when_the_budget_allows_one() {
     let lab = Lab::ready(3).await;
     let before = lab.uids();
