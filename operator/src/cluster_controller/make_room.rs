@@ -31,7 +31,7 @@ use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::cluster_controller::{growth, restored_pods};
 use crate::context::Context;
-use crate::names::{CONTAINER, FIELD_MANAGER, pod_selector_text};
+use crate::names::{CLUSTER_LABEL, CONTAINER, FIELD_MANAGER};
 
 /// Timeout of an eviction. It is short because the client library retries a refused eviction for a long time.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -162,7 +162,7 @@ async fn all_still_serve(
     cluster: &ValidCluster,
     world: &ObservedCluster,
 ) -> Result<bool, kube::Error> {
-    let labelled = ListParams::default().labels(&pod_selector_text(&cluster.name));
+    let labelled = ListParams::default().labels(&format!("{CLUSTER_LABEL}={}", cluster.name));
     let live = pods.list(&labelled).await?;
     let live: BTreeSet<_> = live
         .iter()
