@@ -231,10 +231,11 @@ async fn a_reader_sees_the_ring_but_no_keys_on_the_admin_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_a_user_with_all_rights_nor_a_node_is_taken_for_more() {
-    /// The calls for backups, restores and hot keys, which users with rights in all keyspaces may make.
-    const OF_USERS: [&str; 2] = [
+    /// The calls for backups, restores and lists of keys, which users with rights in all keyspaces may make.
+    const OF_USERS: [&str; 3] = [
         "/annulus.admin.v1.Copies/",
         "/annulus.admin.v1.Admin/ListHotKeys",
+        "/annulus.admin.v1.Admin/ListDigests",
     ];
     let ring = ring_with_reader().await;
     let [user, node] = ["annulus://dev/user/app/1", "annulus://dev/node/node-2"];
