@@ -35,11 +35,6 @@ const OWN_LIVES: Duration = DAY;
 /// Time by which the validity of certificates begins early, because they would otherwise be refused by machines whose
 /// clocks are behind.
 const LEEWAY: Duration = Duration::from_secs(3600);
-
-/// Whether a certificate that was issued at this time is still to become valid, because the clock was ahead then.
-pub(crate) fn is_not_valid_yet(issued: Timestamp, now: Timestamp) -> bool {
-    Duration::try_from(issued.duration_since(now)).is_ok_and(|ahead| ahead > LEEWAY)
-}
 /// Context string of the key derivation for passwords, so that the derived keys are good for nothing else.
 const PASSWORDS: &str = "annulus.dev 2026-12 passwords of users";
 /// Number of steps (rungs) from one authority to the next.
@@ -276,6 +271,11 @@ impl Kept {
 
 fn name(lineage: &str, number: u32) -> String {
     format!("Annulus {lineage} {number}")
+}
+
+/// Whether a certificate that was issued at this time is still to become valid, because the clock was ahead then.
+pub(crate) fn is_not_valid_yet(issued: Timestamp, now: Timestamp) -> bool {
+    Duration::try_from(issued.duration_since(now)).is_ok_and(|ahead| ahead > LEEWAY)
 }
 
 fn lifetime(now: Timestamp, lives: Duration) -> Lifetime {
