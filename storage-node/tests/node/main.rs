@@ -45,6 +45,7 @@ mod site_doors;
 mod sites;
 mod status;
 mod strangers;
+mod streams;
 mod strong;
 mod traces;
 mod trio;

@@ -13,9 +13,11 @@ use futures::future::BoxFuture;
 use http::{Request, Response, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::Service;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::calls::Calls;
+use super::patience::{Offer, Patience};
 use super::places::Place;
 use super::socket::SharedPatience;
 use super::unread;
@@ -120,28 +122,41 @@ impl Drop for Working {
     }
 }
 
+/// Reports to the connection how far its client has taken one answer.
+struct Progress {
+    patience: SharedPatience,
+    offer: Mutex<Offer>,
+}
+
+impl Progress {
+    fn report(&self, event: fn(&mut Patience, &mut Offer, Instant)) {
+        let mut patience = self.patience.lock();
+        event(&mut patience, &mut self.offer.lock(), Instant::now());
+    }
+}
+
 /// A frame of an answer that the connection has yet to write.
 ///
 /// A body is dropped as soon as its last piece is in the connection's buffers, but that piece keeps all of the frame in
 /// memory. So the room and the timeout stay with the pieces.
 struct Unwritten {
     _rooms: Vec<AnswerRoom>,
-    patience: SharedPatience,
+    progress: Arc<Progress>,
 }
 
 impl Unwritten {
-    fn begin(rooms: Vec<AnswerRoom>, patience: SharedPatience) -> Arc<Self> {
-        patience.lock().offer(Instant::now());
+    fn begin(rooms: Vec<AnswerRoom>, progress: Arc<Progress>) -> Arc<Self> {
+        progress.report(Patience::offer);
         Arc::new(Self {
             _rooms: rooms,
-            patience,
+            progress,
         })
     }
 }
 
 impl Drop for Unwritten {
     fn drop(&mut self) {
-        self.patience.lock().withdraw(Instant::now());
+        self.progress.report(Patience::withdraw);
     }
 }
 
@@ -176,7 +191,7 @@ impl Buf for Piece {
     fn advance(&mut self, bytes: usize) {
         self.bytes.advance(bytes);
         if let Some(frame) = &self.frame {
-            frame.patience.lock().take(Instant::now());
+            frame.progress.report(Patience::take);
         }
     }
 }
@@ -192,22 +207,28 @@ pub(super) struct Answer {
     /// Place of the call if it is one of HTTP/2, whose frames are sent in pieces.
     place: Option<Arc<Place>>,
     is_offered: bool,
-    working: Working,
+    progress: Arc<Progress>,
+    _working: Working,
     rooms: Rooms,
 }
 
 impl Answer {
     fn new(body: Body, working: Working, rooms: Rooms, place: Option<Place>) -> Self {
         let is_offered = !body.is_end_stream();
+        let progress = Arc::new(Progress {
+            patience: working.0.clone(),
+            offer: Mutex::default(),
+        });
         if is_offered {
-            working.0.lock().offer(Instant::now());
+            progress.report(Patience::offer);
         }
         Self {
             body,
             rest: Piece::default(),
             place: place.map(Arc::new),
             is_offered,
-            working,
+            progress,
+            _working: working,
             rooms,
         }
     }
@@ -221,7 +242,7 @@ impl Answer {
             .unwrap_or_default();
         let frame = (bytes.len() > NEGLIGIBLE_BYTES).then(|| {
             rooms.extend(of_all.clone());
-            Unwritten::begin(rooms, self.working.0.clone())
+            Unwritten::begin(rooms, self.progress.clone())
         });
         let place = self.place.clone();
         Piece {
@@ -232,12 +253,10 @@ impl Answer {
     }
 
     fn note(&mut self, is_offered: bool) {
-        let mut patience = self.working.0.lock();
-        let now = Instant::now();
         match (self.is_offered, is_offered) {
-            (true, true) => patience.take(now),
-            (false, true) => patience.offer(now),
-            (true, false) => patience.withdraw(now),
+            (true, true) => self.progress.report(Patience::take),
+            (false, true) => self.progress.report(Patience::offer),
+            (true, false) => self.progress.report(Patience::withdraw),
             (false, false) => {}
         }
         self.is_offered = is_offered;

@@ -44,12 +44,31 @@ pub(super) struct Patience {
     requests: usize,
     /// Number of answers with a piece that the client has not taken yet.
     offered: usize,
-    /// Time when the client last took a piece of any answer.
-    taken: Instant,
+    round: Round,
     /// Time since which the socket accepts no more bytes; `None` while it does.
     blocked: Option<Instant>,
     /// Whether a body may still be arriving that nobody reads.
     body_left: bool,
+}
+
+/// A time in which the client has to take a piece of each answer that was ready at its beginning. Then the next begins.
+///
+/// So no answer is kept alive by the others of its connection, and yet none needs a timer of its own.
+#[derive(Debug)]
+struct Round {
+    number: u64,
+    began: Instant,
+    /// Number of those answers of which nothing has been taken since.
+    untaken: usize,
+}
+
+/// What [`Patience`] has to know of one answer.
+#[derive(Debug, Default)]
+pub(super) struct Offer {
+    /// Number of its parts that are ready.
+    parts: usize,
+    /// Number of the round in which it became ready, or a piece of it was last taken.
+    round: u64,
 }
 
 /// What a connection without requests waits for.
@@ -74,7 +93,11 @@ impl Patience {
             since: now,
             requests: 0,
             offered: 0,
-            taken: now,
+            round: Round {
+                number: 0,
+                began: now,
+                untaken: 0,
+            },
             blocked: None,
             body_left: false,
         }
@@ -90,7 +113,7 @@ impl Patience {
             Silence::Idle => self.waits.idle,
         };
         let silent = silent.map(|wait| self.since + wait);
-        let offered = (self.offered > 0).then_some(self.taken);
+        let offered = (self.offered > 0).then_some(self.round.began);
         let untaken = [offered, self.blocked].into_iter().flatten().min();
         let taking = untaken.zip(self.waits.taking).map(|(at, wait)| at + wait);
         [silent, taking].into_iter().flatten().min()
@@ -130,23 +153,39 @@ impl Patience {
         }
     }
 
-    /// Records that a piece of an answer is ready for the client.
-    pub(super) fn offer(&mut self, now: Instant) {
-        if self.offered == 0 {
-            self.taken = now;
+    /// Records that a further part of an answer is ready for the client.
+    pub(super) fn offer(&mut self, answer: &mut Offer, now: Instant) {
+        answer.parts += 1;
+        if answer.parts == 1 {
+            self.offered += 1;
+            answer.round = self.round.number;
+            self.go_on(now);
         }
-        self.offered += 1;
     }
 
-    /// Records that the client took a piece of an answer, and that the next one is ready.
-    pub(super) fn take(&mut self, now: Instant) {
-        self.taken = now;
+    /// Records that the client took a piece of an answer that is ready.
+    pub(super) fn take(&mut self, answer: &mut Offer, now: Instant) {
+        let last = std::mem::replace(&mut answer.round, self.round.number);
+        self.round.untaken -= usize::from(last != self.round.number);
+        self.go_on(now);
     }
 
-    /// Records that an answer has no more pieces ready.
-    pub(super) fn withdraw(&mut self, now: Instant) {
-        self.offered -= 1;
-        self.taken = now;
+    /// Records that a part of an answer was taken or given up.
+    pub(super) fn withdraw(&mut self, answer: &mut Offer, now: Instant) {
+        answer.parts -= 1;
+        self.offered -= usize::from(answer.parts == 0);
+        self.take(answer, now);
+    }
+
+    /// Begins the next round if this one waits for no answer.
+    fn go_on(&mut self, now: Instant) {
+        if self.round.untaken == 0 {
+            self.round = Round {
+                number: self.round.number + 1,
+                began: now,
+                untaken: self.offered,
+            };
+        }
     }
 
     /// Records since when the socket accepts no more bytes; `None` if it does accept them.
@@ -256,14 +295,34 @@ mod tests {
         let mut setting = Setting::new();
         setting.receive(b"GET / HTTP/1.1\r\n\r\n", 0);
         setting.patience.begin_request();
-        setting.patience.offer(setting.at(1));
+        let answer = &mut Offer::default();
+        setting.patience.offer(answer, setting.at(1));
         assert_eq!(setting.deadline(), Some(31));
-        setting.patience.take(setting.at(20));
+        setting.patience.take(answer, setting.at(20));
         assert_eq!(setting.deadline(), Some(50));
         setting.patience.block(Some(setting.at(10)));
         assert_eq!(setting.deadline(), Some(40));
         setting.patience.block(None);
-        setting.patience.withdraw(setting.at(25));
+        setting.patience.withdraw(answer, setting.at(25));
+        assert_eq!(setting.deadline(), None);
+    }
+
+    #[test]
+    fn each_answer_of_a_connection_has_to_be_taken() {
+        let mut setting = Setting::new();
+        setting.patience.begin_request();
+        let [first, second] = &mut [Offer::default(), Offer::default()];
+        setting.patience.offer(first, setting.at(0));
+        setting.patience.offer(second, setting.at(1));
+        for at in [20, 40] {
+            setting.patience.take(second, setting.at(at));
+            setting.patience.take(first, setting.at(at));
+            assert_eq!(setting.deadline(), Some(at + 30));
+        }
+        setting.patience.take(first, setting.at(60));
+        setting.patience.withdraw(first, setting.at(65));
+        assert_eq!(setting.deadline(), Some(70), "the second one waits");
+        setting.patience.withdraw(second, setting.at(66));
         assert_eq!(setting.deadline(), None);
     }
 
