@@ -104,7 +104,9 @@ const MEDIA_TYPES: [&str; 4] = [
 
 fn is_known(kind: &str) -> bool {
     let mut known = MEDIA_TYPES.iter();
-    kind.is_empty() || kind.ends_with("+json") || known.any(|known| raw::is(kind, known))
+    // The listener takes the latter for gRPC, whose bodies it does not watch.
+    let is_json = kind.ends_with("+json") && !kind.starts_with("application/grpc");
+    kind.is_empty() || is_json || known.any(|known| raw::is(kind, known))
 }
 
 /// Whether a browser sends the request for a page that is not from this port. Without asking first, browsers send such
@@ -148,10 +150,21 @@ fn with_status_415(mut response: Response) -> Response {
 /// Returns the refusal of a request for a host in the domain of others. A web page can have a name of its own domain
 /// point to this machine, and would then be taken for a page of the node.
 pub(super) fn refuse_other_names(request: &Request) -> Option<Response> {
-    let header = request.headers().get(HOST);
-    let header = header.and_then(|host| host.to_str().ok()?.parse().ok());
-    let host: Option<Authority> = request.uri().authority().cloned().or(header);
-    let host = host.as_ref()?.host();
+    let authority = match request.uri().authority() {
+        Some(authority) => Ok(authority.clone()),
+        None => Authority::try_from(
+            request
+                .headers()
+                .get(HOST)
+                .filter(|it| !it.is_empty())?
+                .as_bytes(),
+        ),
+    };
+    // Browsers may take names that are no hosts here, such as `a{b.example`.
+    let Ok(authority) = authority else {
+        return Some(forbidden("host: is no name of this machine"));
+    };
+    let host = authority.host();
     let address = host.trim_start_matches('[').trim_end_matches(']');
     let is_own = !host.contains('.') || host.ends_with(".localhost");
     if is_own || address.parse::<IpAddr>().is_ok() {
@@ -206,6 +219,7 @@ mod tests {
             (&CONTENT_TYPE, "text/plain;charset=UTF-8", None),
             (&CONTENT_TYPE, "application/merge-patch+json", None),
             (&CONTENT_TYPE, "image/png", Some(415)),
+            (&CONTENT_TYPE, "application/grpc+json", Some(415)),
         ] {
             let refusal = refuse(Some(Form::Data), &Method::PUT, &headers(&[(name, text)]));
             let refused = refusal.map(|refusal| refusal.status().as_u16());
@@ -236,6 +250,7 @@ mod tests {
             ("ring.localhost:9701", false),
             ("my-machine:9701", false),
             ("evil.example:9701", true),
+            ("a{b.evil.example:9701", true),
         ] {
             let request = Request::get("/kv/x").header(HOST, host);
             let request = request.body(Body::empty()).unwrap();

@@ -117,6 +117,7 @@ mod tests {
             ("limit=0", "limit"),
             ("limit=-1", "limit"),
             ("limt=1", "query"),
+            ("prefix=%FF", "query"),
             ("limit=1&limit=1", "query"),
             ("r=most", "r"),
             ("w=most", "w"),

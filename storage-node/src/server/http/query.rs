@@ -6,6 +6,7 @@ use annulus_proto::model::parse_duration;
 use annulus_proto::model::{Consistency, FieldRefused};
 use axum::extract::Query;
 use http::{Method, Uri};
+use percent_encoding::percent_decode_str;
 
 use super::error::shorten;
 use crate::server::contexts::JsonContext;
@@ -88,6 +89,10 @@ const MAX_PARAMETERS: usize = 16;
 
 /// Returns the names and values of the query. A name that occurs twice is refused.
 pub(super) fn pairs(uri: &Uri) -> Result<Pairs, FieldRefused> {
+    // `Query` would replace such bytes, and so name another key.
+    let decoded = percent_decode_str(uri.query().unwrap_or_default()).decode_utf8();
+    let reason = "is not UTF-8; use gRPC for keys of arbitrary bytes";
+    decoded.map_err(|_| FieldRefused::invalid("query", reason))?;
     let Query(pairs) = Query::<Pairs>::try_from_uri(uri)
         .map_err(|error| FieldRefused::invalid("query", error.body_text()))?;
     if pairs.len() > MAX_PARAMETERS {

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use super::change::Wanted;
 
@@ -137,7 +137,12 @@ fn one_of(kind: Kind, scalar: &Scalar) -> Option<Value> {
     let Some(Value::String(score)) = shown.as_ref().filter(|_| kind == Kind::SortedSet) else {
         return shown;
     };
-    let number: Option<serde_json::Number> = serde_json::from_str(score).ok();
+    // serde_json itself may read the last digit of a fraction wrong.
+    let exact = |number: Number| match score.parse() {
+        Ok(float) if number.is_f64() => Number::from_f64(float),
+        _ => Some(number),
+    };
+    let number = serde_json::from_str(score).ok().and_then(exact);
     number.map(Value::Number).or(shown)
 }
 
@@ -207,6 +212,14 @@ mod tests {
             ),
             r#"{"type":"sorted_set","value":{"a":1.5,"b":"inf"},"next":"AA","ttl":1}"#
         );
+    }
+
+    #[test]
+    fn scores_are_shown_to_the_last_digit() {
+        for score in ["0.9452706955539223", "1760472411.4654055"] {
+            let shown = one_of(Kind::SortedSet, &Scalar::Text(score.as_bytes().into()));
+            assert_eq!(shown.unwrap().to_string(), score);
+        }
     }
 
     #[test]
