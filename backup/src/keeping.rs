@@ -4,7 +4,8 @@
 //! deleted if a backup names it, or if a backup in progress may be about to name it. So no object younger than
 //! [`SETTLED`] is deleted, and none at all while another backup younger than that has no manifest, or while something
 //! can't be read. A backup that has not written any list yet is not seen. Deleting stops as soon as it is; it waits for
-//! the deletes that [`notices`] announce, and looks for its objects before it ends.
+//! the deletes that [`notices`] announce, and looks for its objects before it ends. Only files with names
+//! of the forms that backups write are deleted, because the place may hold those of others.
 
 use std::collections::HashSet;
 
@@ -16,7 +17,7 @@ use crate::catalogue::Catalogue;
 use crate::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, PartitionList};
 use crate::mistake::Mistake;
 use crate::notices::{self, SETTLED};
-use crate::store::{Found, Store, UNFINISHED};
+use crate::store::{Found, Store, is_unfinished};
 
 /// Deletes that a sweep makes concurrently, and after which it looks for new backups again.
 ///
@@ -36,9 +37,16 @@ pub struct Removed {
 ///
 /// A problem is no failure of the new backup. If the command failed, it would be run again, and each further backup
 /// would push out an older one.
-pub async fn remove_older(store: &Store, cluster: Uuid, keep: usize) -> Removed {
+///
+/// The backup that was just `made` stays, even if one that overlapped it has a later name because clocks differ.
+pub async fn remove_older(
+    store: &Store,
+    cluster: Uuid,
+    keep: usize,
+    made: Option<&str>,
+) -> Removed {
     let mut ids = Vec::new();
-    let removed = remove(store, cluster, keep, &mut ids).await;
+    let removed = remove(store, cluster, (keep, made), &mut ids).await;
     let problem = removed.err();
     Removed { ids, problem }
 }
@@ -47,13 +55,13 @@ pub async fn remove_older(store: &Store, cluster: Uuid, keep: usize) -> Removed 
 async fn remove(
     store: &Store,
     cluster: Uuid,
-    keep: usize,
+    (keep, made): (usize, Option<&str>),
     removed: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     let catalogue = Catalogue::read(store).await?;
     for manifest in catalogue.of(cluster).skip(keep) {
         let id = &manifest.id;
-        if notices::is_in_use(store, id).await? {
+        if Some(id.as_str()) == made || notices::is_in_use(store, id).await? {
             continue;
         }
         store.delete(&Manifest::path(id)).await?;
@@ -80,7 +88,7 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
         if notices::is_in_use(store, id).await? {
             return Ok(()); // its objects are in use, though no manifest says so
         }
-        let lists = store.files(&PartitionList::folder(id)).await?;
+        let lists = lists_of(store, id).await?;
         if lists.iter().any(|list| list.age < SETTLED) && !Mistake::PurgedBesideBackup.is_made() {
             // If each night's first attempt fails, this happens every time, so people have to learn of it.
             if catalogue.backups.iter().any(|later| later.id > *id) {
@@ -111,7 +119,7 @@ async fn sweep(store: &Store) -> anyhow::Result<()> {
     unused.retain(|file| {
         let is_used = match ObjectName::try_from(file.name.clone()) {
             Ok(name) => used.contains(&name),
-            Err(_) => !file.name.ends_with(UNFINISHED),
+            Err(_) => !is_unfinished(&file.name),
         };
         file.age >= SETTLED && !is_used
     });
@@ -132,7 +140,7 @@ async fn delete_if_alone(
     for id in store.folders(BACKUPS).await? {
         // The lists of unfinished backups were removed. If one has any now, it is under way after all.
         let is_another = if seen.unfinished.contains(&id) {
-            !store.files(&PartitionList::folder(&id)).await?.is_empty()
+            !lists_of(store, &id).await?.is_empty()
         } else {
             seen.ids().all(|it| it != id.as_str())
         };
@@ -147,9 +155,19 @@ async fn delete_if_alone(
     Ok(true)
 }
 
+/// Returns the lists of a backup, also the unfinished ones, but no files of others.
+async fn lists_of(store: &Store, id: &str) -> anyhow::Result<Vec<Found>> {
+    let mut files = store.files(&PartitionList::folder(id)).await?;
+    files.retain(|file| {
+        let number = file.name.strip_suffix(".json");
+        number.is_some_and(|it| it.parse::<usize>().is_ok()) || is_unfinished(&file.name)
+    });
+    Ok(files)
+}
+
 async fn remove_lists(store: &Store, id: &str) -> anyhow::Result<()> {
     let folder = PartitionList::folder(id);
-    for list in store.files(&folder).await? {
+    for list in lists_of(store, id).await? {
         store.delete(&format!("{folder}/{}", list.name)).await?;
     }
     Ok(())
@@ -169,7 +187,7 @@ mod tests {
     use crate::memory::Memory;
     use crate::rate::Rate;
     use crate::reading::Reading;
-    use crate::store::Files;
+    use crate::store::{Files, UNFINISHED};
 
     const CLUSTER: u128 = 1;
 
@@ -208,7 +226,7 @@ mod tests {
 
     /// Removes older backups, which must succeed. Returns their names.
     async fn removed(store: &Store, keep: usize) -> Vec<String> {
-        let removed = remove_older(store, Uuid::from_u128(CLUSTER), keep).await;
+        let removed = remove_older(store, Uuid::from_u128(CLUSTER), keep, None).await;
         assert!(removed.problem.is_none(), "{removed:?}");
         removed.ids
     }
@@ -224,7 +242,7 @@ mod tests {
         );
         put_backup(&store, "t1", &[&alone, &shared]).await;
         put_backup(&store, "t2", &[&shared]).await;
-        let half = format!("{OBJECTS}/half{UNFINISHED}");
+        let half = format!("{OBJECTS}/0123456789abcdef{UNFINISHED}");
         store.put(&half, Bytes::new()).await.unwrap();
         memory.age(2 * SETTLED);
         let new = put_object(&store, new).await;
@@ -247,6 +265,39 @@ mod tests {
         assert!(is_there(&shared).await && is_there(&new).await);
         let left = Catalogue::read(&store).await.unwrap();
         assert_eq!((left.backups.len(), left.unfinished.len()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn files_of_others_stay_and_keep_no_object() {
+        let memory = Memory::default();
+        let store = Store::at(&memory);
+        let foreign = [
+            "restores/customers.sql",
+            "deletes/list",
+            "backups/host/partitions/sda.sfdisk",
+            "objects/photo.new",
+        ];
+        for path in foreign {
+            store.put(path, Bytes::new()).await.unwrap();
+        }
+        let unused = put_object(&store, "unused").await;
+        memory.age(2 * SETTLED);
+        put_backup(&store, "t1", &[]).await;
+        assert!(removed(&store, 1).await.is_empty());
+        for path in foreign {
+            assert!(store.get(path).await.unwrap().is_some(), "{path}");
+        }
+        assert!(store.get(&unused.name.path()).await.unwrap().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_backup_does_not_remove_itself_for_one_with_a_later_name() {
+        let store = Store::at(&Memory::default());
+        for id in ["t1", "t3", "t2"] {
+            put_backup(&store, id, &[]).await;
+        }
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, Some("t2")).await;
+        assert_eq!(removed.ids, ["t1"]);
     }
 
     /// A place in memory that takes time, as a bucket does.
@@ -332,7 +383,7 @@ mod tests {
         let of_attempt = PartitionList::path("t1", 0);
         store.put(&of_attempt, Bytes::new()).await.unwrap();
         put_backup(&store, "t2", &[]).await;
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
         assert!(removed.problem.unwrap().to_string().contains("backup t1"));
     }
 
@@ -348,7 +399,7 @@ mod tests {
             .unwrap()
             .unwrap();
         store.put(&Manifest::path("x"), copy.content).await.unwrap();
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
         assert_eq!(removed.ids, ["t1"]);
         let problem = removed.problem.unwrap().to_string();
         assert!(problem.contains("belongs to the backup t1"), "{problem}");
@@ -366,7 +417,7 @@ mod tests {
         let damaged = String::from_utf8_lossy(&list).replace(&String::from(used.name), &other);
         store.put(&path, damaged.into()).await.unwrap();
         memory.age(2 * SETTLED);
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1).await;
+        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
         assert!(removed.problem.is_some());
         assert!(store.get(&used.name.path()).await.unwrap().is_some());
     }

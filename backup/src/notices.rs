@@ -20,7 +20,7 @@ use crate::clock;
 use crate::format::{Manifest, ObjectName};
 use crate::nodes::PAUSE;
 use crate::reading::Reading;
-use crate::store::{Found, Store, UNFINISHED};
+use crate::store::{Found, Store, is_random, is_unfinished};
 use crate::watcher::Watcher;
 
 /// Time after which no backup is still in progress, and no notice counts.
@@ -156,7 +156,7 @@ pub(crate) async fn wait_for_deletes(
 pub(crate) async fn remove_settled(store: &Store) -> anyhow::Result<()> {
     for folder in [DELETES, RESTORES] {
         for notice in store.files(folder).await? {
-            if notice.age >= SETTLED {
+            if notice.age >= SETTLED && (is_notice(&notice.name) || is_unfinished(&notice.name)) {
                 store.delete(&format!("{folder}/{}", notice.name)).await?;
             }
         }
@@ -179,13 +179,17 @@ async fn post(
     Ok(path)
 }
 
+/// Returns whether a file has a name as [`post`] gives it. The place may have files of others, too.
+fn is_notice(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, end)| is_random(end))
+}
+
 /// Returns the names of the notices in a folder that count.
 ///
 /// An unfinished one does not: its writer has yet to look for the other side, or was killed.
 async fn current(store: &Store, folder: &str) -> anyhow::Result<Vec<String>> {
     let notices = store.files(folder).await?.into_iter();
-    let notices =
-        notices.filter(|notice| notice.age < SETTLED && !notice.name.ends_with(UNFINISHED));
+    let notices = notices.filter(|notice| notice.age < SETTLED && is_notice(&notice.name));
     Ok(notices.map(|notice| notice.name).collect())
 }
 
@@ -216,7 +220,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_notice_that_was_never_finished_holds_up_nobody() {
         use crate::encryption::Keys;
-        use crate::store::Files as _;
+        use crate::store::{Files as _, UNFINISHED};
 
         let memory = Memory::default();
         let keys = Keys::parse("AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=").unwrap();

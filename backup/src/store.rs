@@ -13,6 +13,16 @@ use crate::encryption::{Closed, Keys, Opened};
 /// Suffix of files that are being written, or whose writing was interrupted.
 pub const UNFINISHED: &str = ".new";
 
+/// Returns whether a file is one whose writing is under way or was interrupted: a random name, and [`UNFINISHED`].
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    name.strip_suffix(UNFINISHED).is_some_and(is_random)
+}
+
+/// Returns whether a text has the form of the random part of a name: 16 hexadecimal digits.
+pub(crate) fn is_random(text: &str) -> bool {
+    text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// Where the files of backups are, such as a folder or a bucket. Names are paths with `/`.
 pub trait Files: fmt::Debug + Send + Sync {
     /// Writes a file as a whole or not at all. It is stored durably when this returns.

@@ -141,7 +141,8 @@ impl Tool {
 
     /// Removes all backups but the newest `keep`.
     pub(super) async fn keep(self, keep: usize) {
-        annulus_backup::remove_older(&self.store, self.from.placement.cluster_id(), keep).await;
+        let cluster = self.from.placement.cluster_id();
+        annulus_backup::remove_older(&self.store, cluster, keep, None).await;
     }
 
     /// Returns the backups that are complete, the newest first.

@@ -131,7 +131,7 @@ pub(super) async fn run(
     };
     let Made { manifest, left_out } = making.run().await?;
     let removed = match command.keep {
-        Some(keep) => remove_older(&store, cluster, keep as usize).await,
+        Some(keep) => remove_older(&store, cluster, keep as usize, Some(&manifest.id)).await,
         None => Removed::default(),
     };
     tell(format, &manifest, left_out, removed);
