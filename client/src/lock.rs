@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use annulus_proto::model::{Condition, ErrorCode, Key, KeyspaceName, Outcome, TimeToLive};
 use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt as _, Shared};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -69,6 +70,9 @@ impl Default for LockOptions {
     }
 }
 
+/// A write of a lock's key. Returns when it was sent, and the key's version.
+type Writing = BoxFuture<'static, Result<(Instant, u64), ClientError>>;
+
 /// A lock that this client has acquired. If it is dropped without [`Lock::release`], it stays taken until its time to
 /// live is over.
 #[must_use = "it has to be renewed, and given back"]
@@ -82,6 +86,8 @@ pub struct Lock {
     token: u64,
     /// Time at which the request was sent that acquired or last renewed the lock.
     renewed: Instant,
+    /// The renewal that is under way. It outlives a call of [`Lock::keep`], which may be dropped before each answer.
+    renewing: Option<Shared<Writing>>,
 }
 
 /// Why a lock is no longer held.
@@ -125,6 +131,7 @@ impl Client {
             value: value.into(),
             token: 0,
             renewed: began,
+            renewing: None,
         };
         let left = || {
             let wait = options.wait?;
@@ -189,14 +196,20 @@ impl Lock {
         let mut failed = None;
         let mut next = self.renewed + every;
         loop {
-            sleep_until(next).await;
+            if self.renewing.is_none() {
+                sleep_until(next).await;
+            }
             let (now, end) = (clock::now(), self.lost_at());
             if now >= end {
                 return failed.map_or(LockLost::StoodStill, LockLost::NotRenewed);
             }
-            match self.write(self.own(), Some(end - now)).await {
-                Ok(_) => {
-                    failed = None;
+            let begin = || self.write(self.own(), Some(end - now)).shared();
+            let renewing = self.renewing.clone().unwrap_or_else(begin);
+            let renewed = self.renewing.insert(renewing).clone().await;
+            self.renewing = None;
+            match renewed {
+                Ok((sent, _)) => {
+                    (self.renewed, failed) = (sent, None);
                     next = self.renewed + every;
                 }
                 // A conflict means that the lock is lost, even if the outcome is unknown: only this lock writes this
@@ -253,6 +266,10 @@ impl Lock {
                 Some(_) => return Ok(false),
             };
             let written = self.write(condition, self.time_until(end)).await;
+            let written = written.map(|(sent, version)| {
+                self.renewed = sent;
+                version
+            });
             if !matches!(&written, Err(error) if error.outcome == Outcome::Rejected) {
                 *outcome = Outcome::Unknown;
             }
@@ -275,25 +292,19 @@ impl Lock {
         }
     }
 
-    /// Writes the key with a fresh time to live. Returns the key's version.
-    async fn write(
-        &mut self,
-        condition: Condition,
-        timeout: Option<Duration>,
-    ) -> Result<u64, ClientError> {
+    /// Writes the key with a fresh time to live.
+    fn write(&self, condition: Condition, timeout: Option<Duration>) -> Writing {
         let options = PutOptions {
             ttl: Some(self.ttl),
             timeout,
             condition: Some(condition),
             ..PutOptions::of(self.keyspace.clone())
         };
-        let sent = clock::now();
-        let writing = self
-            .client
-            .put(&self.name, self.value.clone(), &options)
-            .await?;
-        self.renewed = sent;
-        Ok(writing.version)
+        let (client, name, value) = (self.client.clone(), self.name.clone(), self.value.clone());
+        Box::pin(async move {
+            let sent = clock::now();
+            Ok((sent, client.put(&name, value, &options).await?.version))
+        })
     }
 }
 

@@ -6,14 +6,14 @@
 
 mod doubtful_writes;
 mod forgetful_path;
+mod scripted_locks;
 mod scripted_node;
 
 use std::time::Duration;
 
 use annulus_client::{
-    Client, ClientError, ClientOptions, End, ErrorCode, GetOptions, Key, ListOptions, LockOptions,
-    Outcome, PutOptions, Reading, RetryPolicy, Routing, Tls, TypesOptions, UPDATE_MAX_ROUNDS,
-    UpdateOptions,
+    Client, ClientError, ClientOptions, End, ErrorCode, GetOptions, Key, ListOptions, Outcome,
+    PutOptions, Reading, RetryPolicy, Routing, Tls, TypesOptions, UPDATE_MAX_ROUNDS, UpdateOptions,
 };
 use annulus_proto::model::RequestError;
 use annulus_tls::{Acceptor, Authority, Identity, Lifetime, Subject};
@@ -320,28 +320,6 @@ async fn an_update_gives_up_after_its_rounds() {
         .await;
     assert_eq!(result.unwrap_err().code, ErrorCode::Conflict);
     assert_eq!(running.node.puts.lock().len(), UPDATE_MAX_ROUNDS as usize);
-}
-
-#[tokio::test]
-async fn whoever_waits_for_a_lock_outlasts_nodes_that_fail() {
-    let all_attempts = || (0..4).map(|_| rejected(ErrorCode::QuorumUnavailable));
-    let script = [Reply::Succeed] // somebody else has it
-        .into_iter()
-        .chain(all_attempts())
-        .chain([rejected(ErrorCode::NotFound)]);
-    let running = Node::start(script).await;
-    let waiting = hasty_client(&[&running.address]).await;
-    let lock = waiting.lock(&key(), &LockOptions::default()).await;
-    assert!(lock.unwrap().is_some());
-    assert_eq!(running.node.puts.lock().len(), 1);
-
-    let failing = Node::start(all_attempts()).await;
-    let beginning = hasty_client(&[&failing.address]).await;
-    let lock = beginning.lock(&key(), &LockOptions::default()).await;
-    assert!(
-        lock.is_err(),
-        "nobody waits for what may never have been there"
-    );
 }
 
 #[tokio::test]

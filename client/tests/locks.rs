@@ -7,6 +7,7 @@
 
 mod dev_process;
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -39,10 +40,15 @@ struct Leading {
 
 impl Contender {
     fn start(ring: &DevRing, node: u16, dir: &Path) -> Self {
+        Self::start_with(ring, node, dir, WORK)
+    }
+
+    /// Starts a contender with another script that writes the same file as [`WORK`].
+    fn start_with(ring: &DevRing, node: u16, dir: &Path, script: &str) -> Self {
         let file = dir.join(format!("leader-{node}"));
         let annulus = Command::new(env!("CARGO_BIN_EXE_annulus"))
             .args(["--endpoint", &ring.endpoint(node)])
-            .args(["lock", "leader", "--ttl", "5s", "--", "sh", "-c", WORK])
+            .args(["lock", "leader", "--ttl", "5s", "--", "sh", "-c", script])
             .arg(&file)
             .stdin(Stdio::null())
             .spawn()
@@ -212,4 +218,34 @@ fn a_command_that_is_stopped_ends_when_its_holder_is_told_to() {
     holder.signal(Signal::SIGTERM);
     eventually("the command ends", || !is_alive(command));
     assert_eq!(holder.annulus.wait().unwrap().code(), Some(143));
+}
+
+#[test]
+fn a_script_that_dies_of_a_signal_leaves_no_job_running_without_the_lock() {
+    const WRAPPED: &str =
+        r#"sh -c 'trap "" USR1; echo "$$ 1" > "$0"; exec sleep 100' "$0"; exit 7"#;
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let mut holder = Contender::start_with(&ring, 1, dir.path(), WRAPPED);
+    eventually("it leads", || holder.leading().is_some());
+    holder.signal(Signal::SIGUSR1);
+    let other = ring.annulus(1, &["lock", "leader", "--wait", "1s", "--", "true"]);
+    assert_eq!(other.code, 1, "{other:?}");
+    kill(holder.leading().unwrap().command, Signal::SIGKILL).unwrap();
+    let code = holder.annulus.wait().unwrap().code();
+    assert_eq!(code, Some(128 + Signal::SIGUSR1 as i32));
+}
+
+/// In a container whose first process waits for nobody, each orphan that ends stays in its group like this.
+#[test]
+fn a_process_of_the_command_that_has_ended_keeps_no_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let mut holder = Contender::start(&ring, 1, dir.path());
+    eventually("it leads", || holder.leading().is_some());
+    let group = holder.leading().unwrap().command.as_raw();
+    let mut zombie = Command::new("true").process_group(group).spawn().unwrap();
+    holder.signal(Signal::SIGTERM);
+    eventually("it ends", || holder.annulus.try_wait().unwrap().is_some());
+    zombie.wait().unwrap();
 }

@@ -13,7 +13,6 @@ use annulus_client::{
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use serde::Deserialize;
 use tokio::process::{Child, Command};
@@ -211,11 +210,12 @@ impl Running {
         })
     }
 
-    /// Waits until the command ends. If it was told to end, waits for its whole process group, whose other processes
-    /// may take longer.
+    /// Waits until the command ends. If it was told to end, or died of a signal, waits for its whole process group,
+    /// whose other processes may take longer.
     async fn ended(&mut self) -> std::io::Result<ExitStatus> {
         let ended = self.child.wait().await;
-        while self.was_told && self.group.is_some_and(is_anybody_in) {
+        let is_cut_short = self.was_told || ended.as_ref().is_ok_and(|it| it.signal().is_some());
+        while is_cut_short && self.group.is_some_and(is_anybody_in) {
             sleep(LOOK_EVERY).await;
         }
         ended
@@ -275,13 +275,24 @@ fn pid(child: &Child) -> Option<Pid> {
 }
 
 /// Returns whether a process group still has processes after its leader was waited for.
+///
+/// Zombies don't count: in a container, orphans that have ended may never be waited for.
 fn is_anybody_in(group: Pid) -> bool {
-    // In a container, the first process inherits orphans, which remain until it has waited for them.
-    let orphans = Pid::from_raw(-group.as_raw());
-    while let Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) =
-        waitpid(orphans, Some(WaitPidFlag::WNOHANG))
-    {}
-    killpg(group, None).is_ok()
+    if killpg(group, None).is_err() {
+        return false;
+    }
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let states = processes.filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok());
+    let members: Vec<bool> = states.filter_map(|it| lives_in(group, &it)).collect();
+    members.is_empty() || members.contains(&true)
+}
+
+/// Returns whether a process lives, by its `stat` as proc(5) describes it; `None` if it is of another group.
+fn lives_in(group: Pid, stat: &str) -> Option<bool> {
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let fields: Vec<&str> = after_name.split(' ').collect();
+    let (state, of_group, threads) = (*fields.first()?, fields.get(2)?, *fields.get(17)?);
+    (of_group.parse() == Ok(group.as_raw())).then_some(state != "Z" || threads != "1")
 }
 
 /// Returns the command's exit code, as shells compute it.
