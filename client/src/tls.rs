@@ -1,6 +1,6 @@
 //! TLS connections to nodes, and the certificate authorities that they trust.
 
-use annulus_tls::{Credentials, Dialer, Pem, Target, read_pem};
+use annulus_tls::{CertificateError, Credentials, Dialer, Pem, Target, read_pem};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::ClientError;
@@ -69,7 +69,13 @@ impl Tls {
         let [authorities, certificate, key] = [AUTHORITIES, CERTIFICATE, KEY].map(|name| {
             let given = get(name).filter(|given| !given.is_empty());
             let pem = given.map(read_pem).transpose();
-            pem.map_err(|error| ClientError::invalid(format!("{name}: {error}")))
+            pem.map_err(|error| match error {
+                // What was taken for a path may be the key itself, in base64.
+                CertificateError::Read { source, .. } if name == KEY => ClientError::invalid(
+                    format!("{name}: is neither PEM nor a file that can be read: {source}"),
+                ),
+                error => ClientError::invalid(format!("{name}: {error}")),
+            })
         });
         let tls = match (authorities?, certificate?, key?) {
             (None, None, None) => return Ok(None),
@@ -125,6 +131,9 @@ mod tests {
         given(&pem).unwrap().unwrap();
         let without_key = Tls::from_variables(|name| (name != KEY).then(|| pem.clone()));
         assert!(without_key.unwrap_err().message.contains(KEY));
+        let encoded = |name: &str| Some(if name == KEY { "c2VjcmV0" } else { &pem }.to_owned());
+        let message = Tls::from_variables(encoded).unwrap_err().message;
+        assert!(!message.contains("c2VjcmV0"), "{message}");
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.crt");
         let file = file.to_str().unwrap();

@@ -323,8 +323,11 @@ impl Credentials {
     }
 }
 
+/// Stands for the errors of the parser. They quote a line, which may be a whole private key.
+const NO_PEM: &str = "is not PEM of the right kind; has it kept its line breaks?";
+
 fn read_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, CertificateError> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable("tls.key", error))
+    PrivateKeyDer::from_pem_slice(pem).map_err(|_| unusable("tls.key", NO_PEM))
 }
 
 pub(crate) fn authorities(pem: &[u8]) -> Result<RootCertStore, CertificateError> {
@@ -356,7 +359,7 @@ fn certificates(
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|error| unusable(file, error))?;
+    let all = all.map_err(|_| unusable(file, NO_PEM))?;
     if all.is_empty() {
         return Err(unusable(file, "there is no certificate in it"));
     }

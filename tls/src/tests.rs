@@ -300,6 +300,22 @@ async fn what_is_no_certificate_of_a_node_is_refused_with_the_file() {
     assert!(refusal().await.contains("ca.crt"));
 }
 
+/// The parser quotes the line, as decimal bytes. The refusal goes into logs, and into a status that needs no login.
+#[tokio::test]
+async fn a_key_without_line_breaks_is_refused_without_being_shown() {
+    let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
+    let mut pem = signer.pem(SERVER, ALWAYS);
+    pem.key.retain(|byte| *byte != b'\n');
+    let mut both = pem.clone();
+    both.certificate.extend(&pem.key);
+    for pem in [pem, both] {
+        write(directory.path(), &pem);
+        let refusal = Certificates::open(directory.path()).await.unwrap_err();
+        let refusal = refusal.to_string();
+        assert!(!refusal.contains(char::is_numeric), "{refusal}");
+    }
+}
+
 #[tokio::test]
 async fn a_user_can_not_resume_a_session_after_the_certificate_has_expired() {
     let signer = Signer::new();
