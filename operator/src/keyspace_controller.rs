@@ -387,6 +387,8 @@ async fn write_status<N>(
         |before: &&Condition| (before.reason == DELETING) == (verdict.reason == DELETING);
     let before = before.filter(|before| before.status == verdict.status);
     let before = before.filter(is_noted);
+    // A time from a clock that was ahead would put off a deletion until it has come.
+    let before = before.filter(|before| before.last_transition_time.0 <= (context.now)());
     let since = before.map(|before| before.last_transition_time.clone());
     let generation = keyspace.metadata.generation;
     let new = KVKeyspaceStatus {

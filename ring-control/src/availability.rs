@@ -1,6 +1,6 @@
 //! How many partitions have a quorum on the nodes that serve, and how copies are spread over zones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{NodeId, Placement, partitions_below};
 
@@ -46,36 +46,28 @@ pub struct ZoneSpread {
     pub zones: usize,
     /// Number of partitions whose copies are in fewer zones than possible.
     pub crowded: usize,
+    /// Number of partitions with more than two copies that would lose their majority with one zone.
+    pub exposed: usize,
 }
 
-/// Counts the partitions whose copies are in fewer zones than possible.
+/// Counts the zones, and the partitions whose copies are not spread well over them.
 pub fn zone_spread(ring: &Placement) -> ZoneSpread {
-    let known: BTreeSet<&str> = ring
-        .nodes()
-        .iter()
-        .map(|node| node.zone.0.as_str())
-        .filter(|zone| *zone != NO_ZONE)
-        .collect();
-    let zones: BTreeSet<&str> = ring
-        .nodes()
-        .iter()
-        .map(|node| node.zone.0.as_str())
-        .collect();
-    let crowded = ring
-        .partitions()
-        .ids()
-        .filter(|partition| {
-            // While the replication factor changes, a partition may have fewer owners than that.
-            let owners = ring.owners(*partition);
-            let used: BTreeSet<&str> = owners
-                .iter()
-                .map(|owner| ring.node(*owner).zone.0.as_str())
-                .collect();
-            used.len() < zones.len().min(owners.len())
-        })
-        .count();
-    ZoneSpread {
-        zones: known.len(),
-        crowded,
+    let zones: BTreeSet<&str> = ring.nodes().iter().map(|it| it.zone.0.as_str()).collect();
+    let mut spread = ZoneSpread {
+        zones: zones.iter().filter(|zone| **zone != NO_ZONE).count(),
+        crowded: 0,
+        exposed: 0,
+    };
+    for partition in ring.partitions().ids() {
+        // While the replication factor changes, a partition may have fewer owners than that.
+        let owners = ring.owners(partition);
+        let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
+        for owner in owners {
+            *copies.entry(&ring.node(*owner).zone.0).or_default() += 1;
+        }
+        spread.crowded += usize::from(copies.len() < zones.len().min(owners.len()));
+        let has_half = copies.values().any(|copies| 2 * copies >= owners.len());
+        spread.exposed += usize::from(owners.len() > 2 && has_half);
     }
+    spread
 }

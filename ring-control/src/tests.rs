@@ -510,7 +510,8 @@ fn crowded_zones_are_counted() {
         zone_spread(&ring),
         ZoneSpread {
             zones: 3,
-            crowded: 0
+            crowded: 0,
+            exposed: 0
         }
     );
     assert_eq!(world.settle().step, Step::Hold);
@@ -518,7 +519,8 @@ fn crowded_zones_are_counted() {
         zone_spread(&world.record.unwrap()),
         ZoneSpread {
             zones: 1,
-            crowded: 0
+            crowded: 0,
+            exposed: ring.partitions().ids().len()
         }
     );
 }

@@ -5,13 +5,13 @@
 //! the next step follows when all disks have the present size, and an operator that was stopped in between continues
 //! with the same step.
 //!
-//! A disk whose node is away, or whose storage driver has given up growing it, is ignored in both decisions: otherwise
+//! A disk whose node is away, or whose storage driver fails to grow it, is ignored in both decisions: otherwise
 //! the other disks would fill up while waiting for it, or grow because of it without any use. The manifest is never
 //! changed, and nothing shrinks.
 
 use crate::cluster_controller::build::{asked_size, granted};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
-use crate::cluster_controller::growth::is_given_up;
+use crate::cluster_controller::growth::{is_failing, is_given_up};
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::AutoGrow;
@@ -102,7 +102,7 @@ fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Dis
                 let free = free.checked_div(u128::from(report.disk_total_bytes))?;
                 100_u64.checked_sub(u64::try_from(free).ok()?)
             }),
-            can_grow: view.report.is_some() && !is_given_up(claim),
+            can_grow: view.report.is_some() && !is_given_up(claim) && !is_failing(claim),
         })
     };
     nodes.filter_map(disk).collect()

@@ -110,6 +110,8 @@ fn longest_gap(schedule: &str) -> Option<SignedDuration> {
 pub(super) fn backup_due_since(cluster: &KVCluster, world: &ObservedCluster) -> Option<Timestamp> {
     let status = cluster.status.as_ref();
     let noted = status.and_then(|status| Some(status.backup_due_since.as_ref()?.0));
+    // A time from a clock that was ahead would hide all failures until it has come.
+    let noted = noted.filter(|due| !is_to_come(*due, world));
     let Some(jobs) = world.backups.as_deref().map(Jobs::of) else {
         return noted.filter(|_| cluster.spec.backup.is_some());
     };
@@ -126,6 +128,11 @@ pub(super) fn backup_due_since(cluster: &KVCluster, world: &ObservedCluster) -> 
     noted.filter(|due| Some(*due) >= jobs.succeeded).or(latest)
 }
 
+/// Returns whether a time is further in the future than clocks may differ.
+fn is_to_come(time: Timestamp, world: &ObservedCluster) -> bool {
+    time.duration_since(world.seen) > SEEN_WITHIN
+}
+
 /// Returns whether a backup is missing, as a reason with a message; `None` if the CronJob was not seen.
 ///
 /// `due_since` is the result of [`backup_due_since`].
@@ -138,14 +145,21 @@ pub(super) fn state_of_backups(
         let unasked = (Reason::AsDesired, "the spec asks for no backups".to_owned());
         return cluster.spec.backup.is_none().then_some(unasked);
     };
-    let jobs = Jobs::of(schedule);
+    let (jobs, name) = (Jobs::of(schedule), schedule.name_any());
+    let last = jobs.scheduled.max(jobs.succeeded);
+    if let Some(last) = last.filter(|last| is_to_come(*last, world)) {
+        let text = format!(
+            "the last backup is dated {last}, so further ones may be left out until then: correct the clocks, \
+             and delete the CronJob {name} while none of its Jobs runs; it is made anew"
+        );
+        return Some((Reason::BackupMissing, text));
+    }
     let is_missing = |due: &Timestamp| {
         // Jobs don't overlap, so the one that was due is over if a later one has begun.
         let is_over = !jobs.is_active || jobs.scheduled > Some(*due);
         (is_over && !jobs.lacks_one_at(*due)) || world.seen.duration_since(*due) >= ENDS_WITHIN
     };
     if let Some(due) = due_since.filter(is_missing) {
-        let name = schedule.name_any();
         let text = if jobs.lacks_one_at(due) {
             format!(
                 "a backup was due by {due}, and Kubernetes has made no Job for it: see why with `kubectl describe cronjob {name}`"

@@ -16,10 +16,12 @@ use annulus_ring_control::is_displaced;
 
 use crate::cluster_controller::cut_off::{is_left_out, may_be_withheld};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
+use crate::cluster_controller::growth::needs_restart;
 use crate::cluster_controller::repairs::repairs_awaited;
 use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::validate::{ValidCluster, copies_among};
 use crate::names;
+use crate::node_client::Room;
 use crate::status::listed;
 
 /// Which nodes may be evicted.
@@ -42,12 +44,6 @@ impl Evictions {
     pub(crate) fn must_stay(&self) -> usize {
         let spare = usize::from(self.refused.is_none());
         self.members.len().saturating_sub(spare)
-    }
-
-    /// Returns the members that can't be relied on without this one.
-    fn lacking_without(&self, member: &Node) -> Vec<NodeId> {
-        let lacking = self.lacking.iter().copied();
-        lacking.chain([member.id]).collect()
     }
 }
 
@@ -98,26 +94,57 @@ pub(crate) fn can_spare(
     name: &str,
 ) -> bool {
     let needed = needed(cluster, world);
-    let is_enough = others_hold(world, evictions, name, needed);
+    let lacking = awaited(world, evictions, name);
+    let is_enough = others_hold(world, (evictions, &lacking), name, needed);
     let is_enough = is_enough.unwrap_or(true); // who is no member owns nothing
     is_enough || is_waiting_futile(world, evictions, name) || is_left_out(name, world)
 }
 
+/// Returns the members that count as lacking for the restart of this node.
+///
+/// Full nodes take no hints until they have grown. So one that needs the restart for that waits neither for itself nor
+/// for others like it, which still serve reads.
+fn awaited(world: &ObservedCluster, evictions: &Evictions, name: &str) -> Vec<NodeId> {
+    let view = world.nodes.get(name);
+    let needs_room = view.is_some_and(|view| is_full(view) && needs_restart(view, world.seen));
+    let lacking = evictions.lacking.iter().copied();
+    let awaited = lacking.filter(|id| !(needs_room && is_only_full(*id, world)));
+    awaited.collect()
+}
+
+fn is_full(view: &NodeView) -> bool {
+    let report = view.report.as_ref();
+    report.is_some_and(|report| report.health.room == Room::Full)
+}
+
+/// Whether a member's disk is full, and nothing is wrong with it but the writes that it has missed.
+fn is_only_full(id: NodeId, world: &ObservedCluster) -> bool {
+    let member = world.ring.placement().and_then(|ring| ring.node_by_id(id));
+    let view = member.and_then(|member| world.nodes.get(&member.name));
+    member.zip(view).is_some_and(|(member, view)| {
+        is_full(view) && view.serves() && ails(member, view, world).is_none()
+    })
+}
+
 /// Whether requests need every copy, and the restart of this node has no member's recovery to wait for.
 ///
-/// The node's own recovery is not waited for if it does not serve or does not answer: it may need the restart.
+/// The node's own recovery is not waited for if it does not serve, does not answer, or lacks room that a restart
+/// gives: it may need the restart.
 pub(super) fn is_waiting_futile(
     world: &ObservedCluster,
     evictions: &Evictions,
     name: &str,
 ) -> bool {
     let view = world.nodes.get(name);
-    let is_unwell = view.is_some_and(|view| !view.serves() || view.is_silent());
+    let is_unwell = view.is_some_and(|view| {
+        let lacks_room = view.report.iter().any(|it| it.health.room != Room::Enough);
+        !view.serves() || view.is_silent() || (lacks_room && needs_restart(view, world.seen))
+    });
     let is_excused = |id: &NodeId| {
         let member = world.ring.placement().and_then(|ring| ring.node_by_id(*id));
         is_unwell && member.is_some_and(|member| member.name == name)
     };
-    evictions.never && evictions.lacking.iter().all(is_excused)
+    evictions.never && awaited(world, evictions, name).iter().all(is_excused)
 }
 
 /// Whether the ring can do without this node's disk for good. The others must have as many copies as requests need, or
@@ -134,15 +161,17 @@ pub(crate) fn can_lose(
         let serving = needed(owners).min(owners.saturating_sub(1));
         serving.max((owners + 1).saturating_sub(written)).max(1)
     };
-    let is_enough = others_hold(world, evictions, name, least);
+    let is_enough = others_hold(world, (evictions, &evictions.lacking), name, least);
     is_enough.unwrap_or(false) // the disk of who is no member is that of another one
 }
 
-/// Whether the other members hold enough copies of each partition. `least`: how many are enough, by the number of
+/// Whether the members besides this one and those `lacking` hold enough copies of each partition.
+///
+/// `least`: how many are enough, by the number of
 /// owners. `None`: the node is no member.
 fn others_hold(
     world: &ObservedCluster,
-    evictions: &Evictions,
+    (evictions, lacking): (&Evictions, &[NodeId]),
     name: &str,
     least: impl Fn(usize) -> usize,
 ) -> Option<bool> {
@@ -150,7 +179,7 @@ fn others_hold(
         return Some(evictions.refused.is_none());
     };
     let member = ring.nodes().iter().find(|member| member.name == name)?;
-    let absent = evictions.lacking_without(member);
+    let absent = [lacking, &[member.id]].concat();
     Some(partitions_below(ring, &absent, least).next().is_none())
 }
 
@@ -242,7 +271,12 @@ fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
             "{name} lacks writes that nobody kept for it: {repairs} comparisons are to be made"
         ));
     }
-    let view = view?;
+    ails(member, view?, world)
+}
+
+/// Returns what is wrong with a member itself, whatever writes it has missed; `None` if nothing is.
+fn ails(member: &Node, view: &NodeView, world: &ObservedCluster) -> Option<String> {
+    let name = &member.name;
     let Some(report) = &view.report else {
         return view
             .serves()

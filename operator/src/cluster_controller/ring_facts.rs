@@ -49,6 +49,7 @@ pub(super) fn ring_facts(
         let report = world.nodes.get(name).and_then(|view| view.report.as_ref());
         report.is_some_and(|report| report.comparisons_overdue > 0)
     };
+    let without_zone = ring.nodes().iter().filter(|node| node.zone.0 == NO_ZONE);
     RingFacts {
         overdue: ready
             .iter()
@@ -62,6 +63,7 @@ pub(super) fn ring_facts(
         doubtful: doubtful(ring, world, &serving, quorum),
         reach: reach(ring, world, &serving, quorum),
         spread: zone_spread(ring),
+        without_zone: without_zone.map(|node| node.name.clone()).collect(),
         machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
         zones_away: zones_away(ring, world, &serving),
         pending: pending.collect(),

@@ -257,6 +257,20 @@ async fn a_deleted_object_goes_when_its_keyspace_is_gone() {
 }
 
 #[tokio::test]
+async fn a_deletion_that_was_noted_by_a_clock_that_was_ahead_takes_no_longer() {
+    let lab = Lab::new();
+    lab.run().await;
+    pass(3 * 86_400);
+    lab.delete();
+    lab.run().await;
+    pass(-3 * 86_400);
+    lab.run().await;
+    assert_eq!(lab.node.keyspaces.lock().len(), 1);
+    pass(30);
+    assert_eq!(lab.run().await.0, json!([]));
+}
+
+#[tokio::test]
 async fn an_object_of_a_deleted_cluster_keeps_nobody_waiting() {
     let lab = Lab::new();
     lab.run().await;

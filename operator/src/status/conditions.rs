@@ -403,6 +403,18 @@ fn topology(facts: &Facts) -> Verdict {
             ),
         ),
         Some(ring) if ring.spread.zones == 0 => unknown(Reason::NoZones, "no zone is known"),
+        Some(ring) if !ring.without_zone.is_empty() => {
+            let text = format!("no zone is known of {}", listed(&ring.without_zone));
+            unknown(Reason::NoZones, text)
+        }
+        // Of a ring in a single zone, nobody expects that it outlasts the zone.
+        Some(ring) if ring.spread.zones > 1 && ring.spread.exposed > 0 => {
+            let (exposed, zones) = (ring.spread.exposed, ring.spread.zones);
+            let text = format!(
+                "{exposed} partitions would lose their majority with one of the {zones} zones"
+            );
+            verdict(false, Reason::TooFewZones, text)
+        }
         Some(ring) => verdict(
             true,
             Reason::ZonesSpread,

@@ -92,6 +92,8 @@ pub(crate) struct RingFacts {
     pub(crate) reach: Reach,
     /// Spread of copies over zones.
     pub(crate) spread: ZoneSpread,
+    /// Names of the members whose zone is not known.
+    pub(crate) without_zone: Vec<String>,
     /// Copies of the same partition that share a machine.
     pub(crate) machines: MachineSpread,
     /// Zones in which no member serves or answers while some serve elsewhere, each with the number of its members.

@@ -89,7 +89,7 @@ impl ConditionType {
                 "Every copy of every partition is on a node that serves, and whole."
             }
             Self::TopologySatisfied => {
-                "The copies of each partition are in as many zones as there are, and no two on one machine."
+                "The copies of each partition are in as many zones as there are, and no two on one machine. If there are several zones, a majority of three or more copies outlasts each."
             }
             Self::MembershipConverged => "Every node of the ring holds the recorded placement.",
             Self::CopiesCompared => {
@@ -177,7 +177,7 @@ reasons! {
     NodeReplaced, Warning, "The disk of a node was lost: an empty node runs in its place. The other copies of its data are intact, and are copied to it after spec.replaceAfter.", "Do not delete further claims. If the message says what holds the replacement up, see to that; to have it replaced at once, name its identity in the annotation annulus.dev/destroyed-disks.";
     ClaimDeleted, Warning, "The claim of a node that runs was deleted. Kubernetes keeps the disk until the pod is deleted, whoever deletes it. The operator restarts no such node, and lets none be evicted. If the pod ends by itself, the operator replaces it while all others are well.", "Take one node at a time, and only while all others are well. Delete no pod in any other way. With more nodes than copies, annotate the KVNode with annulus.dev/drain=true: once it is empty it gets another disk, and the annotation can go. Otherwise delete the pod: its copies are made anew after spec.replaceAfter.";
     OutOfMemory, Warning, "A node was killed because it reached its memory limit, or its machine had no memory left. Kubernetes starts it again. The problem of its KVNode says so for ten minutes.", "Raise the request and the limit for [memory](manifest.md#memory) in pools[].resources, both to the same value of at least 2Gi.";
-    DiskFull, Warning, "The disk of a node is full. It refuses values, and takes deletes.", "Let the disk grow (storage.size), or delete data. Nothing has to be restarted.";
+    DiskFull, Warning, "The disk of a node is full. It refuses values, and takes deletes.", "Let the disk grow (storage.size), or delete data. You need not restart anything.";
     DiskNearlyFull, Warning, "The disk of a node is nearly full. Its copies are not mended any more; soon values are refused.", "Let the disk grow (storage.size), add nodes, or delete data.";
     DiskHangs, Warning, "The disk of a node answers nothing. The node counts as down, and ends after a minute.", "Look at its machine and its volume.";
     DiskSlow, Warning, "The disk of a node takes ten times as long as the others'. The node is asked last.", "Look at its machine and its volume. A node that is short of CPU can be called slow, too. If the disk stays slow although the node has CPU to spare, [replace it](running.md#replacing-a-disk) while all others are well.";
@@ -197,8 +197,9 @@ reasons! {
     DisksFillUp, Normal, "The fullest disk of a pool is as full as storage.autoGrow.at says: the disks of the pool grow by a step.", "None needed, below storage.autoGrow.max.";
     ZonesSpread, Silent, "The copies of each partition are in as many zones as possible.", "None needed.";
     ZonesCrowded, Warning, "Some partitions have two copies in one zone although another zone has none.", "Give every zone enough nodes (pools[].zones).";
+    TooFewZones, Warning, "The ring is in several zones, but the loss of one would take the majority of some partitions, as with three copies in two zones.", "Run nodes in a further zone (pools[].zones). A node that has left its zone does not return by itself: delete its pod, or [replace its disk](running.md#replacing-a-disk) if that is bound to a zone.";
     MachinesShared, Warning, "Some partitions have several copies on one machine, and lose them together.", "Nodes do not move by themselves: once a machine is free, delete the pod of one of them, or [replace its disk](running.md#replacing-a-disk) if that is local. Have a machine for each node (machines: Required), or make each machine a zone of its own by its label topology.kubernetes.io/zone: copies are spread over zones.";
-    NoZones, Silent, "The machines carry no label topology.kubernetes.io/zone, or the operator may not read it.", "Label the machines, and let the operator get nodes. Within minutes the ring takes the zones up, and copies are spread over them.";
+    NoZones, Silent, "Some or all machines carry no label topology.kubernetes.io/zone, or the operator may not read it. Their nodes count as one zone, which may get a copy of every partition.", "Label the machines, and let the operator get nodes. Within minutes the ring takes the zones up, and copies are spread over them.";
     Converged, Silent, "Every node of the ring holds the recorded placement.", "None needed.";
     PlacementPending, Silent, "Some nodes of the ring are not known to hold the recorded placement.", "Wait; it is handed over as soon as they answer.";
     ComparedInTime, Silent, "Every partition was compared within the bound.", "None needed.";
@@ -234,7 +235,7 @@ reasons! {
     RingLost, Warning, "A ring was founded, but neither the KVRing nor any node has it any more: all disks are empty.", "If the data is really gone, delete the KVCluster and create it anew.";
     RingUnreadable, Warning, "The KVRing cannot be read.", "Delete the KVRing: it is rebuilt from what the nodes hold.";
     DuplicateIdentity, Warning, "Two nodes have the same identity: one disk is a copy of another.", "Delete the claim of the copy.";
-    BackupMissing, Warning, "The Job of a scheduled backup has failed, or has not been made or has not ended twelve hours after it was due. No backup has ended well since.", "[Find out why](alerts.md#annulusbackupmissing). Then wait for the next backup, or [start one](backups.md#on-kubernetes).";
+    BackupMissing, Warning, "The Job of a scheduled backup has failed, or has not been made or has not ended twelve hours after it was due, and no backup has ended well since. Or the last Job is dated in the future, so that further ones may be left out.", "[Find out why](alerts.md#annulusbackupmissing). Then wait for the next backup, or [start one](backups.md#on-kubernetes).";
     BackupJobDeleted, Warning, "A scheduled Job of backups would never have ended, and kept the next one from beginning. The operator has deleted it.", "See with `annulus backup list` whether its backup is there. The next one [begins by itself](backups.md#on-kubernetes).";
     ObjectRefused, Warning, "An object of the cluster is refused. It stays as it is; healing, moves and all other objects go on.", "The message says who refuses it and why: a quota, an admission policy, an invalid value, a storage class that cannot grow, or an object of the same name that belongs to somebody else. Mend that, or set the spec back.";
     Retrying, Silent, "Something failed for the moment and is being tried again.", "Wait; if it lasts, see the message.";

@@ -193,10 +193,11 @@ fn waited(member: &Node, observed: &Observed) -> Duration {
 }
 
 /// Returns how long the disk has been lost. If it was lost with its machine, that is at most as long as the machine has
-/// been gone.
+/// been seen to be gone without a break: the claim is deleted then, and an earlier time may be from another clock.
 fn lost_for(member: &Node, observed: &Observed) -> Duration {
     let waited = waited(member, observed);
-    machine_gone_since(member, observed).map_or(waited, |gone| elapsed(gone, observed).min(waited))
+    let gone = machine_gone_since(member, observed).map(|gone| gone.max(observed.watched_since));
+    gone.map_or(waited, |gone| elapsed(gone, observed).min(waited))
 }
 
 fn machine_gone_since(member: &Node, observed: &Observed) -> Option<Timestamp> {

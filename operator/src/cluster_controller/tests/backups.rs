@@ -307,6 +307,24 @@ async fn a_failed_backup_is_told_once_and_shown_until_one_ends_well() {
 }
 
 #[tokio::test]
+async fn a_backup_from_the_future_is_told_because_no_job_follows_it() {
+    let lab = with_schedule().await;
+    assert_eq!(failing_at(&lab, 30, (722, Some(723), false)).await, "True");
+    let message = lab.message("BackupsFailing");
+    assert!(message.contains("delete the CronJob"), "{message}");
+    let ended_ahead = failing_at(&lab, 51, (50, Some(723), false)).await;
+    assert_eq!(ended_ahead, "True", "it would hide each failure");
+}
+
+#[tokio::test]
+async fn a_failed_backup_is_told_although_the_operator_s_clock_was_ahead() {
+    let lab = with_schedule().await;
+    failing_at(&lab, 720, (2, Some(3), false)).await;
+    assert_eq!(failing_at(&lab, 4, (2, Some(3), false)).await, "False");
+    assert_eq!(failing_at(&lab, 27, (26, Some(3), false)).await, "True");
+}
+
+#[tokio::test]
 async fn a_failed_backup_is_told_with_the_last_words_of_its_latest_pod() {
     let lab = with_schedule().await;
     for (name, minute, words) in [

@@ -1,6 +1,7 @@
 //! Tests of growing disks.
 
 use super::*;
+use crate::node_client::Room;
 
 impl Lab {
     /// Gives all claims this status, as a storage driver does.
@@ -32,6 +33,21 @@ impl Lab {
         lab.every_disk(&json!({"capacity": {"storage": "10Gi"}}));
         lab.run().await.unwrap();
         lab.api.take_events();
+        lab
+    }
+
+    /// Returns a cluster of three nodes whose file systems grow only with a restart.
+    async fn waiting_for_restarts() -> Self {
+        let lab = Self::ready(3).await;
+        for mut pod in lab.api.all::<Value>("pods") {
+            pod["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
+            lab.api.put("pods", pod);
+        }
+        let waits = json!({
+            "type": "FileSystemResizePending", "status": "True",
+            "lastTransitionTime": "1970-01-01T00:01:00Z",
+        });
+        lab.every_disk(&json!({"conditions": [waits]}));
         lab
     }
 
@@ -110,17 +126,85 @@ async fn who_owns_a_disk_changes_though_the_disk_cannot_grow() {
 }
 
 #[tokio::test]
-async fn file_systems_that_grow_with_a_restart_get_one_after_the_other() {
-    let lab = Lab::ready(3).await;
-    for mut pod in lab.api.all::<Value>("pods") {
-        pod["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
-        lab.api.put("pods", pod);
+async fn a_full_disk_gets_its_restart_although_another_full_one_lacks_writes() {
+    for (mending, restarts) in [(0, 1), (1, 0)] {
+        let lab = Lab::waiting_for_restarts().await;
+        let is_full = |name: &str| name != "orders-default-0";
+        let mut owes = BTreeMap::new();
+        for node in lab
+            .nodes
+            .0
+            .lock()
+            .values_mut()
+            .filter(|it| is_full(&it.name))
+        {
+            (node.health.room, node.mending) = (Room::Full, mending);
+            owes.insert(node.id, 4);
+        }
+        lab.every_node(|node| {
+            if !is_full(&node.name) {
+                node.owes.clone_from(&owes);
+            }
+        });
+        let before = lab.uids();
+        pass(420);
+        lab.run().await.unwrap();
+        let after = lab.uids();
+        assert!(after.contains(&before[0]), "it has the only whole copies");
+        let gone = before.iter().filter(|uid| !after.contains(uid));
+        assert_eq!(gone.count(), restarts, "mending {mending}");
     }
-    let waits = json!({
-        "type": "FileSystemResizePending", "status": "True",
-        "lastTransitionTime": "1970-01-01T00:01:00Z",
+}
+
+#[tokio::test]
+async fn a_full_disk_gets_its_restart_although_it_lacks_writes_and_requests_need_all_copies() {
+    let lab = Lab::waiting_for_restarts().await;
+    let is_full = |node: &FakeNode| node.name == "orders-default-2";
+    let full = lab
+        .nodes
+        .0
+        .lock()
+        .values()
+        .find(|it| is_full(it))
+        .unwrap()
+        .id;
+    lab.every_node(|node| {
+        node.write = "all".into();
+        if is_full(node) {
+            node.health.room = Room::Full;
+        } else {
+            node.owes = BTreeMap::from([(full, 4)]);
+        }
     });
-    lab.every_disk(&json!({"conditions": [waits]}));
+    let before = lab.uids();
+    pass(420);
+    lab.run().await.unwrap();
+    let stay: Vec<_> = before.iter().map(|it| lab.uids().contains(it)).collect();
+    assert_eq!(stay, [true, true, false]);
+}
+
+#[tokio::test]
+async fn a_disk_whose_growth_keeps_failing_is_told_and_holds_up_no_other() {
+    let lab = Lab::growing().await;
+    lab.fill(85);
+    lab.run().await.unwrap();
+    lab.every_disk(&json!({"capacity": {"storage": "12Gi"}}));
+    let plural = "persistentvolumeclaims";
+    let mut claim = lab.api.get(plural, "orders-default-2").unwrap();
+    let fails = json!({
+        "type": "ControllerResizeError", "status": "True", "message": "the group is full",
+    });
+    claim["status"] = json!({"capacity": {"storage": "10Gi"}, "conditions": [fails]});
+    lab.api.put(plural, claim);
+    lab.run().await.unwrap();
+    assert_eq!(lab.sizes()[..2], ["13Gi"; 2]);
+    assert_eq!(lab.condition("Ready").1, "GrowingDisks");
+    assert!(lab.message("Ready").contains("the group is full"));
+}
+
+#[tokio::test]
+async fn file_systems_that_grow_with_a_restart_get_one_after_the_other() {
+    let lab = Lab::waiting_for_restarts().await;
     let before = lab.uids();
     pass(120);
     lab.run().await.unwrap();

@@ -102,6 +102,48 @@ async fn a_zone_that_was_recorded_wrong_is_set_right_in_the_ring() {
 }
 
 #[tokio::test]
+async fn a_ring_that_has_lost_one_of_three_zones_is_not_called_spread() {
+    let lab = Lab::ready(3).await;
+    lab.label("m2", "a");
+    pass(300);
+    lab.settle().await;
+    let too_few = ("False".to_owned(), "TooFewZones".to_owned());
+    assert_eq!(lab.condition("TopologySatisfied"), too_few);
+}
+
+#[tokio::test]
+async fn a_node_without_a_zone_is_named_and_proves_no_spread() {
+    let lab = Lab::new(3);
+    lab.label("m1", "");
+    lab.run_until("Ready").await;
+    let unknown = ("Unknown".to_owned(), "NoZones".to_owned());
+    assert_eq!(lab.condition("TopologySatisfied"), unknown);
+    let message = lab.message("TopologySatisfied");
+    assert!(message.contains("orders-default-1"), "{message}");
+}
+
+#[tokio::test]
+async fn an_operator_that_starts_with_its_clock_ahead_still_waits_for_a_machine() {
+    let lab = Lab::ready(4).await;
+    lab.lose_a_machine().await;
+    set_clock(3 * 86_400);
+    let watching = Watching::default();
+    let lab = Lab { watching, ..lab };
+    let claim = || {
+        let claim = lab.api.get("persistentvolumeclaims", "orders-default-1");
+        claim.map(|claim| claim["metadata"].clone())
+    };
+    let before = claim();
+    for (seconds, stays) in [(30, true), (300, false)] {
+        for _ in 0..5 {
+            lab.run().await.unwrap();
+            pass(seconds);
+        }
+        assert_eq!(claim() == before, stays, "runs {seconds} s apart");
+    }
+}
+
+#[tokio::test]
 async fn a_new_disk_counts_in_the_zone_where_it_came_up() {
     let lab = Lab::ready(4).await;
     assert_eq!(lab.zones()[NODE], "a");
