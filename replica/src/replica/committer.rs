@@ -454,7 +454,7 @@ impl Committer {
     }
 
     /// Returns an error if the free disk space is at this level or worse.
-    fn check_room(&self, now: Instant, too_little: Room) -> Result<(), ReplicaError> {
+    pub(super) fn check_room(&self, now: Instant, too_little: Room) -> Result<(), ReplicaError> {
         let full = |space: &Arc<FreeSpace>| space.room(now) >= too_little;
         if self.free_space.as_ref().is_some_and(full) {
             return Err(ReplicaError::DiskFull);

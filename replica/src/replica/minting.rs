@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{Ancestry, Received};
+use annulus_causality::{Ancestry, KeyState, Received, Sibling};
 use tokio::sync::oneshot;
 
 use super::ancestries::Ancestries;
@@ -19,6 +19,7 @@ use super::transition;
 use super::vnode::Vnode;
 use crate::keyspace::ConflictPolicy;
 use crate::mistake::{self, Mistake};
+use crate::storage::free_space::Room;
 use crate::witness;
 
 impl Committer {
@@ -81,12 +82,7 @@ impl Committer {
         vnode: &Arc<Vnode>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Merged>, ReplicaError> {
-        self.admit(
-            merge.deadline,
-            vnode,
-            merge.fence,
-            merge.state.value_bytes() > 0,
-        )?;
+        self.admit(merge.deadline, vnode, merge.fence, false)?;
         witness::merged(self.clock.now(), merge.deadline);
         if merge.address.keyspace().conflict == ConflictPolicy::Strong {
             return self.take_late((merge, was_read), vnode, batch);
@@ -95,6 +91,7 @@ impl Committer {
         let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
             return Ok(None);
         };
+        self.check_room_for(&merge.state, local.as_deref())?;
         let is_cache = address.keyspace().is_cache();
         if is_cache && local.is_none() && is_forgotten(vnode, &merge.state, now_ms) {
             let (changed, differs) = (false, false);
@@ -144,5 +141,24 @@ impl Committer {
             );
         }
         Ok(Some(Merged { changed, differs }))
+    }
+
+    /// Returns an error if a state brings new values to a disk that takes none.
+    ///
+    /// A value that the key has already needs no room. It comes again with deletes, expiries and later ballots.
+    pub(super) fn check_room_for(
+        &self,
+        state: &KeyState,
+        local: Option<&KeyState>,
+    ) -> Result<(), ReplicaError> {
+        let is_known = |value: &Sibling| {
+            local.is_some_and(|local| {
+                let mut own = local.siblings().iter();
+                local.clock().covers(value.dot) || own.any(|own| own.content == value.content)
+            })
+        };
+        let mut values = state.siblings().iter().filter(|it| !it.content.is_empty());
+        let room = self.check_room(self.clock.now(), Room::NoValues);
+        room.or_else(|full| values.all(is_known).then_some(()).ok_or(full))
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of damage and full disks: a damaged record is `unavailable`, never absent; a full disk still accepts
 //! deletes.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, Outcome};
 
@@ -82,4 +84,43 @@ async fn a_nearly_full_disk_refuses_values_but_takes_deletes_and_reads() {
         .await
         .unwrap();
     assert!(fixture.values(&key).await.is_empty());
+}
+
+/// Such states come with deletes: the unchanged record of a list with a pop, or a sibling that a delete has left.
+#[tokio::test]
+async fn a_nearly_full_disk_takes_states_whose_values_it_has() {
+    static FREE_PERCENT: AtomicU64 = AtomicU64::new(50);
+    let space = FreeSpace::probed(|| Some(FREE_PERCENT.load(Ordering::Relaxed)));
+    let [fixture, roomy] = [Fixture::on_disk(space).await, Fixture::new().await];
+    let key = fixture.kv("k");
+    let spread = async || {
+        let state = roomy.replica.read(&key).await.unwrap().unwrap();
+        fixture.replica.merge(merge(&key, &state)).await
+    };
+    roomy.put(&key, "v").await;
+    spread().await.unwrap();
+    FREE_PERCENT.store(4, Ordering::Relaxed);
+    let other = fixture.kv("other");
+    while fixture.replica.mint(write(&other, "v")).await.is_ok() {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await; // paced: a measurement is used for a while
+    }
+
+    assert!(!spread().await.unwrap().changed);
+    let delete = Write {
+        content: None,
+        ..write(&key, "")
+    };
+    roomy
+        .replica
+        .mint(delete)
+        .await
+        .unwrap()
+        .durable
+        .await
+        .unwrap();
+    assert!(spread().await.unwrap().changed);
+    roomy.put(&key, "v").await; // as a change of the expiry does
+    assert!(spread().await.unwrap().changed);
+    roomy.put(&key, "new").await;
+    assert_eq!(spread().await.unwrap_err().code(), ErrorCode::DiskFull);
 }

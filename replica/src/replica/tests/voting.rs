@@ -1,6 +1,7 @@
 //! Tests of ballots at one owner: what is on disk before it answers, and which ballots it refuses after a crash.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use annulus_causality::{Actor, Ballot, Content, HlcStamp, KeyEpoch, KeyState, NewWrite, VnodeId};
@@ -15,6 +16,7 @@ use crate::replica::{
     KeyAddress, Proposal, ProposalStep, Reclaim, ReclaimStep, ReplicaError, ReplicaOptions,
     TombstoneRule, Vote,
 };
+use crate::storage::free_space::FreeSpace;
 
 /// One second in ballot rounds, which are microseconds.
 const SECOND: u64 = 1_000_000;
@@ -30,8 +32,12 @@ fn accept(ballot: Ballot) -> ProposalStep {
 }
 
 fn deleted_under(ballot: Ballot) -> Arc<KeyState> {
+    written_under(ballot, Content::Tombstone)
+}
+
+fn written_under(ballot: Ballot, content: Content) -> Arc<KeyState> {
     let write = NewWrite {
-        content: Content::Tombstone,
+        content,
         stamp: HlcStamp::at_ms(NOW_MS),
         expires_at_ms: None,
         request_id: None,
@@ -78,6 +84,36 @@ async fn a_node_that_may_be_there_twice_has_no_part_in_what_owners_agree_on() {
     replica.set_sole(true);
     let voted = ask(&fixture, ProposalStep::Prepare(ballot(0))).await;
     assert!(matches!(voted, Vote::Promised { .. }));
+}
+
+/// A read may have to accept an acknowledged value again, under its own ballot.
+#[tokio::test]
+async fn a_nearly_full_disk_accepts_again_the_value_that_it_has() {
+    static FREE_PERCENT: AtomicU64 = AtomicU64::new(50);
+    let space = FreeSpace::probed(|| Some(FREE_PERCENT.load(Ordering::Relaxed)));
+    let fixture = Fixture::on_disk(space).await;
+    let value =
+        |text: &'static str, ahead| written_under(ballot(ahead), Content::Value(text.into()));
+    let offer = async |state| try_to_ask(&fixture, ProposalStep::Accept(state)).await;
+    offer(value("v", 0)).await.unwrap();
+    FREE_PERCENT.store(4, Ordering::Relaxed);
+    let other = fixture.kv("other");
+    while fixture.replica.mint(write(&other, "v")).await.is_ok() {
+        tokio::time::sleep(Duration::from_millis(50)).await; // paced: a measurement is used for a while
+    }
+
+    assert!(matches!(offer(value("v", 1)).await, Ok(Vote::Accepted)));
+    let late =
+        async |state: Arc<KeyState>| fixture.replica.merge(merge(&key(&fixture), &state)).await;
+    assert!(late(value("v", 2)).await.unwrap().changed);
+    assert_eq!(
+        late(value("new", 3)).await.map(drop),
+        Err(ReplicaError::DiskFull)
+    );
+    assert_eq!(
+        offer(value("new", 3)).await.map(drop),
+        Err(ReplicaError::DiskFull)
+    );
 }
 
 #[tokio::test]
