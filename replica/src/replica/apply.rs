@@ -334,6 +334,10 @@ impl Turn<'_> {
             return Err(Stop::Unsure);
         }
         let found = self.find_uncounted(&step.address)?;
+        // No expiry lies before the vnode's last stamp, which may be ahead: the key would take its next writes along.
+        if found.existed && matches!(step.expiry, Expiry::At(ms) if ms <= self.now_ms) {
+            return self.delete(step);
+        }
         if found.existed {
             self.move_end(step, &found)?;
         }

@@ -57,7 +57,7 @@ async function counter() {
         await node.incr(key);
         answered++;
       } catch (error) {
-        if (!/^(TRYAGAIN|LOADING|CLUSTERDOWN)/.test(error.message)) unknown++;
+        if (!/^(TRYAGAIN|LOADING|CLUSTERDOWN|ERR not executed)/.test(error.message)) unknown++;
         await pause(50);
       }
     }

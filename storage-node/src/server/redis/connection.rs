@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Door;
 use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal};
-use super::failure::{Answered, Failure};
+use super::failure::{Answered, Failure, forbid_repeating};
 use super::next::Next;
 use super::output::{Output, UNTAKEN_BYTES};
 use super::reply::Reply;
@@ -184,6 +184,13 @@ async fn take_leave(
     let _ = timeout(FAREWELL, leaving).await;
 }
 
+/// The commands on data that have begun since a connection last had nothing to do.
+#[derive(Default)]
+struct Pipeline {
+    commands: usize,
+    has_write: bool,
+}
+
 /// A connection's state.
 struct Talk {
     session: Session,
@@ -199,6 +206,7 @@ struct Talk {
     decoder: Decoder,
     /// Next command, if it has to wait for running ones.
     next: Option<Next>,
+    pipeline: Pipeline,
     turns: Turns,
     /// The `GET`s that have arrived, and are to be read together.
     gets: Gets,
@@ -227,6 +235,7 @@ impl Talk {
             read: BytesMut::new(),
             decoder: Decoder::default(),
             next: None,
+            pipeline: Pipeline::default(),
             turns: Turns::default(),
             gets: Gets::default(),
             running: FuturesUnordered::new(),
@@ -243,6 +252,19 @@ impl Talk {
     fn advance(&mut self) {
         self.begin_all();
         self.begin_gets();
+        if self.answers.is_empty() && !self.has_more() {
+            self.pipeline = Pipeline::default();
+        }
+    }
+
+    /// Whether at least a part of a command has arrived that has not begun.
+    fn has_more(&self) -> bool {
+        self.next.is_some() || !self.read.is_empty() || self.decoder.is_within()
+    }
+
+    /// Whether a client that repeats its pipeline because of one command might make another one's write twice.
+    fn shares_pipeline(&self) -> bool {
+        (self.pipeline.commands > 1 && self.pipeline.has_write) || self.has_more()
     }
 
     fn begin_all(&mut self) {
@@ -345,6 +367,8 @@ impl Talk {
         let bytes = bytes + queue.bytes();
         self.answers.push_back(None);
         self.held += bytes;
+        self.pipeline.commands += 1;
+        self.pipeline.has_write |= !command.flags.contains("readonly");
         if command.flags.contains("blocking") {
             self.blocking.insert(number);
         }
@@ -395,13 +419,19 @@ impl Talk {
                 Err(error) => reply = Failure::from(error).into(),
             }
         }
+        if self.pipeline.has_write || self.has_more() {
+            forbid_repeating(&mut reply);
+        }
         self.answers.push_back(Some(Answer { reply, rooms }));
         self.write_answers();
     }
 
     /// Stores the answers to commands that have ended.
     fn finish(&mut self, done: Vec<Done>) {
-        for done in done {
+        for mut done in done {
+            if self.shares_pipeline() {
+                forbid_repeating(&mut done.answer.reply);
+            }
             self.turns.end(&done.keys);
             self.held -= done.bytes;
             // What a client has sent behind a blocking command is dropped if it has left.

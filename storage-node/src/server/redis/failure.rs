@@ -136,6 +136,15 @@ impl From<RequestError> for Failure {
     }
 }
 
+/// Rewords an error after which clients would repeat the whole pipeline, with its writes that have succeeded.
+pub(super) fn forbid_repeating(reply: &mut Reply) {
+    if let Reply::Error(text) = reply
+        && let Some(("TRYAGAIN" | "CLUSTERDOWN" | "LOADING", _)) = text.split_once(' ')
+    {
+        text.insert_str(0, "ERR not executed: ");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -140,7 +140,7 @@ impl Session {
             let message = "ERR SELECT is not allowed in cluster mode";
             return Err(Failure::known(message));
         }
-        if self.queue.watches() {
+        if self.queue.watches() && database != self.client.database {
             let message = "ERR keys of the present database are watched: UNWATCH them first";
             return Err(Failure::known(message));
         }

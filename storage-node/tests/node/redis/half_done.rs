@@ -33,6 +33,17 @@ async fn a_command_says_that_nothing_was_changed_only_if_all_its_parts_say_so() 
     let answer = format!("mset {} new {} new", unserved[0], unserved[1]);
     let answer = redis.ask(&answer).await;
     assert!(answer.starts_with("!CLUSTERDOWN"), "{answer}");
+
+    // go-redis and redis-py would send the whole pipeline again after such a word.
+    let [good, bad] = [served[0], unserved[0]].map(|key| format!("append {key} x\r\n"));
+    for pipeline in [[&*bad, &*good], [&*good, &*bad]] {
+        redis.write(pipeline.concat()).await;
+        let answers = [redis.read().await, redis.read().await];
+        let is_told = |answer: &String| answer.starts_with("!ERR not executed: CLUSTERDOWN");
+        assert!(answers.iter().any(is_told), "{answers:?}");
+    }
+    let alone = redis.ask(bad.trim()).await;
+    assert!(alone.starts_with("!CLUSTERDOWN"), "{alone}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,6 +22,26 @@ pub(super) async fn transact(redis: &mut Redis, lines: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_in_the_past_takes_nothing_along_that_is_written_next() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    for expire in ["expire {t}b 0", "expireat {t}b 1"] {
+        transact(&mut redis, &["rpush {t}a 1", "rpush {t}b 1"]).await;
+        let lines = ["expire {t}a 0", "rpush {t}a x", expire, "rpush {t}b y"];
+        assert_eq!(transact(&mut redis, &lines).await, "[1 1 1 1]");
+        assert_eq!(redis.ask("pttl {t}b").await, "-1");
+        assert_eq!(redis.ask("lrange {t}b 0 -1").await, "[y]");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_watches_may_select_the_database_that_it_is_in() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis.talk(&[("watch k", "OK"), ("select 0", "OK")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_is_done_as_a_whole() {
     let ring = Cluster::start(3, EngineKind::Memory).await;
     let mut redis = client(&ring, 1).await;

@@ -117,6 +117,8 @@ async fn keys_and_when_they_end() {
             ("pexpiretime a", "-1"),
             ("expireat a 4102444800", "1"),
             ("expiretime a", "4102444800"),
+            ("pexpireat a 4102444800600", "1"),
+            ("expiretime a", "4102444801"),
             (
                 "expire a 9223372036854776",
                 "!ERR invalid expire time in 'expire' command",

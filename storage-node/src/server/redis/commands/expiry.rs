@@ -37,6 +37,7 @@ impl Unit {
             (Self::Seconds | Self::Milliseconds, Some(left @ 1..)) => {
                 Expiry::In(Duration::from_millis(left))
             }
+            (Self::Seconds | Self::Milliseconds, _) => Expiry::At(0),
             _ => Expiry::At(at_ms),
         }
     }
@@ -200,7 +201,7 @@ pub(crate) async fn pttl(call: &Call) -> Answered {
 }
 
 pub(crate) async fn expiretime(call: &Call) -> Answered {
-    left(call, |at_ms, _| at_ms / 1_000).await
+    left(call, |at_ms, _| at_ms.saturating_add(500) / 1_000).await
 }
 
 pub(crate) async fn pexpiretime(call: &Call) -> Answered {
