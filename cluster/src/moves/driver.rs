@@ -146,7 +146,7 @@ impl Moves {
             let jobs = self.jobs();
             resting.retain(|id, _| jobs.contains_key(id));
             let now = parts.clock.now();
-            for (id, work) in jobs {
+            for (id, work) in in_turn(jobs, &resting) {
                 let rests = resting.get(&id).is_some_and(|until| now < *until);
                 let slot = work.slot();
                 if !rests && self.has_room_for((id, slot), &under_way) {
@@ -303,10 +303,31 @@ fn partition_of(id: JobId) -> Option<PartitionId> {
     }
 }
 
+/// Orders work by who has waited longest, so that jobs which fail again and again don't keep all slots to themselves.
+fn in_turn(jobs: BTreeMap<JobId, Work>, resting: &BTreeMap<JobId, Instant>) -> Vec<(JobId, Work)> {
+    let mut jobs = Vec::from_iter(jobs);
+    jobs.sort_by_key(|(id, _)| resting.get(id));
+    jobs
+}
+
 #[cfg(test)]
 mod tests {
-    use super::with_names;
+    use annulus_replica::clock::{Clock as _, SystemClock};
+
+    use super::*;
     use crate::placement::examples::document_of;
+
+    #[test]
+    fn work_that_has_failed_goes_after_what_was_never_tried() {
+        let placement: Placement = document_of(3, 1).try_into().unwrap();
+        let ids = placement.partitions().ids().take(3).map(JobId::Erase);
+        let ids: Vec<_> = ids.collect();
+        let jobs = ids.iter().map(|id| (*id, Work::GiveSpaceBack)).collect();
+        let now = SystemClock.now();
+        let resting = BTreeMap::from([(ids[0], now + Duration::from_secs(1)), (ids[1], now)]);
+        let order = in_turn(jobs, &resting).into_iter().map(|(id, _)| id);
+        assert!(order.eq(ids.into_iter().rev()));
+    }
 
     #[test]
     fn an_obstacle_names_nodes_as_people_do() {
