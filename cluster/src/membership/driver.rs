@@ -262,12 +262,14 @@ impl Membership {
         view.absence().hints_offered(clock.now());
     }
 
-    /// Returns the other node that holds the latest document of keyspaces, and that document's version.
+    /// Returns another node that holds the latest document of keyspaces, and that document's version.
+    ///
+    /// Nodes that are down don't count. Of several it is a random one, because some may be out of this node's reach.
     pub fn newest_keyspaces(&self) -> Option<(NodeId, u64)> {
         let sightings = self.sightings().into_iter();
-        let told =
-            sightings.filter_map(|sighting| Some((sighting.node, sighting.facts?.keyspaces)));
-        told.max_by_key(|(_, version)| *version)
+        let live = sightings.filter(|seen| seen.liveness != Liveness::Down);
+        let told = live.filter_map(|seen| Some((seen.node, seen.facts?.keyspaces)));
+        told.max_by_key(|(_, version)| (*version, self.0.parts.randomness.u64()))
     }
 
     /// Returns how far this node distrusts its own observations: 0 is healthy, 8 is the worst.

@@ -33,6 +33,8 @@ struct Known {
     unread: BTreeMap<KeyspaceName, String>,
     /// Deleted keyspaces that were in the ring's first document.
     removed: BTreeSet<KeyspaceName>,
+    /// Whether one of the keyspaces marks a restore.
+    has_restore_mark: bool,
 }
 
 impl Keyspaces {
@@ -146,8 +148,7 @@ impl Keyspaces {
 
     /// Returns whether a backup is being restored into the ring, or was not restored completely.
     pub fn has_restore_mark(&self) -> bool {
-        let known = self.known.load();
-        known.given.keys().any(KeyspaceName::marks_a_restore)
+        self.known.load().has_restore_mark
     }
 
     /// Returns the sum of the size limits of all caches on this node, in bytes; `u64::MAX` if one has no limit.
@@ -224,6 +225,7 @@ impl Known {
 
     fn add(&mut self, given: KeyspaceName, keyspace: Keyspace) {
         let keyspace = Arc::new(keyspace);
+        self.has_restore_mark |= given.marks_a_restore();
         self.stored.insert(keyspace.name.clone(), keyspace.clone());
         self.given.insert(given, keyspace);
     }

@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::keyspace::Levels;
+use annulus_replica::keyspace::examples::first;
 use annulus_ring::{NodeIndex, ReplicationFactor};
 
 use super::cluster::{Ask, Cluster, Fault};
@@ -102,6 +104,32 @@ async fn an_owner_that_is_down_is_owed_a_hint_at_once_and_others_hear_of_the_bac
         backlog == Some(bytes)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_down_is_not_asked_for_the_keyspaces_that_a_live_one_has_too() {
+    let cluster = Cluster::start(3).await;
+    let mut ahead = [1, 2];
+    ahead.sort_by_key(|node| cluster.nodes[*node].id);
+    let [live, dead] = ahead.map(|node| &cluster.nodes[node]);
+    let mut document = first(&[]);
+    document.version = 2;
+    for node in [live, dead] {
+        node.keyspaces.follow(&document, Levels::QUORUM);
+    }
+    for gossiping in [&cluster.nodes[0], live] {
+        gossiping.run(Job::Gossip);
+    }
+    let asked = || cluster.nodes[0].components.membership.newest_keyspaces();
+    tokio::select! {
+        () = dead.components.membership.clone().run() => {}
+        () = until("it is heard of", async || asked() == Some((dead.id, 2))) => {}
+    }
+    cluster.fail(ahead[1], Fault::Down);
+    let is_missed = || cluster.nodes[0].view.liveness(dead.id) != Liveness::Alive;
+    until("it is missed", async || is_missed()).await;
+    let is_live = |_| asked() == Some((live.id, 2));
+    until("only the live one is asked", async || (0..32).all(is_live)).await;
 }
 
 #[tokio::test]
