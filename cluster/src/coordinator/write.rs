@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use annulus_causality::{Dot, KeyState, RequestId, VersionVector};
+use annulus_causality::{Dot, HlcStamp, KeyState, MAX_SKEW_MS, RequestId, VersionVector};
 use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, KeyspaceName, RequestError};
 use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
-use annulus_replica::replica::KeyAddress;
+use annulus_replica::replica::{KeyAddress, version_at, version_of};
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use tokio::time::Instant;
 
@@ -69,9 +69,7 @@ impl Coordinator {
         let first_tried_ms = request.request_id.and(request.tried_for).map(date);
         let mut first_try = None;
         if let Some((id, since_ms)) = request.request_id.zip(first_tried_ms) {
-            let key = (&keyspace.name, &request.key);
-            let found = Box::pin(self.look_back(key, None, deadline)).await?;
-            first_try = find_first_try(&found.state, id, Some(since_ms))?;
+            first_try = Box::pin(self.first_try_of(&request, id, since_ms)).await?;
         }
         let waits = self.waits_for_sites(
             keyspace,
@@ -93,6 +91,9 @@ impl Coordinator {
         };
         let key = (keyspace, &write.key);
         let written = self.ask_an_owner(&write, key, deadline).await?;
+        if keyspace.conflict == ConflictPolicy::Lww && is_backdated(&written, first_tried_ms) {
+            Box::pin(self.check_has_won(key, &written, deadline)).await?;
+        }
         if waits {
             Box::pin(self.bring_to_sites(key, &written.clock, deadline)).await?;
         }
@@ -116,6 +117,43 @@ impl Coordinator {
         }
         self.serve_forwarded(&write, (&keyspace, &write.key), deadline)
             .await
+    }
+
+    /// Returns the event of the first try of a client's retry, if there is one. That try began at `since_ms`.
+    async fn first_try_of(
+        &self,
+        request: &WriteRequest,
+        id: RequestId,
+        since_ms: u64,
+    ) -> Result<Option<Dot>, RequestError> {
+        let (keyspace, placement) = (&request.keyspace, self.0.placement.require()?);
+        let majority = usize::from(placement.replication_factor().get()) / 2 + 1;
+        let reads = quorum_of("r", None, keyspace.read, &placement)?.count;
+        let writes = quorum_of("w", request.write, keyspace.write, &placement)?.count;
+        // A majority that the write needs anyway is asked even if reads ask fewer: those may have missed the first try.
+        let asks_more = reads < majority && writes >= majority && !request.sloppy;
+        let read = asks_more.then_some(Consistency::Quorum);
+        let key = (&keyspace.name, &request.key);
+        let state = self.look_back(key, read, request.deadline).await?.state;
+        find_first_try(&state, id, Some(since_ms))
+    }
+
+    /// Refuses to acknowledge a backdated write that has lost to another one, which may be the earlier of the two.
+    async fn check_has_won(
+        &self,
+        (keyspace, key): (&Arc<Keyspace>, &Key),
+        written: &Written,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        let read = Some(Consistency::Quorum);
+        let found = self.look_back((&keyspace.name, key), read, deadline).await;
+        let found = found.map_err(|error| RequestError::unknown(error.code, error.message))?;
+        if version_of(&found.state) <= written.version {
+            return Ok(());
+        }
+        let message = "the first try of this request has lost to another write, perhaps only because a node's clock \
+                       was behind; read the key, and decide again";
+        Err(RequestError::unknown(ErrorCode::Conflict, message))
     }
 
     /// Returns the write as the next owner is to get it. `is_again`: another owner may have made it already.
@@ -199,6 +237,15 @@ fn find_first_try(
     let message = "the key was written so often since the first try of this request, or so much later, that nobody \
                    knows whether that one was made; read the key, and decide again";
     Err(RequestError::unknown(ErrorCode::Conflict, message))
+}
+
+/// Whether a retry was answered with a stamp from before its first try began.
+///
+/// The owner's clock was behind then, as after a pause. The other owners refuse such a stamp, but not when it is sent
+/// again for a retry.
+fn is_backdated(written: &Written, first_tried_ms: Option<u64>) -> bool {
+    let earliest = |ms: u64| version_at(HlcStamp::at_ms(ms.saturating_sub(MAX_SKEW_MS)));
+    first_tried_ms.is_some_and(|ms| (1..earliest(ms)).contains(&written.version))
 }
 
 /// Adds the event of a write's first try to the context of the next one, where the last writer wins.

@@ -55,12 +55,15 @@ pub fn placement_of(nodes: u16, epoch: u64) -> Placement {
 
 /// Returns a replica in memory, with as few threads as possible.
 pub fn memory_replica() -> Replica {
-    replica_over(Store::in_memory(), TombstoneRule::default())
+    replica_over(
+        Store::in_memory(),
+        TombstoneRule::default(),
+        Arc::new(SystemClock),
+    )
 }
 
 /// Returns a replica over a store in memory, with the given rule for the age of tombstones.
-pub fn replica_over(store: Store, tombstones: TombstoneRule) -> Replica {
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+pub fn replica_over(store: Store, tombstones: TombstoneRule, clock: Arc<dyn Clock>) -> Replica {
     let mut options = ReplicaOptions {
         committers: 1,
         tombstones,

@@ -33,6 +33,14 @@ pub(super) fn careful() -> Keyspace {
     }
 }
 
+/// A keyspace whose reads ask only one owner.
+pub(super) fn hasty() -> Keyspace {
+    Keyspace {
+        read: Consistency::One,
+        ..Keyspace::new(KeyspaceName::new("hasty").unwrap(), ConflictPolicy::Lww)
+    }
+}
+
 /// The parameters of a request, at their defaults but for what a test is about.
 #[derive(Debug, Clone)]
 pub struct Ask {

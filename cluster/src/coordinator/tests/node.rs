@@ -19,7 +19,7 @@ use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
 
-use super::ask::{Ask, cache, careful, delete_of, put_of, shown, strong_keyspace};
+use super::ask::{Ask, cache, careful, delete_of, hasty, put_of, shown, strong_keyspace};
 use super::settings::settings;
 use crate::components::{ComponentMetrics, Components, Inputs, Job};
 use crate::coordinator::{Coordinator, CoordinatorMetrics, Found, Get, Written};
@@ -41,10 +41,11 @@ const BOUNDS: Bounds = Bounds {
     highest: 4_096,
 };
 
-/// The system's clock, whose wall time can be set ahead. It then counts as doubtful.
+/// The system's clock, whose wall time can be set ahead, where it counts as doubtful, or behind.
 #[derive(Debug, Default)]
 struct SetClock {
     ahead_ms: AtomicU64,
+    behind_ms: AtomicU64,
 }
 
 impl Clock for SetClock {
@@ -54,6 +55,7 @@ impl Clock for SetClock {
 
     fn wall_ms(&self) -> u64 {
         SystemClock.wall_ms() + self.ahead_ms.load(Ordering::Relaxed)
+            - self.behind_ms.load(Ordering::Relaxed)
     }
 
     fn doubt(&self) -> Option<ClockDoubt> {
@@ -68,6 +70,8 @@ pub struct TestNode {
     pub parts: NodeParts,
     pub coordinator: Coordinator,
     clock: Arc<SetClock>,
+    /// The replica's clock, which gives writes their stamps.
+    stamping: Arc<SetClock>,
     /// The clock that gossip compares with the others'.
     pub compared: ComparedClock,
     pub placement: PlacementStore,
@@ -120,7 +124,8 @@ impl TestNode {
     ) -> Self {
         let engine = Arc::new(TestEngine::default());
         let store = Store::over_disk_of_node(engine.clone(), had_data).unwrap();
-        let replica = replica_over(store, tombstones);
+        let stamping = Arc::new(SetClock::default());
+        let replica = replica_over(store, tombstones, stamping.clone());
         let placement = PlacementStore::open(id, PlacementStorage::Nowhere, replica.clone())
             .await
             .unwrap();
@@ -173,6 +178,7 @@ impl TestNode {
             parts,
             coordinator: components.coordinator.clone(),
             clock: set_clock,
+            stamping,
             compared,
             placement,
             components,
@@ -195,6 +201,12 @@ impl TestNode {
     pub fn set_clock_ahead(&self, by: Duration) {
         let ahead_ms = milliseconds(by);
         self.clock.ahead_ms.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// Sets the replica's wall clock behind, which the node does not notice, as right after a pause.
+    pub fn set_clock_behind(&self, by: Duration) {
+        let behind_ms = milliseconds(by);
+        self.stamping.behind_ms.store(behind_ms, Ordering::Relaxed);
     }
 
     /// Returns how many bytes of hints another node says that it keeps; `None` if nothing was heard of it.
@@ -336,12 +348,12 @@ fn hint_limits() -> HintLimits {
 }
 
 /// `kv` allows sloppy writes; the owners of `locks` agree on each change; `pages` is a cache; reads of `careful` ask
-/// all owners.
+/// all owners, and those of `hasty` one.
 pub(super) fn keyspaces() -> Keyspaces {
     let kv = Keyspace {
         allow_sloppy: true,
         ..Keyspace::new(KeyspaceName::kv(), ConflictPolicy::Siblings)
     };
     let locks = Keyspace::new(strong_keyspace(), ConflictPolicy::Strong);
-    Keyspaces::new([kv, locks, cache(), careful()])
+    Keyspaces::new([kv, locks, cache(), careful(), hasty()])
 }

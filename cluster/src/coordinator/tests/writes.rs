@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::join;
 use tokio::time::sleep;
 
-use super::ask::{careful, put_of};
+use super::ask::{careful, hasty, put_of};
 use super::cluster::{Ask, Cluster, Fault};
 use crate::coordinator::Written;
 use crate::coordinator::forwarding::Forwardable as _;
@@ -284,6 +284,46 @@ async fn a_retry_at_an_owner_that_has_missed_the_first_try_replaces_no_newer_wri
     cluster.heal();
     for node in &cluster.nodes {
         assert_eq!(node.values(&ask).await, ["second"]);
+    }
+}
+
+#[tokio::test]
+async fn a_retry_replaces_no_newer_write_although_reads_ask_only_the_owner_that_missed_both() {
+    let keyspace = hasty().name;
+    let ask = Ask {
+        keyspace,
+        ..Ask::key("k")
+    };
+    let (cluster, first) = missed_by_the_first_owner(&ask).await;
+    let (owners, _) = cluster.owners(&ask);
+    let retry = ask.clone().id(1).again();
+    let again = cluster.nodes[owners[0]].put(&retry, "first").await;
+    assert_eq!(again.unwrap(), first);
+    cluster.heal();
+    assert_eq!(cluster.nodes[0].values(&ask.r("all")).await, ["second"]);
+}
+
+#[tokio::test]
+async fn a_retry_does_not_acknowledge_a_first_try_that_lost_by_the_clock_of_a_paused_owner() {
+    const PAUSE: Duration = Duration::from_secs(10);
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("k").lww();
+    let (owners, _) = cluster.owners(&ask);
+    let (paused, other) = (&cluster.nodes[owners[0]], &cluster.nodes[owners[1]]);
+    cluster.fail(owners[0], Fault::Refuses);
+    paused.set_clock_behind(PAUSE);
+    other.put(&ask, "earlier").await.unwrap();
+    other.noticed_missed_writes(1).await;
+    let first = paused.put(&ask.clone().id(1), "later").await;
+    assert_eq!(first.unwrap_err().outcome, Outcome::Unknown);
+
+    paused.set_clock_behind(Duration::ZERO);
+    cluster.heal();
+    for node in [other, paused] {
+        let again = node.put(&ask.clone().id(1).again(), "later").await;
+        let message = again.unwrap_err().message;
+        assert!(message.contains("has lost to another write"), "{message}");
+        assert_eq!(node.values(&ask).await, ["earlier"]);
     }
 }
 
