@@ -219,6 +219,9 @@ impl Turn<'_> {
         if !self.allows(&step.address, only, found.existed)? {
             return Err(Stop::Refused(Refusal::NotMet));
         }
+        if self.is_past(step.expiry) {
+            return self.delete(step);
+        }
         let writing = Writing {
             content: Content::Value(Whole::One(value.clone()).encode()),
             ends_at_ms: self.ends(step, &found),
@@ -334,8 +337,7 @@ impl Turn<'_> {
             return Err(Stop::Unsure);
         }
         let found = self.find_uncounted(&step.address)?;
-        // No expiry lies before the vnode's last stamp, which may be ahead: the key would take its next writes along.
-        if found.existed && matches!(step.expiry, Expiry::At(ms) if ms <= self.now_ms) {
+        if found.existed && self.is_past(step.expiry) {
             return self.delete(step);
         }
         if found.existed {

@@ -142,12 +142,13 @@ impl Turn<'_> {
         marks.fold(0, |all, mark| all ^ mark)
     }
 
-    /// Returns whether a collection that expires may have lost its last member, so that the step begins it anew. Others
-    /// need no look at their members.
+    /// Returns whether a collection may have lost its last member, so that the step begins it anew with another expiry.
+    /// Where nothing expires, no look at the members is needed.
     pub(super) fn may_be_empty(&mut self, step: &PlacedStep) -> Result<bool, Stop> {
         let address = &step.address;
         let found = self.look(address, true);
-        if found.ends_at_ms.is_none() || !step.may_begin_anew() {
+        let may_expire = found.ends_at_ms.is_some() || address.keyspace().default_ttl.is_some();
+        if !may_expire || !step.may_begin_anew() {
             return Ok(false);
         }
         if self.has_removed_member(address, &found) {
@@ -243,6 +244,13 @@ impl Turn<'_> {
         let known = self.crowd(address)?;
         let own = self.counted.get(address.stored());
         Ok(known.is_still(version) && own.is_some_and(|own| own.is_still(version)))
+    }
+
+    /// Returns whether an expiry has passed, so that the key is to be deleted.
+    ///
+    /// [`Self::ends`] would put it off to the vnode's last stamp, and the key would take its next writes along.
+    pub(super) fn is_past(&self, expiry: Expiry) -> bool {
+        matches!(expiry, Expiry::At(ms) if ms <= self.now_ms)
     }
 
     /// Returns when the key expires after this step.

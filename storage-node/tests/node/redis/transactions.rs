@@ -32,6 +32,14 @@ async fn an_expiry_in_the_past_takes_nothing_along_that_is_written_next() {
         assert_eq!(redis.ask("pttl {t}b").await, "-1");
         assert_eq!(redis.ask("lrange {t}b 0 -1").await, "[y]");
     }
+    let lines = [
+        "set {t}c x pxat 1",
+        "incr {t}c",
+        "set {t}d 5 pxat 1",
+        "incr {t}d",
+    ];
+    assert_eq!(transact(&mut redis, &lines).await, "[OK 1 OK 1]");
+    assert_eq!(redis.ask("pttl {t}d").await, "-1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

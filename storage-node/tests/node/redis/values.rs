@@ -487,7 +487,10 @@ async fn new_values_expire_when_their_keyspace_says_so() {
             ("select 1", "OK"),
         ])
         .await;
-    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i"] {
+    for line in ["sadd j x", "persist j", "srem j x", "sadd j y"] {
+        assert_eq!(redis.ask(line).await, "1", "{line}");
+    }
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"] {
         let left: i64 = redis.ask(&format!("ttl {key}")).await.parse().unwrap();
         assert!((900..=1_000).contains(&left), "{key}: {left}");
     }
