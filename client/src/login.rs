@@ -120,7 +120,14 @@ impl TokenFile {
 fn read_token(path: &Path) -> Result<MetadataValue<Ascii>, ClientError> {
     let refused =
         |why: &str| ClientError::invalid(format!("read a token from {}: {why}", path.display()));
-    let token = std::fs::read_to_string(path).map_err(|error| refused(&error.to_string()))?;
+    let unread = |error: std::io::Error| {
+        // Every JSON Web Token begins like this.
+        if path.to_string_lossy().starts_with("eyJ") {
+            return ClientError::invalid("a token was given in place of the path of its file");
+        }
+        refused(&error.to_string())
+    };
+    let token = std::fs::read_to_string(path).map_err(unread)?;
     let token = Some(token.trim()).filter(|token| !token.is_empty());
     let header = token.and_then(|token| header("Bearer", token));
     header.ok_or_else(|| refused("there is none"))
@@ -158,7 +165,12 @@ mod tests {
     async fn a_renewed_token_is_sent_and_a_missing_one_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("token");
-        Login::from_token_file(&file).unwrap_err();
+        let refusal = Login::from_token_file(&file).unwrap_err().message;
+        assert!(refusal.contains(file.to_str().unwrap()), "{refusal}");
+        let refusal = Login::from_token_file(Path::new("eyJh.eyJz.c2ln"))
+            .unwrap_err()
+            .message;
+        assert!(!refusal.contains("c2ln"), "{refusal}");
         std::fs::write(&file, "first\n").unwrap();
         let login = Login::from_token_file(&file).unwrap();
         assert!(!format!("{login:?}").contains("first"), "{login:?}");

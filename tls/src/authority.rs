@@ -69,10 +69,9 @@ impl Authority {
 
     /// Restores an authority from its name and its key.
     pub fn read(name: &str, key: &str) -> Result<Self, IssueError> {
-        Ok(Self(Issuer::new(
-            of_authority(name),
-            KeyPair::from_pem(key)?,
-        )))
+        // The parser's errors quote parts of the key.
+        let key = KeyPair::from_pem(key).map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+        Ok(Self(Issuer::new(of_authority(name), key)))
     }
 
     /// Issues a certificate, which can be used both to accept connections and to make them.

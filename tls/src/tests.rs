@@ -185,6 +185,9 @@ async fn who_does_not_speak_tls_is_told_from_who_is_not_believed() {
 async fn an_authority_that_was_kept_signs_as_before() {
     let (_, kept) = Authority::make("test", ALWAYS).unwrap();
     let again = Authority::read("test", &kept.key).unwrap();
+    let damaged = Authority::read("test", &kept.key.replace("\n-----END", "\n\n-----END"));
+    let (refusal, line) = (damaged.err().unwrap(), kept.key.lines().nth(1).unwrap());
+    assert!(!refusal.to_string().contains(line), "{refusal}");
     let signer = Signer(again, kept.certificate);
     let server = signer.credentials(SERVER, ALWAYS);
     let client = signer.credentials(CLIENT, ALWAYS);

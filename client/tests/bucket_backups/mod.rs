@@ -145,7 +145,12 @@ async fn variables_may_end_with_a_line_break_and_a_wrong_endpoint_is_named() {
     list("AWS_ACCESS_KEY_ID", "id\n").ok();
     list("AWS_ENDPOINT", &format!("{}\n", server.endpoint)).ok();
     list("AWS_ENDPOINT_URL_S3", "").ok();
-    for wrong in ["s3.example", "s3.example:9000", "https://s3 example"] {
+    for wrong in [
+        "s3.example",
+        "s3.example:9000",
+        "https://s3 example",
+        "http://id:secret@127.0.0.1:1",
+    ] {
         let refused = list("AWS_ENDPOINT", wrong);
         assert!(
             refused.code == 2 && refused.stderr.contains("AWS_ENDPOINT"),

@@ -190,8 +190,10 @@ impl Safe {
         let authorities = serde_json::from_slice(json);
         let kept = Kept {
             authorities: authorities.map_err(|error| {
+                // The error itself quotes strings, and so private keys.
+                let (line, column) = (error.line(), error.column());
                 let message = format!(
-                    "{FILE} in it can't be read ({error}); restore the Secret, or delete it: then all nodes get new certificates"
+                    "{FILE} in it can't be read at line {line}, column {column}; restore the Secret, or delete it: then all nodes get new certificates"
                 );
                 WriteError::refused(described(secret), message)
             })?,
@@ -220,5 +222,22 @@ fn with_entry(name: String, entry: &str, bytes: Vec<u8>) -> Secret {
         },
         data: Some(BTreeMap::from([(entry.to_owned(), ByteString(bytes))])),
         ..Secret::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The refusal is shown to all who may read the KVCluster.
+    #[test]
+    fn authorities_that_were_restored_as_one_string_are_not_quoted() {
+        let twice_encoded = ByteString(br#""{PRIVATE KEY}""#.to_vec());
+        let secret = Secret {
+            data: Some(BTreeMap::from([(FILE.to_owned(), twice_encoded)])),
+            ..Secret::default()
+        };
+        let refusal = Safe::default().remember("c", &secret).err().unwrap();
+        assert!(!format!("{refusal:?}").contains("PRIVATE"), "{refusal:?}");
     }
 }

@@ -145,7 +145,7 @@ fn from_environment() -> Result<AmazonS3Builder, String> {
         };
         if matches!(key, Endpoint | S3Endpoint | StsEndpoint) && !is_endpoint(&value) {
             return Err(format!(
-                "{name} is no address; write it as https://s3.example"
+                "{name} is no address; write it as https://s3.example, without credentials"
             ));
         }
         builder = builder.with_config(key, value);
@@ -178,9 +178,11 @@ fn variable(name: &str) -> Option<String> {
     (!value.is_empty()).then_some(value)
 }
 
-/// Returns whether the text is an address for both of the parsers that requests pass.
+/// Returns whether the text is an address for both of the parsers that requests pass, and has no password: errors
+/// would show it.
 fn is_endpoint(text: &str) -> bool {
-    let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
+    let is_http =
+        |url: reqwest::Url| matches!(url.scheme(), "http" | "https") && url.password().is_none();
     text.parse::<hyper::Uri>().is_ok() && reqwest::Url::parse(text).is_ok_and(is_http)
 }
 
