@@ -63,7 +63,12 @@ pub fn memory_replica() -> Replica {
 }
 
 /// Returns a replica over a store in memory, with the given rule for the age of tombstones.
-pub fn replica_over(store: Store, tombstones: TombstoneRule, clock: Arc<dyn Clock>) -> Replica {
+pub fn replica_over(
+    store: Store,
+    tombstones: TombstoneRule,
+    clock: Arc<impl Clock + 'static>,
+) -> Replica {
+    let clock: Arc<dyn Clock> = clock;
     let mut options = ReplicaOptions {
         committers: 1,
         tombstones,
