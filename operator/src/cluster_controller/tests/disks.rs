@@ -36,19 +36,17 @@ impl Lab {
         lab
     }
 
-    /// Returns a cluster of three nodes whose file systems grow only with a restart.
-    async fn waiting_for_restarts() -> Self {
-        let lab = Self::ready(3).await;
-        for mut pod in lab.api.all::<Value>("pods") {
+    /// Makes the file systems of all running pods wait for a restart to grow.
+    fn make_disks_wait_for_restarts(&self) {
+        for mut pod in self.api.all::<Value>("pods") {
             pod["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
-            lab.api.put("pods", pod);
+            self.api.put("pods", pod);
         }
         let waits = json!({
             "type": "FileSystemResizePending", "status": "True",
             "lastTransitionTime": "1970-01-01T00:01:00Z",
         });
-        lab.every_disk(&json!({"conditions": [waits]}));
-        lab
+        self.every_disk(&json!({"conditions": [waits]}));
     }
 
     /// Sets how full the second node's disk is.
@@ -128,7 +126,8 @@ async fn who_owns_a_disk_changes_though_the_disk_cannot_grow() {
 #[tokio::test]
 async fn a_full_disk_gets_its_restart_although_another_full_one_lacks_writes() {
     for (mending, restarts) in [(0, 1), (1, 0)] {
-        let lab = Lab::waiting_for_restarts().await;
+        let lab = Lab::ready(3).await;
+        lab.make_disks_wait_for_restarts();
         let is_full = |name: &str| name != "orders-default-0";
         let mut owes = BTreeMap::new();
         for node in lab
@@ -158,7 +157,8 @@ async fn a_full_disk_gets_its_restart_although_another_full_one_lacks_writes() {
 
 #[tokio::test]
 async fn a_full_disk_gets_its_restart_although_it_lacks_writes_and_requests_need_all_copies() {
-    let lab = Lab::waiting_for_restarts().await;
+    let lab = Lab::ready(3).await;
+    lab.make_disks_wait_for_restarts();
     let is_full = |node: &FakeNode| node.name == "orders-default-2";
     let full = lab
         .nodes
@@ -204,7 +204,8 @@ async fn a_disk_whose_growth_keeps_failing_is_told_and_holds_up_no_other() {
 
 #[tokio::test]
 async fn file_systems_that_grow_with_a_restart_get_one_after_the_other() {
-    let lab = Lab::waiting_for_restarts().await;
+    let lab = Lab::ready(3).await;
+    lab.make_disks_wait_for_restarts();
     let before = lab.uids();
     pass(120);
     lab.run().await.unwrap();
@@ -369,15 +370,7 @@ async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow
         lab.every_node(|node| node.idle = true);
         lab.run().await.unwrap();
     }
-    for mut pod in lab.api.all::<Value>("pods") {
-        pod["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
-        lab.api.put("pods", pod);
-    }
-    let waits = json!({
-        "type": "FileSystemResizePending", "status": "True",
-        "lastTransitionTime": "1970-01-01T00:01:00Z",
-    });
-    lab.every_disk(&json!({"conditions": [waits]}));
+    lab.make_disks_wait_for_restarts();
     let before = lab.uids();
     pass(420);
     lab.run_times(6).await;

@@ -10,6 +10,16 @@ use super::fixture::{Fixture, merge, write};
 use crate::replica::{KeyAddress, ReplicaError, Write};
 use crate::storage::free_space::FreeSpace;
 
+/// Writes a tombstone without a context, and waits until it is on disk.
+async fn delete(fixture: &Fixture, key: &KeyAddress) {
+    let delete = Write {
+        content: None,
+        ..write(key, "")
+    };
+    let minted = fixture.replica.mint(delete).await.unwrap();
+    minted.durable.await.unwrap();
+}
+
 #[tokio::test]
 async fn a_damaged_record_answers_unavailable_to_everything_and_is_not_overwritten() {
     let fixture = Fixture::new().await;
@@ -71,18 +81,7 @@ async fn a_nearly_full_disk_refuses_values_but_takes_deletes_and_reads() {
             (ErrorCode::DiskFull, Outcome::Rejected)
         );
     }
-    let delete = Write {
-        content: None,
-        ..write(&key, "")
-    };
-    fixture
-        .replica
-        .mint(delete)
-        .await
-        .unwrap()
-        .durable
-        .await
-        .unwrap();
+    delete(&fixture, &key).await;
     assert!(fixture.values(&key).await.is_empty());
 }
 
@@ -106,18 +105,7 @@ async fn a_nearly_full_disk_takes_states_whose_values_it_has() {
     }
 
     assert!(!spread().await.unwrap().changed);
-    let delete = Write {
-        content: None,
-        ..write(&key, "")
-    };
-    roomy
-        .replica
-        .mint(delete)
-        .await
-        .unwrap()
-        .durable
-        .await
-        .unwrap();
+    delete(&roomy, &key).await;
     assert!(spread().await.unwrap().changed);
     roomy.put(&key, "v").await; // as a change of the expiry does
     assert!(spread().await.unwrap().changed);
