@@ -126,7 +126,7 @@ impl Moves {
             return Vec::new();
         };
         let Inner { parts, table, .. } = &*self.0;
-        report::of_all(&placement, own, &parts.replica, table)
+        report::of_all(&placement, own, &parts.replica, table, parts.clock.now())
     }
 
     /// Works on moves until it is dropped, which is safe at any moment.
@@ -167,7 +167,7 @@ impl Moves {
                     under_way.remove(&id);
                     let now = parts.clock.now();
                     // Finished work is no longer in the list of jobs, so the pause only affects unfinished work.
-                    resting.insert(id, now + self.0.options.retry);
+                    resting.insert(id, self.retry_at());
                     if matches!(id, JobId::Erase(_)) && parts.replica.taking_space() < GATHERED {
                         resting.insert(JobId::GiveSpaceBack, now + GATHERED_FOR);
                     }
@@ -178,6 +178,11 @@ impl Moves {
                 () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
         }
+    }
+
+    /// Returns when work that has failed just now is due again.
+    pub(super) fn retry_at(&self) -> Instant {
+        self.0.parts.clock.now() + self.0.options.retry
     }
 
     /// Returns whether a job may start: its slot has room, and no other job for the same partition is running.
@@ -278,7 +283,7 @@ impl Moves {
                     tracing::debug!(%id, stage = %job.mv.stage, %obstacle, "a move waits");
                 }
                 let obstacle = obstacle.map(|it| with_names(&it.to_string(), &job.placement));
-                self.0.table.attempted(&job.mv, obstacle);
+                self.0.table.attempted(&job.mv, obstacle, self.retry_at());
             }
             Work::Erase(placement, partition) => self.try_to_end(&placement, partition).await,
             Work::GiveSpaceBack => self.0.parts.replica.give_space_back().await,

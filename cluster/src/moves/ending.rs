@@ -39,7 +39,7 @@ impl Moves {
             aside.lock().remove(&partition);
         }
         if let Some(mv) = placement.move_of(partition) {
-            table.attempted(mv, obstacle);
+            table.attempted(mv, obstacle, self.retry_at());
         }
     }
 

@@ -2,11 +2,16 @@
 //! far a replica was filled is stored on disk next to the replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use annulus_causality::VnodeId;
 use annulus_ring::{Move, MoveId, NodeId, Placement, RingEpoch, Streamed};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// Time for which a failure is still reported once the next attempt is due. That attempt may wait for its turn, and then
+/// succeed, for hours: only an obstacle that is met again and again is known to exist.
+const OBSTACLE_LASTS: Duration = Duration::from_secs(15);
 
 /// The results for one move.
 #[derive(Debug, Clone, Default)]
@@ -27,8 +32,8 @@ pub(super) struct Findings {
     pub(super) drained: BTreeSet<NodeId>,
     /// How far the comparisons with each node have come.
     pub(super) reaches: BTreeMap<NodeId, Reach>,
-    /// Why the last attempt failed; `None`: it did not.
-    obstacle: Option<String>,
+    /// Why the last attempt failed, and until when this is reported; `None`: it did not fail.
+    obstacle: Option<(String, Instant)>,
 }
 
 impl Findings {
@@ -103,22 +108,23 @@ impl MoveProgressTable {
         *self.1.lock().entry(node).or_insert(now)
     }
 
-    /// Notes how the last attempt at a move's duty ended.
-    pub(super) fn attempted(&self, mv: &Move, obstacle: Option<String>) {
+    /// Notes how the last attempt at a move's duty ended. The next one is due at `due`.
+    pub(super) fn attempted(&self, mv: &Move, obstacle: Option<String>, due: Instant) {
         let mut table = self.0.lock();
         let findings = table.entry(mv.id).or_default();
         // An attempt may end after the move has already entered another stage.
         if findings.since <= mv.since {
             findings.at(mv);
-            findings.obstacle = obstacle;
+            findings.obstacle = obstacle.map(|why| (why, due + OBSTACLE_LASTS));
         }
     }
 
-    /// Returns why the last attempt at the present stage failed; `None`: it did not.
-    pub(super) fn obstacle(&self, mv: &Move) -> Option<String> {
+    /// Returns why the last attempt at the present stage failed; `None`: it did not, or that is too long ago.
+    pub(super) fn obstacle(&self, mv: &Move, now: Instant) -> Option<String> {
         let table = self.0.lock();
         let findings = table.get(&mv.id).filter(|found| found.since == mv.since)?;
-        findings.obstacle.clone()
+        let (why, until) = findings.obstacle.as_ref()?;
+        (now < *until).then(|| why.clone())
     }
 
     /// Discards the results for moves that the placement no longer contains.
@@ -141,8 +147,6 @@ impl MoveProgressTable {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use annulus_ring::{NodeIndex, PartitionId, Stage};
     use uuid::Uuid;
 
@@ -181,12 +185,25 @@ mod tests {
         let (table, it) = (MoveProgressTable::default(), at(Stage::Verify, 5));
         let node = NodeId(Uuid::from_u128(1));
         table.about(&it, VnodeId(7), |found| found.verified.insert(node));
-        table.attempted(&it, Some("no way".into()));
+        let now = Instant::now();
+        table.attempted(&it, Some("no way".into()), now);
         let verified = |vnode| table.about(&it, VnodeId(vnode), |found| found.verified.len());
         assert_eq!(verified(7), 1);
         assert_eq!(verified(8), 0);
         assert_eq!(verified(7), 0, "not even when it comes back");
-        assert_eq!(table.obstacle(&it).as_deref(), Some("no way"));
+        assert_eq!(table.obstacle(&it, now).as_deref(), Some("no way"));
+    }
+
+    #[test]
+    fn an_obstacle_that_is_not_met_again_is_no_longer_reported() {
+        let (table, it) = (MoveProgressTable::default(), at(Stage::Stream, 5));
+        let due = Instant::now();
+        let later = due + OBSTACLE_LASTS;
+        table.attempted(&it, Some("no answer".into()), due);
+        assert!(table.obstacle(&it, due + OBSTACLE_LASTS / 2).is_some());
+        assert_eq!(table.obstacle(&it, later), None);
+        table.attempted(&it, Some("no answer".into()), later);
+        assert!(table.obstacle(&it, later).is_some());
     }
 
     #[test]
@@ -205,8 +222,9 @@ mod tests {
         let found = table.about(&again, VnodeId(7), |found| found.clone());
         assert!(found.drained.is_empty());
         assert_eq!(found.streamed, filled);
-        table.attempted(&commit, Some("late".into()));
-        assert_eq!(table.obstacle(&again), None, "of an attempt before it");
+        let now = Instant::now();
+        table.attempted(&commit, Some("late".into()), now);
+        assert_eq!(table.obstacle(&again, now), None, "of an earlier attempt");
     }
 
     #[test]

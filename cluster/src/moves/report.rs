@@ -3,6 +3,7 @@
 use annulus_replica::replica::{Replica, VnodeStatus};
 use annulus_replica::storage::free_space::Room;
 use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Placement, Stage, Streamed};
+use tokio::time::Instant;
 
 use super::Obstacle;
 use super::duty::concerns;
@@ -36,6 +37,7 @@ pub(super) fn of_all(
     own: NodeIndex,
     replica: &Replica,
     table: &MoveProgressTable,
+    now: Instant,
 ) -> Vec<MoveReport> {
     let released = replica.released();
     let concerning = placement.moves().iter();
@@ -53,7 +55,7 @@ pub(super) fn of_all(
             verified: Vec::new(),
             drained: Vec::new(),
             cleaned,
-            obstacle: table.obstacle(it),
+            obstacle: table.obstacle(it, now),
         };
         if let Some(copy) = copy {
             report.add_copy(it, own, &copy, (replica.room(), table));

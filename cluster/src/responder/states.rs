@@ -75,7 +75,7 @@ impl Responder {
     ) -> Result<StatesPage, RequestError> {
         let pace = &self.0.move_pace;
         let Some(_given) = pace.give() else {
-            let message = "as many pages as may be are being given at the moment";
+            let message = "all of its streams for moves are in use";
             return Err(RequestError::overloaded(message, RETRY_AFTER));
         };
         // A page waits for the pages before it. If it waited for its own bytes, a large one would never be in time.

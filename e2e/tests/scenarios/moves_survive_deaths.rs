@@ -3,7 +3,7 @@
 
 use annulus_e2e::{
     conditions::eventually,
-    kvcluster::{FOUNDING, KvCluster},
+    kvcluster::{FOUNDING, KvCluster, annulus_api},
     namespace::with_namespace,
     operator::seed,
     recorded::Load,
@@ -19,6 +19,8 @@ const KEYS_PER_SECOND: u32 = 600;
 const REQUESTS_PER_SECOND: u64 = 60;
 /// Rate limit so low that a move can be interrupted halfway.
 const SLOWLY: &str = "4Ki";
+/// Rate limit at which the moves outlast the restart of a pod, however long that takes.
+const VERY_SLOWLY: &str = "1Ki";
 const LESS_SLOWLY: &str = "32Ki";
 const FAST: &str = "50Mi";
 const SOURCE: &str = "orders-default-0";
@@ -40,6 +42,7 @@ async fn deaths_and_changes_of_mind_lose_nothing() -> Result<()> {
         // The order matters: a target that restarts has no rate limit until it is set again.
         for victim in [SOURCE, TARGET] {
             is_streaming(&cluster).await?;
+            limit_rate(&cluster, VERY_SLOWLY).await?;
             // Killed without warning, as by the failure of a machine.
             let now = DeleteParams::default().grace_period(0);
             cluster.replace_pod(victim, &now).await?;
@@ -91,8 +94,15 @@ async fn is_streaming(cluster: &KvCluster) -> Result<()> {
     is_moving(cluster, "ScaleOut").await?;
     eventually("vnodes are copied", SCALING, || async {
         let operation = cluster.status().await?["operation"].clone();
-        let waits = operation["waitingFor"].as_str().unwrap_or_default();
-        ensure!(waits.contains("STREAM"), "{operation}");
+        ensure!(
+            operation["partitionsDone"].as_u64() > Some(0),
+            "{operation}"
+        );
+        // The status names only the first few moves, so the ring is asked.
+        let rings = annulus_api(cluster.namespace(), "KVRing");
+        let moves = rings.get(cluster.name()).await?.data["spec"]["moves"].take();
+        let mut all = moves.as_array().into_iter().flatten();
+        ensure!(all.any(|it| it["stage"] == "STREAM"), "{moves}");
         Ok(())
     })
     .await
