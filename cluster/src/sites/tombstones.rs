@@ -146,8 +146,12 @@ async fn confirm_at(
     if pause > LONGEST_PAUSE {
         return Err(Obstacle::NotReady);
     }
+    let verdicts: Vec<_> = answer.verdicts.into_iter().map(read_verdict).collect();
+    if !verdicts.is_empty() && verdicts.iter().all(|it| *it == Err(Obstacle::NotReady)) {
+        way.leave_soon(); // this node may not reach the others there
+    }
     Ok(SiteAnswer {
-        verdicts: answer.verdicts.into_iter().map(read_verdict).collect(),
+        verdicts,
         pause,
         receipt: answer.receipt.unwrap_or_default(),
     })

@@ -10,7 +10,7 @@ use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
 use annulus_proto::site::v1::{
     CompareRequest, CompareResponse, ConfirmTombstonesRequest, ConfirmTombstonesResponse,
     GetFillingRequest, GetFillingResponse, MergeRequest, MergeResponse, Record,
-    RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse,
+    RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse, Verdict,
 };
 use parking_lot::Mutex;
 use serde_json::json;
@@ -50,6 +50,10 @@ struct Played {
     /// What each comparison waits for before it is answered; `None`: nothing.
     gate: Option<Arc<Notify>>,
     connections: Vec<SocketAddr>,
+    /// The first connection that has asked about tombstones. Its node is never ready to confirm them.
+    unready: Option<SocketAddr>,
+    /// Whether another connection has asked about tombstones.
+    was_asked_elsewhere: bool,
     held: BTreeSet<Vec<u8>>,
     refused: BTreeSet<Vec<u8>>,
 }
@@ -170,8 +174,17 @@ impl Sites for PlayedSite {
 
     async fn confirm_tombstones(
         &self,
-        _: Request<ConfirmTombstonesRequest>,
+        request: Request<ConfirmTombstonesRequest>,
     ) -> Result<Response<ConfirmTombstonesResponse>, Status> {
+        let caller = request.remote_addr().unwrap();
+        let mut played = self.0.lock();
+        if *played.unready.get_or_insert(caller) == caller {
+            return Ok(Response::new(ConfirmTombstonesResponse {
+                verdicts: vec![Verdict::NotReady.into(); request.get_ref().tombstones.len()],
+                ..ConfirmTombstonesResponse::default()
+            }));
+        }
+        played.was_asked_elsewhere = true;
         Err(Status::unimplemented("as an earlier version"))
     }
 
@@ -287,6 +300,22 @@ async fn where_a_removal_can_not_be_shown_to_be_safe_the_tombstone_stays_and_the
         until(async || held_up(&cluster, reason).await == 1).await;
     }
     assert_eq!(keys(&cluster, 0).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reaper_leaves_a_node_that_is_not_ready_for_another() {
+    let site = PlayedSite::default();
+    {
+        let mut played = site.0.lock();
+        played.takes_keyspaces = true;
+        played.sites = ["ams", "fra"].map(str::to_owned).to_vec();
+    }
+    let cluster = start_beside_with(&site, hurry).await;
+    for (method, body) in [("PUT", r#"{"value": 1}"#), ("DELETE", "")] {
+        let answer = cluster.send(0, method, "/v1/data/k", body).await;
+        assert!(answer.status < 300, "{answer:?}");
+    }
+    until(async || site.0.lock().was_asked_elsewhere).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
