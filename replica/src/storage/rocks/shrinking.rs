@@ -57,6 +57,15 @@ impl Garbage {
         lasting.being_freed
     }
 
+    /// Notes that the compaction has ended. If it has failed, its bytes count again, so that it is repeated.
+    fn end_freeing(&self, has_failed: bool) {
+        let mut lasting = self.lasting.lock();
+        let bytes = std::mem::take(&mut lasting.being_freed);
+        if has_failed {
+            self.note(-i64::try_from(bytes).unwrap_or(i64::MAX));
+        }
+    }
+
     /// Notes by how many bytes a write has made the data grow.
     pub(super) fn note(&self, growth: i64) {
         let change = |bytes: u64| Some(bytes.saturating_add_signed(-growth));
@@ -131,7 +140,7 @@ impl RocksEngine {
         }
         let deleted_bytes = self.garbage.begin_freeing();
         let compacted = self.compact_tables(COMPACTION_BYTES_MAX.min(free_bytes() / 2));
-        self.garbage.lasting.lock().being_freed = 0;
+        self.garbage.end_freeing(compacted.is_err());
         compacted?;
         tracing::info!(deleted_bytes, "deleted data was compacted");
         Ok(())
@@ -178,5 +187,16 @@ mod tests {
         assert!(garbage.is_worth_freeing(10 * gib, gib), "the disk is full");
         garbage.note(1 << 30);
         assert!(!garbage.is_worth_freeing(gib, gib), "writes have followed");
+    }
+
+    #[test]
+    fn a_compaction_that_fails_leaves_the_garbage_to_the_next() {
+        let garbage = Garbage::default();
+        garbage.note(-7);
+        for has_failed in [true, false] {
+            assert_eq!(garbage.begin_freeing(), 7);
+            garbage.end_freeing(has_failed);
+        }
+        assert_eq!(garbage.begin_freeing(), 0);
     }
 }
