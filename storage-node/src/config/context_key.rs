@@ -1,5 +1,7 @@
 //! Reads the secret key that signs causal contexts from its file.
 
+use std::path::Path;
+
 use annulus_causality::ContextKey;
 use hex::FromHex as _;
 
@@ -10,11 +12,8 @@ const KEY_BYTES: usize = 32;
 impl Config {
     /// Reads the keys for causal contexts from `context_key_file`.
     pub(crate) fn read_context_key(&self) -> Result<ContextKey, ConfigError> {
-        let content =
-            std::fs::read(&self.context_key_file).map_err(|source| ConfigError::Read {
-                path: self.context_key_file.clone(),
-                source,
-            })?;
+        let path = &self.context_key_file;
+        let content = std::fs::read(path).map_err(|source| unread(path, source))?;
         let keys = parse_keys(&content).ok_or_else(|| {
             ConfigError::field(
                 "context_key_file",
@@ -28,6 +27,16 @@ impl Config {
             (key, Some(other)) => ContextKey::new(key).and_takes(other),
         })
     }
+}
+
+/// Describes why the file can't be read, without quoting a key that was given in place of its path.
+fn unread(path: &Path, source: std::io::Error) -> ConfigError {
+    let text = path.as_os_str().as_encoded_bytes();
+    if text.len() > KEY_BYTES && parse_keys(text).is_some() {
+        return ConfigError::field("context_key_file", "must be a path, not the key itself");
+    }
+    let path = path.to_owned();
+    ConfigError::Read { path, source }
 }
 
 type Key = [u8; KEY_BYTES];
@@ -48,6 +57,14 @@ fn parse_keys(content: &[u8]) -> Option<(Key, Option<Key>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_in_place_of_its_path_is_not_quoted() {
+        for (path, is_quoted) in [("ab".repeat(KEY_BYTES), false), ("/a".repeat(16), true)] {
+            let error = unread(Path::new(&path), std::io::ErrorKind::NotFound.into());
+            assert_eq!(error.to_string().contains(&path), is_quoted, "{error}");
+        }
+    }
 
     #[test]
     fn a_key_is_raw_or_hexadecimal() {
