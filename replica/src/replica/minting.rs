@@ -6,6 +6,7 @@ use std::sync::Arc;
 use annulus_causality::{Ancestry, KeyState, Received, Sibling};
 use tokio::sync::oneshot;
 
+use super::address::KeyAddress;
 use super::ancestries::Ancestries;
 use super::before::Before;
 use super::caches::is_forgotten;
@@ -91,7 +92,7 @@ impl Committer {
         let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
             return Ok(None);
         };
-        self.check_room_for(&merge.state, local.as_deref())?;
+        self.check_room_for(address, &merge.state, local.as_deref())?;
         let is_cache = address.keyspace().is_cache();
         if is_cache && local.is_none() && is_forgotten(vnode, &merge.state, now_ms) {
             let (changed, differs) = (false, false);
@@ -145,16 +146,20 @@ impl Committer {
 
     /// Returns an error if a state brings new values to a disk that takes none.
     ///
-    /// A value that the key has already needs no room. It comes again with deletes, expiries and later ballots.
+    /// A value that the key has already needs no room. It comes again with deletes, expiries and later ballots. But where
+    /// siblings are kept, the same bytes of another write are stored once more.
     pub(super) fn check_room_for(
         &self,
+        address: &KeyAddress,
         state: &KeyState,
         local: Option<&KeyState>,
     ) -> Result<(), ReplicaError> {
+        let replaces = address.keyspace().conflict != ConflictPolicy::Siblings;
         let is_known = |value: &Sibling| {
             local.is_some_and(|local| {
                 let mut own = local.siblings().iter();
-                local.clock().covers(value.dot) || own.any(|own| own.content == value.content)
+                local.clock().covers(value.dot)
+                    || (replaces && own.any(|own| own.content == value.content))
             })
         };
         let mut values = state.siblings().iter().filter(|it| !it.content.is_empty());

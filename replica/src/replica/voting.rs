@@ -341,7 +341,7 @@ impl Committer {
         state: &Arc<KeyState>,
         batch: &mut CommitBatch,
     ) -> Result<Vote, ReplicaError> {
-        self.check_room_for(state, local)?;
+        self.check_room_for(address, state, local)?;
         let ballot = self.check_state(address, local, state)?;
         let accepted = local.and_then(KeyState::ballot);
         let (now_us, group) = (self.now_us(), self.votes.group);
@@ -375,7 +375,7 @@ impl Committer {
         let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
             return Ok(None);
         };
-        self.check_room_for(&merge.state, local.as_deref())?;
+        self.check_room_for(address, &merge.state, local.as_deref())?;
         let ballot = self.check_state(address, local.as_deref(), &merge.state)?;
         let accepted = local.as_deref().and_then(KeyState::ballot);
         if Some(ballot) <= accepted {

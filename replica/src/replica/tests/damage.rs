@@ -91,24 +91,30 @@ async fn a_nearly_full_disk_takes_states_whose_values_it_has() {
     static FREE_PERCENT: AtomicU64 = AtomicU64::new(50);
     let space = FreeSpace::probed(|| Some(FREE_PERCENT.load(Ordering::Relaxed)));
     let [fixture, roomy] = [Fixture::on_disk(space).await, Fixture::new().await];
-    let key = fixture.kv("k");
-    let spread = async || {
-        let state = roomy.replica.read(&key).await.unwrap().unwrap();
-        fixture.replica.merge(merge(&key, &state)).await
+    let (key, single) = (fixture.kv("k"), fixture.data("k"));
+    let spread = async |key| {
+        let state = roomy.replica.read(key).await.unwrap().unwrap();
+        let merged = fixture.replica.merge(merge(key, &state)).await;
+        merged.map(|it| it.changed).map_err(|error| error.code())
     };
-    roomy.put(&key, "v").await;
-    spread().await.unwrap();
-    FREE_PERCENT.store(4, Ordering::Relaxed);
-    let other = fixture.kv("other");
-    while fixture.replica.mint(write(&other, "v")).await.is_ok() {
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await; // paced: a measurement is used for a while
+    for key in [&key, &single] {
+        roomy.put(key, "v").await;
+        spread(key).await.unwrap();
     }
+    FREE_PERCENT.store(4, Ordering::Relaxed);
+    fixture.until_full().await;
 
-    assert!(!spread().await.unwrap().changed);
+    assert_eq!(spread(&key).await, Ok(false));
     delete(&roomy, &key).await;
-    assert!(spread().await.unwrap().changed);
-    roomy.put(&key, "v").await; // as a change of the expiry does
-    assert!(spread().await.unwrap().changed);
-    roomy.put(&key, "new").await;
-    assert_eq!(spread().await.unwrap_err().code(), ErrorCode::DiskFull);
+    assert_eq!(spread(&key).await, Ok(true));
+    roomy.put(&key, "v").await;
+    assert_eq!(
+        spread(&key).await,
+        Err(ErrorCode::DiskFull),
+        "one more sibling"
+    );
+    roomy.put(&single, "v").await; // as a change of the expiry does
+    assert_eq!(spread(&single).await, Ok(true));
+    roomy.put(&single, "new").await;
+    assert_eq!(spread(&single).await, Err(ErrorCode::DiskFull));
 }

@@ -18,7 +18,7 @@ use crate::clock::{Clock, ClockDoubt};
 use crate::entropy::SystemRandomness;
 use crate::keyspace::{ConflictPolicy, Durability, Keyspace};
 use crate::replica::{KeyAddress, Merge, Replica, ReplicaOptions, Write};
-use crate::storage::free_space::FreeSpace;
+use crate::storage::free_space::{FreeSpace, Room};
 use crate::storage::pace::Pace;
 use crate::storage::test_engine::TestEngine;
 use crate::storage::{Batch, Persistence, Store};
@@ -224,6 +224,13 @@ impl Fixture {
         let clock = minted.clock.clone();
         minted.durable.await.unwrap();
         clock
+    }
+
+    /// Waits until the replica has noticed that its disk takes no values.
+    pub(super) async fn until_full(&self) {
+        while self.replica.room() < Room::NoValues {
+            tokio::time::sleep(Duration::from_millis(50)).await; // paced: a measurement is used for a while
+        }
     }
 }
 

@@ -97,10 +97,7 @@ async fn a_nearly_full_disk_accepts_again_the_value_that_it_has() {
     let offer = async |state| try_to_ask(&fixture, ProposalStep::Accept(state)).await;
     offer(value("v", 0)).await.unwrap();
     FREE_PERCENT.store(4, Ordering::Relaxed);
-    let other = fixture.kv("other");
-    while fixture.replica.mint(write(&other, "v")).await.is_ok() {
-        tokio::time::sleep(Duration::from_millis(50)).await; // paced: a measurement is used for a while
-    }
+    fixture.until_full().await;
 
     assert!(matches!(offer(value("v", 1)).await, Ok(Vote::Accepted)));
     let late =
