@@ -11,7 +11,7 @@
 
 use crate::cluster_controller::build::{asked_size, granted};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
-use crate::cluster_controller::growth::{is_failing, is_given_up};
+use crate::cluster_controller::growth::is_stuck;
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::AutoGrow;
@@ -102,7 +102,7 @@ fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Dis
                 let free = free.checked_div(u128::from(report.disk_total_bytes))?;
                 100_u64.checked_sub(u64::try_from(free).ok()?)
             }),
-            can_grow: view.report.is_some() && !is_given_up(claim) && !is_failing(claim),
+            can_grow: view.report.is_some() && !is_stuck(claim),
         })
     };
     nodes.filter_map(disk).collect()

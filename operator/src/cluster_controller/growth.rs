@@ -63,8 +63,7 @@ pub(crate) fn growth(cluster: &ValidCluster, world: &ObservedCluster) -> Growth 
             continue;
         };
         // A step of automatic growth is reported only if the disk can't grow.
-        let is_alone =
-            pool.storage.auto_grow.is_some() && (is_given_up(claim) || is_failing(claim));
+        let is_alone = pool.storage.auto_grow.is_some() && is_stuck(claim);
         let step = asked_size(claim).filter(|_| is_alone);
         let wanted = step.map_or(pool.storage.size.as_str(), |step| step.0.as_str());
         let Some(text) = smaller(claim, wanted) else {
@@ -94,8 +93,13 @@ fn smaller(claim: &PersistentVolumeClaim, wanted: &str) -> Option<String> {
     Some(format!("{} of {wanted}{why}", has.0))
 }
 
+/// Whether the disk does not grow as its claim asks, for now or for good.
+pub(crate) fn is_stuck(claim: &PersistentVolumeClaim) -> bool {
+    is_given_up(claim) || is_failing(claim)
+}
+
 /// Whether the storage driver has given up growing the disk.
-pub(crate) fn is_given_up(claim: &PersistentVolumeClaim) -> bool {
+fn is_given_up(claim: &PersistentVolumeClaim) -> bool {
     let status = claim.status.as_ref();
     let states = status.and_then(|status| status.allocated_resource_statuses.as_ref());
     let state = states.and_then(|states| states.get("storage"));
@@ -105,7 +109,7 @@ pub(crate) fn is_given_up(claim: &PersistentVolumeClaim) -> bool {
 /// Whether the disk is smaller than its claim asks for, and the storage driver's last attempt to grow it has failed.
 ///
 /// Some drivers try for ever, and each attempt renews the condition's time. So it does not matter since when.
-pub(crate) fn is_failing(claim: &PersistentVolumeClaim) -> bool {
+fn is_failing(claim: &PersistentVolumeClaim) -> bool {
     let is_small = asked_size(claim).is_some_and(|asks| smaller(claim, &asks.0).is_some());
     is_small && ERRORS.iter().any(|kind| condition(claim, kind).is_some())
 }
