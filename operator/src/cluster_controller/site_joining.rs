@@ -8,7 +8,8 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::KVCluster;
 use crate::status::{Reason, SiteJoining};
 
-/// Returns what the site waits for; `None` if it does not join, or has joined. If no node tells, the status stands.
+/// Returns what the site waits for; `None` if it does not join, or has joined. It is known to have joined only once all
+/// nodes that serve have said so.
 pub(super) fn site_joining(
     cluster: &KVCluster,
     valid: &ValidCluster,
@@ -16,12 +17,13 @@ pub(super) fn site_joining(
 ) -> Option<SiteJoining> {
     let sites = valid.sites.as_ref().filter(|sites| sites.join)?;
     let serving = world.nodes.values().filter(|view| view.serves());
-    let reports = serving.filter_map(|view| view.report.as_ref());
-    let told: Vec<bool> = reports.map(|report| report.health.site_joining).collect();
-    let waits = told.contains(&true) || (told.is_empty() && was_joining(cluster));
+    let told = serving.map(|view| Some(view.report.as_ref()?.health.site_joining));
+    let told: Vec<Option<bool>> = told.collect();
+    let is_unknown = told.is_empty() || told.contains(&None);
+    let waits = told.contains(&Some(true)) || (is_unknown && was_joining(cluster));
     waits.then(|| SiteJoining {
         others: sites.others.iter().map(|it| it.name.clone()).collect(),
-        has_open_node: told.contains(&false),
+        has_open_node: told.contains(&Some(false)),
     })
 }
 

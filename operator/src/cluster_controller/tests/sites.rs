@@ -52,6 +52,13 @@ async fn a_site_is_neither_ready_nor_available_until_it_has_joined() {
         "SiteJoining",
         "no answer is no news"
     );
+    lab.every_node(|node| node.is_silent = node.name.ends_with('0'));
+    lab.run_while(JOINED, 1).await;
+    assert_eq!(
+        lab.condition("Ready").1,
+        "SiteJoining",
+        "one may still join"
+    );
     lab.every_node(|node| node.is_silent = false);
     lab.run_while(JOINED, 1).await;
     assert_eq!(lab.condition("Ready").0, "True");
