@@ -93,12 +93,13 @@ pub(crate) use crate::cluster_controller::certify::node_address;
 use crate::cluster_controller::connections::keep_plain;
 use crate::cluster_controller::cut_off::withhold_readiness;
 use crate::cluster_controller::dereference::{ObservedCluster, dereference, observe};
-use crate::cluster_controller::destroyed_disks::unname_live_disks;
+use crate::cluster_controller::destroyed_disks::{confirm_named, unname_live_disks};
 use crate::cluster_controller::drive_membership::drive_membership;
 use crate::cluster_controller::evictions::evictions;
 use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
 use crate::cluster_controller::former_pools::with_former_pools;
 use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
+use crate::cluster_controller::kept_claims::name_until_released;
 use crate::cluster_controller::orphaned_pods::orphaned_pod;
 pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
@@ -200,6 +201,7 @@ async fn run<N: NodeClient>(
         }
     };
     if let Some(valid) = valid.as_mut().filter(|_| world.left_over.is_empty()) {
+        confirm_named(valid, &context.client).await;
         if let Some(orphaned) = orphaned_pod(cluster, &world) {
             valid.rollout.paused = true; // a node that restarts alone would be cut off
             round.errors.push(orphaned);
@@ -231,6 +233,8 @@ async fn run<N: NodeClient>(
     withhold_readiness(&world, context).await;
     let mut facts = gather_facts(cluster, valid.as_ref(), &world, &round);
     explain_missing_backup(&mut facts, cluster, &context.client).await;
+    let owning = &mut facts.pools_with_owned_claims;
+    name_until_released(owning, cluster, &world, &context.client).await;
     if let Some(valid) = valid.as_ref().filter(|_| facts.steady()) {
         end_approval(cluster, valid.approval, context).await;
     }

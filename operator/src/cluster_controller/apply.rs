@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use kube::api::{Api, DeleteParams, PatchParams, PostParams, Preconditions};
-use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -184,7 +184,10 @@ async fn apply_cluster<N: NodeClient>(
     to.apply(&cache.service_accounts, account, told).await;
     to.apply_service(cache, clients, told).await;
     to.apply(&cache.services, peers, told).await;
-    to.apply(&cache.budgets, &objects.pdb, told).await;
+    // The watch may still show the budget closed, although an earlier run has opened it since.
+    let unwatched = evictions.refused.is_some().then(|| store().0);
+    let budgets = unwatched.as_ref().unwrap_or(&cache.budgets);
+    to.apply(budgets, &objects.pdb, told).await;
     if let Some(authorities) = published {
         let map = authority_map(cluster, authorities);
         to.apply(&cache.config_maps, &map, told).await;

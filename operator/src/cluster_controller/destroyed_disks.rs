@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use annulus_ring::NodeId;
-use kube::ResourceExt;
+use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use crate::cluster_controller::amend::amend;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::validate::{ValidCluster, destroyed};
 use crate::context::Context;
 use crate::crd::KVCluster;
 use crate::names::DESTROYED_ANNOTATION;
@@ -53,6 +54,20 @@ fn answering_member<'a>(id: &str, world: &'a ObservedCluster) -> Option<&'a str>
     let member = world.ring.placement()?.node_by_id(id)?;
     let report = world.nodes.get(&member.name)?.report.as_ref()?;
     (report.id == id).then_some(member.name.as_str())
+}
+
+/// Keeps only the disks that the API server still names, or none if it does not answer. The watch may show a name that
+/// an earlier run has taken out.
+pub(super) async fn confirm_named(cluster: &mut ValidCluster, client: &Client) {
+    if cluster.destroyed.is_empty() {
+        return;
+    }
+    let clusters: Api<KVCluster> = Api::namespaced(client.clone(), &cluster.namespace);
+    let live = clusters.get(&cluster.name).await.ok();
+    let named = live
+        .and_then(|live| destroyed(&live).ok())
+        .unwrap_or_default();
+    cluster.destroyed.retain(|id| named.contains(id));
 }
 
 /// Returns the named disks that count as destroyed now.

@@ -39,6 +39,32 @@ pub(super) fn pools_with_owned_claims(
     seen.chain(asked.map(|(name, _)| name)).cloned().collect()
 }
 
+/// Adds the pools to `named` that the status names so far, unless the API server confirms that their claims have no
+/// owner. The watch may not show an owner yet that an earlier run has written.
+pub(super) async fn name_until_released(
+    named: &mut BTreeSet<String>,
+    cluster: &KVCluster,
+    world: &ObservedCluster,
+    client: &Client,
+) {
+    let before = cluster.status.iter();
+    let before: Vec<_> = before.flat_map(|it| &it.pools_with_owned_claims).collect();
+    let namespace = cluster.namespace().unwrap_or_default();
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
+    let uid = cluster.uid().unwrap_or_default();
+    let views = world.nodes.values().filter(|view| !view.claim_ends());
+    for claim in views.filter_map(|view| view.claim.as_deref()) {
+        let pool = claim.labels().get(POOL_LABEL);
+        let Some(pool) = pool.filter(|pool| before.contains(pool) && !named.contains(*pool)) else {
+            continue;
+        };
+        let live = claims.get_opt(&claim.name_any()).await;
+        if !live.is_ok_and(|live| live.is_none_or(|live| !is_owned_by(&live, &uid))) {
+            named.insert(pool.clone());
+        }
+    }
+}
+
 /// Removes the cluster from the owners of the claims that are to outlive it, and that no node of `seats` has.
 pub(super) async fn release_kept_claims(
     cluster: &ValidCluster,

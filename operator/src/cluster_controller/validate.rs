@@ -292,7 +292,8 @@ fn valid_traces(traces: &Traces) -> Result<Traces, InvalidSpec> {
         })
 }
 
-fn destroyed(cluster: &KVCluster) -> Result<BTreeSet<NodeId>, InvalidSpec> {
+/// Returns the disks that a person has named as destroyed.
+pub(super) fn destroyed(cluster: &KVCluster) -> Result<BTreeSet<NodeId>, InvalidSpec> {
     let Some(text) = cluster.annotations().get(names::DESTROYED_ANNOTATION) else {
         return Ok(BTreeSet::new());
     };

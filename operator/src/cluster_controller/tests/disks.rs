@@ -363,6 +363,19 @@ async fn the_status_names_a_pool_for_as_long_as_its_claims_would_go_with_the_clu
 }
 
 #[tokio::test]
+async fn a_pool_stays_named_although_the_watch_has_not_shown_the_owner_of_its_claims_yet() {
+    let lab = Lab::ready(3).await;
+    let lagging = Arc::new(lab.context());
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run().await.unwrap();
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Retain);
+    let run = reconcile(Arc::new(lab.cluster()), lagging);
+    Box::pin(run).await.unwrap();
+    let status = lab.cluster().status.unwrap();
+    assert_eq!(status.pools_with_owned_claims, ["default"]);
+}
+
+#[tokio::test]
 async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.nodes = Some(4));

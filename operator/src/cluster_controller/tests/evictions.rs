@@ -66,6 +66,21 @@ async fn nobody_may_go_while_a_node_mends_its_copies() {
 }
 
 #[tokio::test]
+async fn the_budget_is_closed_again_although_the_watch_has_not_shown_it_open() {
+    let lab = Lab::ready(3).await;
+    lab.every_node(|node| node.mending = 7);
+    lab.run().await.unwrap();
+    let lagging = Arc::new(lab.context());
+    lab.every_node(|node| node.mending = 0);
+    lab.run().await.unwrap();
+    assert_eq!(lab.budget().1, 2);
+    lab.every_node(|node| node.mending = 7);
+    let run = reconcile(Arc::new(lab.cluster()), lagging);
+    Box::pin(run).await.unwrap();
+    assert_eq!(lab.budget().1, 3);
+}
+
+#[tokio::test]
 async fn nobody_may_go_while_a_node_lacks_what_it_missed() {
     let lab = Lab::ready(3).await;
     let nodes: Vec<FakeNode> = lab.nodes.0.lock().values().cloned().collect();

@@ -402,6 +402,22 @@ async fn a_disk_that_answers_after_it_was_named_as_destroyed_outlasts_a_restart(
 }
 
 #[tokio::test]
+async fn a_name_that_was_taken_out_does_not_count_although_the_watch_still_shows_it() {
+    let lab = Lab::ready(4).await;
+    let before = lab.ring().unwrap().spec;
+    lab.name_as_destroyed(&lab.identity_of_member("orders-default-0"));
+    let lagging = Arc::new(lab.cluster());
+    lab.run().await.unwrap();
+    lab.api.remove("pods", "orders-default-0");
+    lab.kubelet();
+    for _ in 0..3 {
+        let run = reconcile(lagging.clone(), Arc::new(lab.context()));
+        Box::pin(run).await.unwrap();
+    }
+    assert_eq!(lab.ring().unwrap().spec, before);
+}
+
+#[tokio::test]
 async fn a_lost_disk_that_is_named_beside_one_that_answers_is_replaced_at_once() {
     let lab = Lab::ready(4).await;
     let live = lab.identity_of_member("orders-default-0");
