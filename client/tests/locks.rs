@@ -40,15 +40,15 @@ struct Leading {
 
 impl Contender {
     fn start(ring: &DevRing, node: u16, dir: &Path) -> Self {
-        Self::start_with(ring, node, dir, WORK)
+        Self::start_with(ring, node, dir, ("5s", WORK))
     }
 
-    /// Starts a contender with another script that writes the same file as [`WORK`].
-    fn start_with(ring: &DevRing, node: u16, dir: &Path, script: &str) -> Self {
+    /// Starts a contender with another time to live, and another script that writes the same file as [`WORK`].
+    fn start_with(ring: &DevRing, node: u16, dir: &Path, (ttl, script): (&str, &str)) -> Self {
         let file = dir.join(format!("leader-{node}"));
         let annulus = Command::new(env!("CARGO_BIN_EXE_annulus"))
             .args(["--endpoint", &ring.endpoint(node)])
-            .args(["lock", "leader", "--ttl", "5s", "--", "sh", "-c", script])
+            .args(["lock", "leader", "--ttl", ttl, "--", "sh", "-c", script])
             .arg(&file)
             .stdin(Stdio::null())
             .spawn()
@@ -226,7 +226,7 @@ fn a_script_that_dies_of_a_signal_leaves_no_job_running_without_the_lock() {
         r#"sh -c 'trap "" USR1; echo "$$ 1" > "$0"; exec sleep 100' "$0"; exit 7"#;
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 1, &[]);
-    let mut holder = Contender::start_with(&ring, 1, dir.path(), WRAPPED);
+    let mut holder = Contender::start_with(&ring, 1, dir.path(), ("60s", WRAPPED));
     eventually("it leads", || holder.leading().is_some());
     holder.signal(Signal::SIGUSR1);
     let other = ring.annulus(1, &["lock", "leader", "--wait", "1s", "--", "true"]);

@@ -77,6 +77,16 @@ impl HttpClient {
         }
     }
 
+    /// Writes a key through a node until the node acknowledges it, for as long as the machine may stall.
+    pub async fn put_for_sure(&self, node: &Endpoint, key: &str, value: &Value) -> Result<()> {
+        eventually("the node acknowledges", STALL, || async {
+            let written = self.put(node, key, value).await;
+            ensure!(written == Attempt::Acknowledged, "{written:?}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Makes one attempt to read a key through a node. `None` if the node says that it is absent.
     pub async fn get(&self, node: &Endpoint, key: &str) -> Result<Option<Value>> {
         let answer = self.request(node, key).await?;
@@ -97,7 +107,7 @@ impl HttpClient {
     }
 
     /// Reads a key through a node until the node tells its value, or that it is absent. The first such answer counts.
-    pub(crate) async fn first_answer(&self, node: &Endpoint, key: &str) -> Result<Option<Value>> {
+    pub async fn first_answer(&self, node: &Endpoint, key: &str) -> Result<Option<Value>> {
         eventually("the node answers", STALL, || self.get(node, key)).await
     }
 

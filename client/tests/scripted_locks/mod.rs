@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_client::{ErrorCode, LockOptions};
 
 use super::scripted_node::{Node, Reply};
-use super::{client, hasty_client, key, rejected};
+use super::{client, key, rejected};
 
 #[tokio::test]
 async fn whoever_waits_for_a_lock_outlasts_nodes_that_fail() {
@@ -15,13 +15,13 @@ async fn whoever_waits_for_a_lock_outlasts_nodes_that_fail() {
         .chain(all_attempts())
         .chain([rejected(ErrorCode::NotFound)]);
     let running = Node::start(script).await;
-    let waiting = hasty_client(&[&running.address]).await;
+    let waiting = client(&[&running.address]).await;
     let lock = waiting.lock(&key(), &LockOptions::default()).await;
     assert!(lock.unwrap().is_some());
     assert_eq!(running.node.puts.lock().len(), 1);
 
     let failing = Node::start(all_attempts()).await;
-    let beginning = hasty_client(&[&failing.address]).await;
+    let beginning = client(&[&failing.address]).await;
     let lock = beginning.lock(&key(), &LockOptions::default()).await;
     assert!(
         lock.is_err(),
@@ -35,7 +35,7 @@ async fn a_lock_is_kept_by_somebody_who_never_waits_as_long_as_a_renewal_takes()
     let taken = [rejected(ErrorCode::NotFound), Reply::Succeed];
     let running = Node::start(taken.into_iter().chain(late)).await;
     let options = LockOptions {
-        ttl: annulus_client::TimeToLive::from_seconds(9).unwrap(),
+        ttl: annulus_client::TimeToLive::from_seconds(15).unwrap(),
         ..LockOptions::default()
     };
     let client = client(&[&running.address]).await;

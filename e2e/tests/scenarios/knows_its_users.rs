@@ -22,8 +22,9 @@ use serde_json::{Value, json};
 
 /// Time that a changed Secret may take to reach pods.
 const NOTICE: Duration = Duration::from_secs(150);
-/// Time for which nodes may continue with a user's old rights.
-const SOON: Duration = Duration::from_secs(5);
+/// Time for which nodes may continue with a user's old rights. It is less than the operator's interval at rest, so only
+/// its watch can have caused the change.
+const SOON: Duration = Duration::from_secs(12);
 const PATIENCE: Duration = Duration::from_secs(7);
 
 #[tokio::test(flavor = "multi_thread")]

@@ -81,8 +81,15 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
 async fn refusals_until_copied(cluster: &KvCluster, lost: &Value) -> Result<usize> {
     let refusals = Cell::new(0);
     eventually("another machine can be drained", REPLACING, || async {
+        // Kubernetes lets a pod that is not ready be evicted at any time.
+        let is_ready = async || {
+            let serve = cluster.endpoints().await?;
+            ensure!(serve.iter().any(|it| it.pod == OTHER), "{serve:?}");
+            Ok(())
+        };
+        is_ready().await?;
         if cluster.may_be_evicted(OTHER).await? {
-            return Ok(());
+            return is_ready().await;
         }
         refusals.set(refusals.get() + 1);
         bail!("refused {} times", refusals.get())

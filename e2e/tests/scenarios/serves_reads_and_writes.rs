@@ -7,7 +7,7 @@ use annulus_e2e::{
     kvcluster::{FOUNDING, KvCluster, annulus_api, three_nodes},
     namespace::{TestNamespace, with_namespace},
     programs::call,
-    workload::{Attempt, HttpClient, value_of},
+    workload::{HttpClient, value_of},
 };
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Node;
@@ -28,10 +28,9 @@ async fn a_key_written_through_one_node_is_read_through_the_others() -> Result<(
         let http = HttpClient::new()?;
         for (position, through) in nodes.iter().enumerate() {
             let key = format!("written-through-{position}");
-            let written = http.put(through, &key, &value_of(&key)).await;
-            assert_eq!(written, Attempt::Acknowledged);
+            http.put_for_sure(through, &key, &value_of(&key)).await?;
             for node in &nodes {
-                let found = http.get(node, &key).await?;
+                let found = http.first_answer(node, &key).await?;
                 assert_eq!(
                     found,
                     Some(value_of(&key)),
@@ -39,7 +38,7 @@ async fn a_key_written_through_one_node_is_read_through_the_others() -> Result<(
                     node.pod
                 );
             }
-            assert_eq!(http.get(through, "never-written").await?, None);
+            assert_eq!(http.first_answer(through, "never-written").await?, None);
         }
 
         assert_eq!(

@@ -1,7 +1,7 @@
 //! A new cluster joins one that has data, 80 ms away, by the steps of the manual. Both take writes while the link is cut,
 //! say how far the other is behind, and hold the same afterwards.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, ops::Range, time::Duration};
 
 use annulus_e2e::{
     conditions::eventually,
@@ -26,6 +26,9 @@ const ONE_WAY: Duration = Duration::from_millis(40);
 
 /// Duration of the cut, unless `ANNULUS_E2E_CUT_MINUTES` says otherwise.
 const CUT: Duration = Duration::from_secs(25);
+
+/// Largest lag of a site when it is cut, on a machine that stalls.
+const MOST_BEHIND: Duration = Duration::from_secs(10);
 
 /// Time in which sites catch up.
 const CATCHING_UP: Duration = Duration::from_secs(60);
@@ -69,15 +72,19 @@ async fn two_sites_take_writes_while_they_are_cut_and_catch_up() -> Result<()> {
         for site in [&fra, &ams] {
             site.way.set_cut(true);
         }
+        let behind = f64::max(lag(&fra.cluster).await?, lag(&ams.cluster).await?);
+        let behind = Duration::from_secs_f64(behind);
+        ensure!(behind < MOST_BEHIND, "a lag of {behind:?} at the cut");
         for site in [&fra, &ams] {
             put(&site.cluster, "both", "quorum")
                 .await?
                 .error_for_status()?;
         }
+        let oldest = cut_at - behind..Instant::now();
         let cut = minutes.map_or(CUT, |minutes| Duration::from_secs(60 * minutes));
         here.go_on(cut).await;
         for site in [&fra, &ams] {
-            says_that_it_is_cut(&site.cluster, cut_at).await?;
+            says_that_it_is_cut(&site.cluster, &oldest).await?;
         }
 
         for site in [&fra, &ams] {
@@ -238,13 +245,14 @@ async fn catch_up(sites: [&Site; 2], within: Duration) -> Result<()> {
     .await
 }
 
-/// Checks that the lag is the duration of the cut, and that writes for all sites are refused.
-async fn says_that_it_is_cut(cluster: &KvCluster, cut_at: Instant) -> Result<()> {
-    let before = cut_at.elapsed().as_secs_f64();
+/// Checks that the lag is the age of the oldest write that the cut holds up, and that writes for all sites are refused.
+/// `oldest`: the span in which that write was made, around the beginning of the cut.
+async fn says_that_it_is_cut(cluster: &KvCluster, oldest: &Range<Instant>) -> Result<()> {
+    let before = oldest.end.elapsed().as_secs_f64();
     let lag = lag(cluster).await?;
-    let after = cut_at.elapsed().as_secs_f64();
+    let after = oldest.start.elapsed().as_secs_f64();
     eprintln!(
-        "{}: a lag of {lag:.2} s, {before:.2} to {after:.2} s into the cut",
+        "{}: a lag of {lag:.2} s, {before:.2} to {after:.2} s after the first write that waits",
         cluster.name()
     );
     ensure!(

@@ -51,8 +51,8 @@ pub struct Ask {
     pub context: Option<VersionVector>,
     pub condition: Option<Condition>,
     pub request_id: Option<RequestId>,
-    /// Whether the request is said to have been tried before.
-    pub is_again: bool,
+    /// Time for which the request is said to have been tried before; `None`: this is its first try.
+    pub tried_for: Option<Duration>,
     pub sloppy: bool,
     pub timeout: Duration,
 }
@@ -67,7 +67,7 @@ impl Ask {
             context: None,
             condition: None,
             request_id: None,
-            is_again: false,
+            tried_for: None,
             sloppy: false,
             timeout: Duration::from_secs(5),
         }
@@ -108,8 +108,12 @@ impl Ask {
     }
 
     pub fn again(self) -> Self {
+        self.again_after(TRIED_FOR)
+    }
+
+    pub fn again_after(self, time: Duration) -> Self {
         Self {
-            is_again: true,
+            tried_for: Some(time),
             ..self
         }
     }
@@ -179,7 +183,7 @@ pub fn delete_of(ask: &Ask) -> WriteRequest {
         write: ask.write,
         condition: ask.condition.clone(),
         request_id: ask.request_id,
-        tried_for: ask.is_again.then_some(TRIED_FOR),
+        tried_for: ask.tried_for,
         sloppy: ask.sloppy,
         deadline: SystemClock.now() + ask.timeout,
     }

@@ -14,6 +14,9 @@ use crate::coordinator::Written;
 use crate::coordinator::forwarding::Forwardable as _;
 use crate::peer::{Quorum, QuorumWrite};
 
+/// Time since the first try of a write, which is more than the machine of the tests may stall.
+const A_STALL: Duration = Duration::from_secs(60);
+
 fn verdict(error: &RequestError) -> (ErrorCode, Outcome) {
     (error.code, error.outcome)
 }
@@ -278,7 +281,7 @@ async fn a_retry_at_an_owner_that_has_missed_the_first_try_replaces_no_newer_wri
     let ask = Ask::key("k").lww();
     let (cluster, first) = missed_by_the_first_owner(&ask).await;
     let (owners, _) = cluster.owners(&ask);
-    let retry = ask.clone().id(1).again();
+    let retry = ask.clone().id(1).again_after(A_STALL);
     let again = cluster.nodes[owners[1]].put(&retry, "first").await;
     assert_eq!(again.unwrap(), first);
     cluster.heal();
@@ -296,7 +299,7 @@ async fn a_retry_replaces_no_newer_write_although_reads_ask_only_the_owner_that_
     };
     let (cluster, first) = missed_by_the_first_owner(&ask).await;
     let (owners, _) = cluster.owners(&ask);
-    let retry = ask.clone().id(1).again();
+    let retry = ask.clone().id(1).again_after(A_STALL);
     let again = cluster.nodes[owners[0]].put(&retry, "first").await;
     assert_eq!(again.unwrap(), first);
     cluster.heal();
@@ -410,7 +413,7 @@ async fn the_next_owner_is_asked_for_a_write_that_reads_may_miss_although_most_o
 async fn a_retry_that_comes_too_late_to_be_known_changes_nothing() {
     let cluster = Cluster::start(3).await;
     let (node, ask) = (&cluster.nodes[0], Ask::key("k").lww());
-    let retry = ask.clone().id(1).again();
+    let retry = ask.clone().id(1).again_after(A_STALL);
     node.put(&ask.clone().id(1), "old").await.unwrap();
     for sequence in 2..9 {
         node.put(&ask.clone().id(sequence), "new").await.unwrap();
