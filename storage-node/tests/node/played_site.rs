@@ -50,10 +50,8 @@ struct Played {
     /// What each comparison waits for before it is answered; `None`: nothing.
     gate: Option<Arc<Notify>>,
     connections: Vec<SocketAddr>,
-    /// The first connection that has asked about tombstones. Its node is never ready to confirm them.
-    unready: Option<SocketAddr>,
-    /// Whether another connection has asked about tombstones.
-    was_asked_elsewhere: bool,
+    /// The connection of each question about tombstones. The first leads to a node that is never ready to confirm them.
+    confirming: Vec<SocketAddr>,
     held: BTreeSet<Vec<u8>>,
     refused: BTreeSet<Vec<u8>>,
 }
@@ -178,13 +176,13 @@ impl Sites for PlayedSite {
     ) -> Result<Response<ConfirmTombstonesResponse>, Status> {
         let caller = request.remote_addr().unwrap();
         let mut played = self.0.lock();
-        if *played.unready.get_or_insert(caller) == caller {
+        played.confirming.push(caller);
+        if played.confirming[0] == caller {
             return Ok(Response::new(ConfirmTombstonesResponse {
                 verdicts: vec![Verdict::NotReady.into(); request.get_ref().tombstones.len()],
                 ..ConfirmTombstonesResponse::default()
             }));
         }
-        played.was_asked_elsewhere = true;
         Err(Status::unimplemented("as an earlier version"))
     }
 
@@ -315,7 +313,7 @@ async fn the_reaper_leaves_a_node_that_is_not_ready_for_another() {
         let answer = cluster.send(0, method, "/v1/data/k", body).await;
         assert!(answer.status < 300, "{answer:?}");
     }
-    until(async || site.0.lock().was_asked_elsewhere).await;
+    until(async || site.0.lock().confirming.windows(2).any(|it| it[0] != it[1])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
