@@ -144,9 +144,21 @@ impl Lead {
 impl Comparison {
     /// Sets the other nodes of the ring, in the order in which they should be asked first.
     pub(super) fn set_others(&mut self, others: Vec<NodeId>) {
-        self.heard.retain(|heard| others.contains(&heard.node));
         self.others = others;
-        self.has_heard_enough |= self.heard.len() >= self.needed();
+        self.count_answers();
+    }
+
+    /// Forgets the answers of nodes that have left the ring, and notes whether enough members were heard.
+    ///
+    /// A node that judges its clock by such answers keeps them until enough members have answered in their place: a
+    /// clock that is compared with none would always be right.
+    fn count_answers(&mut self) {
+        let is_member = |heard: &Heard| self.others.contains(&heard.node);
+        let is_enough = self.heard.iter().filter(|it| is_member(it)).count() >= self.needed();
+        if is_enough || !self.has_heard_enough {
+            self.heard.retain(is_member);
+        }
+        self.has_heard_enough |= is_enough;
     }
 
     /// Records a node's answer: its wall clock shows `said_ms` (milliseconds since 1970; 0: it does not say).
@@ -170,7 +182,7 @@ impl Comparison {
             at: answered,
             lead,
         });
-        self.has_heard_enough |= self.heard.len() >= self.needed();
+        self.count_answers();
     }
 
     /// Returns whether enough nodes were heard since this node started to judge its clock.
@@ -178,9 +190,10 @@ impl Comparison {
         self.has_heard_enough
     }
 
-    /// Returns the nodes whose answers are remembered.
+    /// Returns the members whose answers are remembered.
     pub(super) fn heard(&self) -> Vec<NodeId> {
-        self.heard.iter().map(|heard| heard.node).collect()
+        let heard = self.heard.iter().map(|heard| heard.node);
+        heard.filter(|node| self.others.contains(node)).collect()
     }
 
     /// Returns some nodes that were not heard yet. Each call starts with different ones.

@@ -123,6 +123,37 @@ fn a_wrong_clock_does_not_become_right_by_hearing_nobody() {
     assert_eq!(doubt(0), None, "once it is set right");
 }
 
+#[test]
+fn a_wrong_clock_does_not_become_right_when_the_only_node_that_was_heard_leaves() {
+    let now = ms(200);
+    let doubt =
+        |comparison: &Comparison, ahead_ms| comparison.standing(shown(now, ahead_ms), now).doubt;
+    let mut comparison = ring_of(3);
+    hear_all(&mut comparison, ms(100), &[0]);
+    comparison.set_others(vec![node(3)]);
+    assert!(is_disputed(doubt(&comparison, 3_600_000)));
+    assert_eq!(doubt(&comparison, 0), None, "a right clock goes on");
+    assert_eq!(comparison.heard(), [], "only members are asked again");
+}
+
+#[test]
+fn the_wrong_clock_of_a_node_that_has_left_counts_only_until_enough_members_are_heard() {
+    let now = ms(200);
+    let doubt = |comparison: &Comparison| comparison.standing(shown(now, 0), now).doubt;
+    let after_it_left = |others: Vec<NodeId>| {
+        let mut comparison = ring_of(3);
+        hear_all(&mut comparison, ms(100), &[3_600_000]);
+        comparison.set_others(others);
+        comparison
+    };
+    assert_eq!(doubt(&after_it_left(Vec::new())), None, "a ring of one");
+    let mut comparison = after_it_left(vec![node(3)]);
+    assert!(is_disputed(doubt(&comparison)));
+    comparison.hear(node(3), shown(now, 0), (now, now));
+    assert_eq!(doubt(&comparison), None);
+    assert_eq!(comparison.heard.len(), 1);
+}
+
 /// While a virtual machine is paused, its wall clock and its monotonic clock both stand still.
 #[test]
 fn a_paused_machine_learns_from_the_next_answers_that_it_is_behind() {
