@@ -78,7 +78,7 @@ pub(crate) fn run_traced(plan: &Plan, whole: bool) -> Report {
 }
 
 fn run_with(plan: &Plan, traced: Option<bool>) -> Report {
-    in_simulation(plan, simulate(plan, traced))
+    in_simulation(plan, async { simulate(plan, arena(plan), traced).await })
 }
 
 /// Runs a future on this thread, in the plan's simulated time.
@@ -130,8 +130,7 @@ pub(crate) fn arena(plan: &Plan) -> Arc<Arena> {
     })
 }
 
-async fn simulate(plan: &Plan, traced: Option<bool>) -> Report {
-    let arena = arena(plan);
+async fn simulate(plan: &Plan, arena: Arc<Arena>, traced: Option<bool>) -> Report {
     if traced.is_some() {
         arena.cluster.trace().keep_lines();
     }
@@ -156,7 +155,7 @@ async fn simulate(plan: &Plan, traced: Option<bool>) -> Report {
             (trace.last(TRACE_LINES, wanted), disks(&arena, about))
         }
     };
-    Report {
+    let report = Report {
         hash: trace.hash(),
         events: trace.events(),
         operations,
@@ -171,6 +170,16 @@ async fn simulate(plan: &Plan, traced: Option<bool>) -> Report {
         trace: lines,
         disks,
         broken,
+    };
+    end_processes(&arena);
+    report
+}
+
+/// Ends all processes. One that runs and the network refer to each other, so neither would ever be freed.
+fn end_processes(arena: &Arena) {
+    for node in arena.cluster.nodes() {
+        node.end_twin();
+        node.crash();
     }
 }
 
@@ -296,4 +305,20 @@ async fn storm(
     operators.finish(arena).await?;
     faults.look_after_the_damaged();
     Ok(rested)
+}
+
+/// A soak runs a thousand seeds in one process. The network and all disks refer to the invariants, which therefore last
+/// as long as any of them.
+#[test]
+fn a_simulation_frees_its_cluster() {
+    for seed in 1..=6 {
+        let plan = Plan::short(seed).with_rare_faults();
+        let invariants = in_simulation(&plan, async {
+            let arena = arena(&plan);
+            let invariants = Arc::downgrade(&arena.invariants);
+            simulate(&plan, arena, None).await;
+            invariants
+        });
+        assert_eq!(invariants.strong_count(), 0, "seed {seed}");
+    }
 }
