@@ -70,9 +70,10 @@ impl Coordinator {
         verdict_in_time(deadline, verdict, write_quorum).await
     }
 
-    /// Refuses a delete while this node's wall clock may be wrong: what seems to have expired, and so to need no
-    /// delete, may live on. Another owner can tell.
-    fn check_clock(&self, placement: &Placement) -> Result<(), RoundError> {
+    /// Refuses a request while this node's wall clock may be wrong. Another owner can take it.
+    ///
+    /// That includes a delete which finds nothing: what seems to have expired may live on.
+    pub(super) fn check_clock(&self, placement: &Placement) -> Result<(), RoundError> {
         let Some(doubt) = self.0.clock.doubt() else {
             return Ok(());
         };

@@ -366,3 +366,23 @@ async fn a_forwarded_change_is_not_rejected_after_its_proposer_has_left_halfway(
     let error = join(writing, leaving).await.0.unwrap_err();
     assert_eq!(error.outcome, Outcome::Unknown, "{error}");
 }
+
+#[tokio::test]
+async fn an_owner_whose_clock_is_set_during_its_ballot_leaves_the_write_to_the_next() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("k").strong();
+    let (owners, _) = cluster.owners(&ask);
+    let first = &cluster.nodes[owners[0]];
+    for other in &owners[1..] {
+        cluster.fail(*other, Fault::Holds);
+    }
+    let leap = async {
+        cluster.until_stuck(2).await;
+        first.set_clock_ahead(Duration::from_secs(3_600));
+        cluster.heal();
+    };
+    join(first.put(&ask, "a"), leap).await.0.unwrap();
+    for copy in cluster.copies(&ask).await.iter().flatten() {
+        assert!(copy.latest_stamp().unwrap().ms() <= SystemClock.wall_ms());
+    }
+}
