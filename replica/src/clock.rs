@@ -29,13 +29,32 @@ pub trait Clock: fmt::Debug + Send + Sync + 'static {
     /// Returns monotonic time, for deadlines, timeouts and durations.
     fn now(&self) -> Instant;
 
-    /// Returns wall time in milliseconds since 1970, for expiry and hybrid logical timestamps.
+    /// Returns wall time in milliseconds since 1970. It may be wrong, so nothing that lasts may rest on it alone.
     fn wall_ms(&self) -> u64;
 
-    /// Returns why the wall clock can't be trusted at present; `None`: it can be. While it is in doubt, no write gets
-    /// its stamp from it, and nothing is dropped because it looks old.
+    /// Returns wall time that is good for what can't be undone: stamping a write, or dropping what looks old.
+    ///
+    /// The time and the verdict come from one reading, because the clock may be set between two.
+    ///
+    /// # Errors
+    /// Returns why the wall clock can't be trusted at present.
+    fn trusted_ms(&self) -> Result<u64, ClockDoubt> {
+        Ok(self.wall_ms())
+    }
+
+    /// Returns wall time as most nodes have it, for decisions of a node that leaves the stamp to an owner.
+    ///
+    /// Unlike [`Self::trusted_ms`], it also works on a node that knows by how much its own clock is wrong.
+    ///
+    /// # Errors
+    /// Returns why this node can't tell the time at present.
+    fn known_ms(&self) -> Result<u64, ClockDoubt> {
+        self.trusted_ms()
+    }
+
+    /// Returns why the wall clock can't be trusted at present; `None`: it can be.
     fn doubt(&self) -> Option<ClockDoubt> {
-        None
+        self.trusted_ms().err()
     }
 }
 

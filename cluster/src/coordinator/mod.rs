@@ -229,6 +229,12 @@ impl Coordinator {
         self.0.randomness.clone()
     }
 
+    /// Returns the wall time for an owner's decision. While the clock is in doubt, the error leaves it to the next owner.
+    fn trusted_ms(&self, placement: &Placement) -> Result<u64, RoundError> {
+        let trusted = self.0.clock.trusted_ms();
+        trusted.map_err(|doubt| OwnerFailure::of_own(doubt.into(), placement).into())
+    }
+
     /// Waits briefly until the placement of at least this epoch arrives, under which the request is to start over.
     async fn await_placement(&self, epoch: RingEpoch, deadline: Instant) {
         self.0.metrics.placement_restarts.inc();

@@ -41,7 +41,8 @@ impl Coordinator {
             // found here, and the write does not wait for what its client has seen, which may never come back.
             write.context = VersionVector::new();
         } else if write.value.is_none() {
-            self.check_clock(placement)?;
+            // A delete that finds nothing needs the clock, too: what seems to have expired may live on.
+            self.trusted_ms(placement)?;
             let target = self.find_deletable(placement, address, &write, deadline);
             match Box::pin(target).await? {
                 DeleteTarget::Nothing { clock } => {
@@ -68,17 +69,6 @@ impl Coordinator {
             .tasks
             .spawn(async move { coordinator.mint_and_replicate(placement, job, sender).await });
         verdict_in_time(deadline, verdict, write_quorum).await
-    }
-
-    /// Refuses a request while this node's wall clock may be wrong. Another owner can take it.
-    ///
-    /// That includes a delete which finds nothing: what seems to have expired may live on.
-    pub(super) fn check_clock(&self, placement: &Placement) -> Result<(), RoundError> {
-        let Some(doubt) = self.0.clock.doubt() else {
-            return Ok(());
-        };
-        let error = ReplicaError::ClockInDoubt(doubt);
-        Err(OwnerFailure::of_own(error, placement).into())
     }
 
     async fn mint_and_replicate(

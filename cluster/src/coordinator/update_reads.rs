@@ -139,7 +139,7 @@ impl Coordinator {
             }
             Unsure::AnyMember(address) => {
                 let own = self.own_record(placement, address).await?;
-                let now_ms = self.0.clock.wall_ms();
+                let now_ms = self.trusted_ms(placement)?;
                 let whole = own.as_ref().and_then(|own| Whole::of(own, now_ms));
                 let has_any = if let Some(Whole::Members(kind)) = whole {
                     let cut = own.as_ref().and_then(|own| own.cut(now_ms));
@@ -166,7 +166,7 @@ impl Coordinator {
         address: &KeyAddress,
     ) -> Result<Cut, RoundError> {
         let mut own = self.own_record(placement, address).await?;
-        let now_ms = self.0.clock.wall_ms();
+        let now_ms = self.trusted_ms(placement)?;
         if own.as_ref().is_some_and(|own| own.ended(now_ms).is_some()) {
             Box::pin(self.see_record(placement, placed, address)).await?;
             own = self.own_record(placement, address).await?;

@@ -62,11 +62,7 @@ impl Coordinator {
         }
         check_unconditional(keyspace, request.condition.as_ref())?;
         // The first try is dated before anything is waited for: `tried_for` ends at the request's arrival.
-        let date = |tried_for| {
-            let now_ms = self.0.clock.wall_ms();
-            now_ms.saturating_sub(milliseconds(tried_for))
-        };
-        let first_tried_ms = request.request_id.and(request.tried_for).map(date);
+        let first_tried_ms = self.first_tried_ms(&request)?;
         let mut first_try = None;
         if let Some((id, since_ms)) = request.request_id.zip(first_tried_ms) {
             first_try = Box::pin(self.first_try_of(&request, id, since_ms)).await?;
@@ -117,6 +113,18 @@ impl Coordinator {
         }
         self.serve_forwarded(&write, (&keyspace, &write.key), deadline)
             .await
+    }
+
+    /// Returns the wall time at which a client's retry was first tried; `None` if it is no retry, or does not say.
+    fn first_tried_ms(&self, request: &WriteRequest) -> Result<Option<u64>, RequestError> {
+        let Some(tried_for) = request.request_id.and(request.tried_for) else {
+            return Ok(None);
+        };
+        let now_ms = self.0.clock.known_ms().map_err(|doubt| {
+            let message = format!("this node can't tell when the first try began: {doubt}");
+            RequestError::rejected(ErrorCode::Unavailable, message)
+        })?;
+        Ok(Some(now_ms.saturating_sub(milliseconds(tried_for))))
     }
 
     /// Returns the event of the first try of a client's retry, if there is one. That try began at `since_ms`.

@@ -355,10 +355,8 @@ impl Responder {
         let clock = &self.0.clock;
         let left = deadline.saturating_duration_since(clock.now());
         let age_ms = milliseconds(lifetime.saturating_sub(left));
-        match state.max_stamp() {
-            Some(stamp) if clock.doubt().is_none() => {
-                Ok(stamp.check_behind(clock.wall_ms(), age_ms)?)
-            }
+        match (state.max_stamp(), clock.trusted_ms()) {
+            (Some(stamp), Ok(now_ms)) => Ok(stamp.check_behind(now_ms, age_ms)?),
             _ => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Its [`Clock::wall_ms`] gives the time of most nodes: if this node's own clock is known to be wrong, it is
 //! corrected. So this node hides expired values, and accepts states from other nodes, as all nodes in the ring do.
-//! Timestamps of new writes are a different matter: see [`Clock::doubt`].
+//! Timestamps of new writes are a different matter: see [`Clock::trusted_ms`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -133,16 +133,28 @@ impl Clock for ComparedClock {
 
     fn wall_ms(&self) -> u64 {
         let (shown_ms, standing) = self.look();
-        match standing.doubt {
-            Some(ClockDoubt::Wrong { ahead_ms }) => {
-                shown_ms.saturating_add_signed(ahead_ms.saturating_neg())
-            }
-            _ => shown_ms,
-        }
+        corrected(shown_ms, standing).unwrap_or(shown_ms)
     }
 
-    fn doubt(&self) -> Option<ClockDoubt> {
-        self.standing().doubt
+    fn known_ms(&self) -> Result<u64, ClockDoubt> {
+        let (shown_ms, standing) = self.look();
+        corrected(shown_ms, standing)
+    }
+
+    fn trusted_ms(&self) -> Result<u64, ClockDoubt> {
+        let (shown_ms, standing) = self.look();
+        standing.doubt.map_or(Ok(shown_ms), Err)
+    }
+}
+
+/// Returns the time of most nodes when the own clock shows `shown_ms`, or why that is not known.
+fn corrected(shown_ms: u64, standing: ClockStanding) -> Result<u64, ClockDoubt> {
+    match standing.doubt {
+        None => Ok(shown_ms),
+        Some(ClockDoubt::Wrong { ahead_ms }) => {
+            Ok(shown_ms.saturating_add_signed(ahead_ms.saturating_neg()))
+        }
+        Some(doubt) => Err(doubt),
     }
 }
 
@@ -245,6 +257,7 @@ mod tests {
     async fn a_clock_that_is_known_to_be_wrong_shows_the_others_time_and_is_no_good_for_stamps() {
         let (own, clock, others) = unheard();
         assert!(clock.doubt().is_some(), "nobody was heard");
+        assert!(clock.known_ms().is_err());
         assert_eq!(clock.wall_ms(), 5_000_000);
         for other in others {
             clock.hear(other, 5_000_000, clock.now());
@@ -252,9 +265,11 @@ mod tests {
         assert_eq!(clock.doubt(), None);
         own.0.store(8_600_000, Ordering::Relaxed);
         assert!(clock.wall_ms().abs_diff(5_000_000) <= 1);
-        assert!(clock.doubt().is_some());
+        assert_eq!(clock.known_ms(), Ok(clock.wall_ms()));
+        assert!(clock.trusted_ms().is_err());
         assert_eq!(clock.shown_ms(), 8_600_000);
         own.0.store(5_000_100, Ordering::Relaxed);
-        assert_eq!((clock.wall_ms(), clock.doubt()), (5_000_100, None));
+        assert_eq!(clock.trusted_ms(), Ok(5_000_100));
+        assert_eq!(clock.wall_ms(), 5_000_100);
     }
 }

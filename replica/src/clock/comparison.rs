@@ -111,6 +111,8 @@ struct Heard {
     at: Duration,
     /// How far that clock is ahead; `None`: the node answers, but does not say what time it is.
     lead: Option<Lead>,
+    /// Whether the node is still in the ring.
+    is_member: bool,
 }
 
 /// Lower and upper bound for how far a wall clock is ahead of this node's monotonic clock, in milliseconds.
@@ -144,6 +146,9 @@ impl Lead {
 impl Comparison {
     /// Sets the other nodes of the ring, in the order in which they should be asked first.
     pub(super) fn set_others(&mut self, others: Vec<NodeId>) {
+        for heard in &mut self.heard {
+            heard.is_member = others.contains(&heard.node);
+        }
         self.others = others;
         self.count_answers();
     }
@@ -153,10 +158,9 @@ impl Comparison {
     /// A node that judges its clock by such answers keeps them until enough members have answered in their place: a
     /// clock that is compared with none would always be right.
     fn count_answers(&mut self) {
-        let is_member = |heard: &Heard| self.others.contains(&heard.node);
-        let is_enough = self.heard.iter().filter(|it| is_member(it)).count() >= self.needed();
+        let is_enough = self.heard.iter().filter(|it| it.is_member).count() >= self.needed();
         if is_enough || !self.has_heard_enough {
-            self.heard.retain(is_member);
+            self.heard.retain(|heard| heard.is_member);
         }
         self.has_heard_enough |= is_enough;
     }
@@ -181,6 +185,7 @@ impl Comparison {
             node,
             at: answered,
             lead,
+            is_member: true,
         });
         self.count_answers();
     }
@@ -192,8 +197,8 @@ impl Comparison {
 
     /// Returns the members whose answers are remembered.
     pub(super) fn heard(&self) -> Vec<NodeId> {
-        let heard = self.heard.iter().map(|heard| heard.node);
-        heard.filter(|node| self.others.contains(node)).collect()
+        let members = self.heard.iter().filter(|heard| heard.is_member);
+        members.map(|heard| heard.node).collect()
     }
 
     /// Returns some nodes that were not heard yet. Each call starts with different ones.

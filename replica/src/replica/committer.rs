@@ -448,9 +448,12 @@ impl Committer {
         vnode.check_fence(epoch, false)
     }
 
-    /// Returns an error while this node's clock may be wrong, for operations that depend on it.
-    pub(super) fn check_clock(&self) -> Result<(), ReplicaError> {
-        self.clock.doubt().map_or(Ok(()), |doubt| Err(doubt.into()))
+    /// Returns the wall time, or an error while the clock may be wrong. A planted `mistake` ignores that error.
+    pub(super) fn trusted_ms(&self, mistake: Mistake) -> Result<u64, ReplicaError> {
+        if mistake::is_made(mistake) {
+            return Ok(self.clock.wall_ms());
+        }
+        Ok(self.clock.trusted_ms()?)
     }
 
     /// Returns an error if the free disk space is at this level or worse.

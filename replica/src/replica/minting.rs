@@ -19,7 +19,7 @@ use super::record::Record;
 use super::transition;
 use super::vnode::Vnode;
 use crate::keyspace::ConflictPolicy;
-use crate::mistake::{self, Mistake};
+use crate::mistake::Mistake;
 use crate::storage::free_space::Room;
 use crate::witness;
 
@@ -34,10 +34,7 @@ impl Committer {
     ) -> Result<Option<Minted>, ReplicaError> {
         self.admit(write.deadline, vnode, write.fence, write.content.is_some())?;
         vnode.serving()?;
-        if !mistake::is_made(Mistake::MintsInDoubt) {
-            self.check_clock()?;
-        }
-        let (address, now_ms) = (&write.address, self.clock.wall_ms());
+        let (address, now_ms) = (&write.address, self.trusted_ms(Mistake::MintsInDoubt)?);
         let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
             return Ok(None);
         };
@@ -117,9 +114,9 @@ impl Committer {
         // Values that expired long ago are not taken back from a replica that still has them.
         if let Some(local) = local.as_deref()
             && state.has_values_beyond(local)
-            && self.clock.doubt().is_none()
+            && let Ok(trusted_ms) = self.clock.trusted_ms()
         {
-            state.drop_expired(self.tombstones.expired_before_ms(now_ms));
+            state.drop_expired(self.tombstones.expired_before_ms(trusted_ms));
             changed = state != *local;
         }
         // If a tombstone was removed here and a late copy brings it back, no event was forgotten.

@@ -24,7 +24,7 @@ use super::tombstones::{
 };
 use super::vnode::Vnode;
 use crate::keyspace::{ConflictPolicy, Durability};
-use crate::mistake::{self, Mistake};
+use crate::mistake::Mistake;
 use crate::storage::{Engine, EngineError, Entry, KeyRange, ScanLimit, Space, key_encoding};
 
 /// Number of steps of one request that wait in a committer's queue at the same time.
@@ -274,6 +274,7 @@ impl Committer {
     fn cut_of_key(
         &self,
         address: &KeyAddress,
+        now_ms: u64,
         vnode: &Vnode,
         batch: &CommitBatch,
     ) -> Result<Cut, ReplicaError> {
@@ -286,7 +287,7 @@ impl Committer {
             let read = self.engine.get(Space::Data, &key);
             decode_read(vnode, &key, read, &self.metrics)?.map(Arc::new)
         };
-        let expired_before_ms = self.tombstones.expired_before_ms(self.clock.wall_ms());
+        let expired_before_ms = self.tombstones.expired_before_ms(now_ms);
         let cut = state.and_then(|state| state.cut(expired_before_ms));
         Ok(cut.unwrap_or_default())
     }
@@ -300,11 +301,9 @@ impl Committer {
         self.admit(reclaim.deadline, vnode, reclaim.fence, false)?;
         // A vnode that lacks its data proves nothing, and its records may be incomplete.
         vnode.serving()?;
-        if !mistake::is_made(Mistake::DropsInDoubt) {
-            self.check_clock()?;
-        }
+        let now_ms = self.trusted_ms(Mistake::DropsInDoubt)?;
         if let Some(last) = &reclaim.through {
-            return self.reclaim_together((reclaim, last), vnode, batch);
+            return self.reclaim_together((reclaim, last), now_ms, vnode, batch);
         }
         let address = &reclaim.address;
         let durability = batch.durability(address.keyspace());
@@ -314,13 +313,12 @@ impl Committer {
         {
             return Ok((kept, durability));
         }
-        let now_ms = self.clock.wall_ms();
         let drops = reclaim.step == ReclaimStep::DropExpired;
         if !drops && self.has_members(address, vnode, batch)? {
             return Ok((Reclaimed::Other, durability));
         }
         let gone = if drops && let Some(local) = local.as_deref() {
-            let cut = self.cut_of_key(address, vnode, batch)?;
+            let cut = self.cut_of_key(address, now_ms, vnode, batch)?;
             tombstones::drop_cut(local, &cut)
         } else {
             None

@@ -129,6 +129,7 @@ impl Committer {
     pub(super) fn reclaim_together(
         &self,
         (reclaim, last): (&Reclaim, &Member),
+        now_ms: u64,
         vnode: &Arc<Vnode>,
         batch: &mut CommitBatch,
     ) -> Result<(Reclaimed, Durability), ReplicaError> {
@@ -151,7 +152,7 @@ impl Committer {
             let state = record::decode(&entry.key, &entry.value);
             held.push((member, intact(vnode, state, &self.metrics)?));
         }
-        let (rule, now_ms) = (self.tombstones, self.clock.wall_ms());
+        let rule = self.tombstones;
         let decision = decide(rule, vnode.vnode_id(), &held, reclaim.step, now_ms);
         Ok(match decision {
             Decision::Sync(reclaimed) => {

@@ -19,7 +19,7 @@ use super::operation::{Durable, Minted};
 use super::record::{self, Record};
 use super::update::{Applied, Apply};
 use super::vnode::Vnode;
-use crate::mistake::{self, Mistake};
+use crate::mistake::Mistake;
 use crate::storage::key_encoding::{self, Member};
 use crate::storage::{Direction, Entry, KeyRange, ScanLimit};
 use crate::types::{Kind, MOST_MEMBERS, Refusal, member_at};
@@ -119,9 +119,7 @@ impl Committer {
     ) -> Result<Option<Applied>, ReplicaError> {
         self.admit(apply.deadline, vnode, apply.fence, apply.grows())?;
         vnode.serving()?;
-        if !mistake::is_made(Mistake::MintsInDoubt) {
-            self.check_clock()?;
-        }
+        let now_ms = self.trusted_ms(Mistake::MintsInDoubt)?;
         let mut records = Records::default();
         for address in apply.touched() {
             let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
@@ -154,7 +152,6 @@ impl Committer {
                 relied_on,
             }));
         }
-        let now_ms = self.clock.wall_ms();
         let events = apply.events();
         let last = last_stamp::get(self.engine.as_ref(), vnode)?;
         let outcome = leased(&self.fatal, self.engine.as_ref(), vnode, events, |clock| {

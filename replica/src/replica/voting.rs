@@ -273,8 +273,7 @@ impl Committer {
         batch: &mut CommitBatch,
     ) -> Result<Vote, ReplicaError> {
         // A ballot's round is a time, and so is the timestamp of the value that is written under it.
-        self.check_clock()?;
-        let now_us = self.now_us();
+        let now_us = self.clock.trusted_ms()?.saturating_mul(1000);
         let known = self.votes.of(self.engine.as_ref(), vnode)?.proposer;
         let proposer = match known {
             Some(proposer) => proposer,

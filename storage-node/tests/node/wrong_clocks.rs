@@ -17,7 +17,7 @@ const DAY_MS: i64 = 24 * 3_600 * 1_000;
 /// Settings that start reaping at once and repeat it all the time.
 const HURRY: &str = "reaping: {interval: 100ms}";
 
-async fn start() -> (Trio, Clocks) {
+pub(crate) async fn start() -> (Trio, Clocks) {
     let clocks = Clocks::build();
     let trio = Trio::start_with(HURRY, Some(&clocks)).await;
     (trio, clocks)
@@ -203,12 +203,18 @@ async fn clocks_that_are_set_together_do_not_wait_for_gossip() {
     assert!(took < Duration::from_secs(10), "{took:?}");
 }
 
+/// Starts the first node again with a wrong clock. It hears only the second, so one clock stands against one.
+pub(crate) async fn dispute(trio: &mut Trio, ahead_ms: i64) {
+    trio.signal(2, Signal::SIGSTOP);
+    restart_with_clock(trio, 0, Off::wall(ahead_ms)).await;
+    let is_disputed = |problem: Value| problem.to_string().contains("no majority agrees");
+    until(async || is_disputed(clock_problem(trio, 0).await)).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_on_which_no_majority_agrees_is_a_problem_of_the_cluster() {
     let (mut trio, _clocks) = start().await;
-    // The first node starts again and hears only the second: one clock stands against one.
-    trio.signal(2, Signal::SIGSTOP);
-    restart_with_clock(&mut trio, 0, Off::wall(60_000)).await;
+    dispute(&mut trio, 60_000).await;
     let url = format!("http://{}/v1/cluster", trio.addresses(0).http);
     until(async || {
         let Ok(answer) = trio.http.get(&url).send().await else {

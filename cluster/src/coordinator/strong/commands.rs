@@ -58,10 +58,9 @@ impl Coordinator {
         loop {
             let held = self.held(keyspace, key, update.deadline).await?;
             let terms = Terms {
-                now_ms: self.0.clock.wall_ms(),
+                now_ms: self.time_for(&update)?,
                 usual_ttl: keyspace.default_ttl,
             };
-            self.check_ends(&update)?;
             let made = match carry_out(&update.steps, held.as_ref(), terms) {
                 Ok(made) => made,
                 Err((step, why)) => return Ok(Updated::Refused { step, why }),
@@ -84,16 +83,17 @@ impl Coordinator {
         }
     }
 
-    /// Refuses an update that names a time of day while this node's wall clock may be wrong: if that time only seemed
-    /// to be over, the key would be deleted, or a lock granted and not written.
-    fn check_ends(&self, update: &Update) -> Result<(), RequestError> {
+    /// Returns the wall time for an update. One that names a time of day is refused while the clock may be wrong: if
+    /// that time only seemed to be over, the key would be deleted, or a lock granted and not written.
+    fn time_for(&self, update: &Update) -> Result<u64, RequestError> {
         let mut ends = update.steps.iter().map(|step| step.expiry);
-        let names_time = ends.any(|end| matches!(end, Expiry::At(_)));
-        let Some(doubt) = self.0.clock.doubt().filter(|_| names_time) else {
-            return Ok(());
-        };
-        let message = format!("this node can't tell whether the given time is over: {doubt}");
-        Err(RequestError::rejected(ErrorCode::Unavailable, message))
+        if !ends.any(|end| matches!(end, Expiry::At(_))) {
+            return Ok(self.0.clock.wall_ms());
+        }
+        self.0.clock.trusted_ms().map_err(|doubt| {
+            let message = format!("this node can't tell whether the given time is over: {doubt}");
+            RequestError::rejected(ErrorCode::Unavailable, message)
+        })
     }
 
     /// Reads a string or number; `None`: there is no such key.

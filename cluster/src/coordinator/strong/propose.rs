@@ -209,10 +209,9 @@ impl Coordinator {
         followed: &mut Followed,
     ) -> Result<Agreed, Setback> {
         let (ballot, told) = self.prepare(proposing).await?;
-        let now_ms = self.0.clock.wall_ms();
         // The clock may have been set since the ballot began, and this time decides on stamps and expiries.
-        self.check_clock(&proposing.placement)
-            .map_err(Setback::Ended)?;
+        let now_ms = self.trusted_ms(&proposing.placement);
+        let now_ms = now_ms.map_err(Setback::Ended)?;
         let tried_for = self.0.clock.now() - proposing.wanted.tried;
         let tried_for_ms = milliseconds(tried_for);
         let tried_ms = now_ms.saturating_sub(tried_for_ms);

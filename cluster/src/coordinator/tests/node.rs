@@ -58,9 +58,11 @@ impl Clock for SetClock {
             - self.behind_ms.load(Ordering::Relaxed)
     }
 
-    fn doubt(&self) -> Option<ClockDoubt> {
-        let apart_ms = self.ahead_ms.load(Ordering::Relaxed);
-        (apart_ms > 0).then_some(ClockDoubt::Disputed { apart_ms })
+    fn trusted_ms(&self) -> Result<u64, ClockDoubt> {
+        match self.ahead_ms.load(Ordering::Relaxed) {
+            0 => Ok(self.wall_ms()),
+            apart_ms => Err(ClockDoubt::Disputed { apart_ms }),
+        }
     }
 }
 

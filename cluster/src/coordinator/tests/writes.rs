@@ -428,6 +428,24 @@ async fn a_retry_that_comes_too_late_to_be_known_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_late_retry_changes_nothing_through_a_node_that_cannot_tell_the_time() {
+    let cluster = Cluster::start(3).await;
+    let (node, ask) = (&cluster.nodes[0], Ask::key("k").lww());
+    node.put(&ask.clone().id(1), "old").await.unwrap();
+    for sequence in 2..10 {
+        node.put(&ask.clone().id(sequence), "new").await.unwrap();
+    }
+    node.set_clock_ahead(Duration::from_secs(3_600));
+    let retry = ask.clone().id(1).again_after(A_STALL);
+    let late = node.put(&retry, "old").await;
+    assert_eq!(node.values(&ask).await, ["new"]);
+    assert_eq!(
+        verdict(&late.unwrap_err()),
+        (ErrorCode::Unavailable, Outcome::Rejected)
+    );
+}
+
+#[tokio::test]
 async fn a_retry_that_is_no_longer_known_changes_nothing_however_slow_the_owners_are() {
     /// More than the clocks of two nodes may differ.
     const DELAY: Duration = Duration::from_millis(600);

@@ -185,7 +185,9 @@ impl Replica {
         let vnode = self.shared.vnode(address.partition())?;
         let since = vnode.readable()?;
         let own = self.load(address).await?;
-        let own = own.and_then(|own| own.cut(self.shared.clock.wall_ms()));
+        // A count forgets what its cut covers. So a node that can't tell the time takes nothing for expired.
+        let now_ms = self.shared.clock.known_ms().unwrap_or(0);
+        let own = own.and_then(|own| own.cut(now_ms));
         let mut cut = cut.clone();
         cut.join(&own.unwrap_or_default());
         loop {

@@ -27,20 +27,42 @@ pub(super) const EPOCH: RingEpoch = RingEpoch(5);
 
 /// A clock whose wall time stands still until it is set.
 #[derive(Debug)]
-pub(super) struct TestClock(AtomicU64, AtomicBool);
+pub(super) struct TestClock {
+    wall_ms: AtomicU64,
+    is_doubtful: AtomicBool,
+    /// Number of readings until the clock leaps.
+    leaps_after: AtomicU64,
+}
 
 impl TestClock {
     fn at(ms: u64) -> Self {
-        Self(AtomicU64::new(ms), AtomicBool::new(false))
+        Self {
+            wall_ms: AtomicU64::new(ms),
+            is_doubtful: AtomicBool::new(false),
+            leaps_after: AtomicU64::new(u64::MAX),
+        }
     }
 
     /// Sets whether the wall clock counts as doubtful.
     pub(super) fn set_doubtful(&self, doubtful: bool) {
-        self.1.store(doubtful, Ordering::SeqCst);
+        self.is_doubtful.store(doubtful, Ordering::SeqCst);
     }
 
     pub(super) fn set_wall_ms(&self, ms: u64) {
-        self.0.store(ms, Ordering::SeqCst);
+        self.wall_ms.store(ms, Ordering::SeqCst);
+    }
+
+    /// Makes the wall clock leap a day ahead after so many readings. From then on it counts as doubtful.
+    pub(super) fn leap_after(&self, readings: u64) {
+        self.leaps_after.store(readings, Ordering::SeqCst);
+    }
+
+    fn read(&self) -> u64 {
+        if self.leaps_after.fetch_sub(1, Ordering::SeqCst) == 0 {
+            self.wall_ms.fetch_add(86_400_000, Ordering::SeqCst);
+            self.set_doubtful(true);
+        }
+        self.wall_ms.load(Ordering::SeqCst)
     }
 }
 
@@ -50,12 +72,15 @@ impl Clock for TestClock {
     }
 
     fn wall_ms(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
+        self.read()
     }
 
-    fn doubt(&self) -> Option<ClockDoubt> {
-        let doubt = ClockDoubt::Disputed { apart_ms: 900 };
-        self.1.load(Ordering::SeqCst).then_some(doubt)
+    fn trusted_ms(&self) -> Result<u64, ClockDoubt> {
+        let wall_ms = self.read();
+        if self.is_doubtful.load(Ordering::SeqCst) {
+            return Err(ClockDoubt::Disputed { apart_ms: 900 });
+        }
+        Ok(wall_ms)
     }
 }
 

@@ -5,7 +5,9 @@ use annulus_proto::model::{ErrorCode, Outcome, TimeToLive};
 use bytes::Bytes;
 
 use super::fixture::{EPOCH, Fixture, NOW_MS, merge, request, write};
-use crate::replica::{Reclaim, ReclaimStep, Reclaimed, ReplicaError, Write, version_of};
+use crate::replica::{
+    KeyAddress, Reclaim, ReclaimStep, Reclaimed, ReplicaError, Write, version_of,
+};
 
 #[tokio::test]
 async fn blind_writes_are_siblings_and_a_context_replaces_what_it_saw() {
@@ -276,18 +278,11 @@ async fn who_doubts_its_clock_stamps_nothing_drops_nothing_and_takes_what_others
         (ErrorCode::Unavailable, Outcome::Rejected),
         "the next owner may take it"
     );
-    let drop_expired = || Reclaim {
-        address: key.clone(),
-        through: None,
-        step: ReclaimStep::DropExpired,
-        deadline: tokio::time::Instant::now() + std::time::Duration::from_secs(9),
-        fence: EPOCH,
-    };
     fixture.clock.set_wall_ms(NOW_MS + 86_400_000);
-    let refused = fixture.replica.reclaim(drop_expired()).await;
+    let refused = fixture.replica.reclaim(drop_expired(&key)).await;
     assert!(matches!(refused, Err(ReplicaError::ClockInDoubt(_))));
     fixture.clock.set_doubtful(false);
-    let dropped = fixture.replica.reclaim(drop_expired()).await;
+    let dropped = fixture.replica.reclaim(drop_expired(&key)).await;
     assert_eq!(
         dropped,
         Ok(Reclaimed::Dropped {
@@ -295,6 +290,45 @@ async fn who_doubts_its_clock_stamps_nothing_drops_nothing_and_takes_what_others
             bytes: 1
         })
     );
+}
+
+fn drop_expired(key: &KeyAddress) -> Reclaim {
+    Reclaim {
+        address: key.clone(),
+        through: None,
+        step: ReclaimStep::DropExpired,
+        deadline: tokio::time::Instant::now() + std::time::Duration::from_secs(9),
+        fence: EPOCH,
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_leaps_between_two_readings_stamps_no_write() {
+    for readings in 0..6 {
+        let fixture = Fixture::new().await;
+        fixture.clock.leap_after(readings);
+        match fixture.replica.mint(write(&fixture.data("k"), "v")).await {
+            Ok(minted) => assert_eq!(minted.state.max_stamp(), Some(HlcStamp::at_ms(NOW_MS))),
+            Err(error) => assert!(matches!(error, ReplicaError::ClockInDoubt(_)), "{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_leaps_between_two_readings_drops_no_value() {
+    for readings in 0..6 {
+        let fixture = Fixture::new().await;
+        let key = fixture.data("k");
+        let short = Write {
+            ttl: Some(TimeToLive::from_seconds(60).unwrap()),
+            ..write(&key, "v")
+        };
+        fixture.replica.mint(short).await.unwrap();
+        fixture.clock.leap_after(readings);
+        let reclaimed = fixture.replica.reclaim(drop_expired(&key)).await;
+        let is_dropped = matches!(reclaimed, Ok(Reclaimed::Dropped { .. }));
+        assert!(!is_dropped, "after {readings} readings");
+    }
 }
 
 #[tokio::test]

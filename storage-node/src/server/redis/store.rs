@@ -68,6 +68,8 @@ pub(super) struct Store {
     pub(super) given_name: KeyspaceName,
     /// Memory reserved for values that were read, until the client has its answer.
     rooms: Mutex<Vec<AnswerRoom>>,
+    /// Whether the command is one that writes.
+    writes: bool,
     /// Whether the command may already have changed something.
     has_changed: Arc<AtomicBool>,
     /// The command's part in a transaction; `None` outside of one.
@@ -107,6 +109,7 @@ impl Store {
             door,
             edge,
             rooms: Mutex::default(),
+            writes: right == Right::Write,
             has_changed: Arc::default(),
             part: None,
             draft: None,
@@ -394,7 +397,9 @@ impl Store {
             read: None,
             deadline,
         };
-        Ok(self.edge.list(admitted, &self.keyspace, list).await?)
+        let listed = self.edge.list(admitted, &self.keyspace, list).await?;
+        self.check_time()?;
+        Ok(listed)
     }
 
     /// Publishes a message to all listeners, at any node. Returns how many have received it; 0 in a script, whose

@@ -14,6 +14,7 @@ mod transactions;
 mod users;
 mod values;
 mod waiting;
+mod wrong_clock;
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use annulus_cluster::coordinator::{MOST_TOGETHER, Seen};
-use annulus_proto::model::{Consistency, Key, RequestError};
+use annulus_proto::model::{Consistency, ErrorCode, Key, RequestError};
 use annulus_replica::types::{Content, CountMembers, Counted, Head, ReadMembers, ReadValue};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -46,6 +46,22 @@ impl Store {
         Ok((admitted, level.map_or(deadline, |_| deadline.min(soon))))
     }
 
+    /// Returns the wall time, or refuses the command if this node can't tell it.
+    pub(super) fn known_ms(&self) -> Result<u64, RequestError> {
+        self.door.clock.known_ms().map_err(|doubt| {
+            let message = format!("this node can't tell which keys have expired: {doubt}");
+            RequestError::rejected(ErrorCode::Unavailable, message)
+        })
+    }
+
+    /// Refuses a command that is going to write by what it has just read, if a wrong clock may have hidden a key.
+    pub(super) fn check_time(&self) -> Result<(), RequestError> {
+        if self.writes && !self.has_changed.load(Ordering::Relaxed) {
+            self.known_ms()?;
+        }
+        Ok(())
+    }
+
     /// Reads a string, or a page of members; `None` if there is no such key.
     pub(super) async fn ask_value(
         &self,
@@ -74,6 +90,7 @@ impl Store {
                 found => break found?,
             }
         };
+        self.check_time()?;
         Ok(found.map(|(page, room)| {
             self.rooms.lock().push(room);
             if !matches!(&page.content, Content::Members { members, .. } if members.is_empty()) {
@@ -134,6 +151,7 @@ impl Store {
             .edge
             .read_together(admitted, &self.keyspace, (keys, deadline));
         let (seen, rooms) = read.await?;
+        self.check_time()?;
         self.rooms.lock().extend(rooms);
         Ok(seen)
     }
@@ -165,6 +183,7 @@ impl Store {
                 found => break found?,
             }
         };
+        self.check_time()?;
         let Some((found, room)) = found else {
             return Ok(nothing);
         };
@@ -225,6 +244,7 @@ impl Store {
             deadline,
         };
         let counted = self.edge.count(admitted, &self.keyspace, count).await;
+        let counted = counted.and_then(|counted| self.check_time().map(|()| counted));
         if let Ok(Some(_)) = counted {
             self.note_found(key);
         }

@@ -238,6 +238,7 @@ impl Draft {
         steps: &[Step],
     ) -> Result<Option<Vec<Answer>>, Failure> {
         let mut state = self.with(store, steps.iter().map(|step| &step.key)).await?;
+        let now_ms = store.known_ms()?;
         let (mut before, bytes) = (BTreeMap::new(), state.bytes);
         let mut answers: Vec<Answer> = Vec::with_capacity(steps.len());
         let is_whole = steps.len() == 1 && !may_stop_halfway(&steps[0].change);
@@ -259,7 +260,7 @@ impl Draft {
             let popped = answers.last().and_then(|answer| answer.members.first());
             let popped = popped.and_then(|popped| popped.value.as_ref());
             known.popped = popped.map(Scalar::to_bytes);
-            match draft.apply(step, known, store.door.clock.wall_ms()) {
+            match draft.apply(step, known, now_ms) {
                 Ok(answer) => {
                     if matches!(step.change, Change::Set { .. } | Change::Delete) {
                         let replaced = answer.value.as_ref().map_or(0, Scalar::len);
