@@ -314,13 +314,14 @@ impl Config {
     /// Returns the settings of the node's components.
     pub(crate) fn components(&self) -> ComponentSettings {
         let limits = &self.limits;
+        let longest_request = self.sites.longest_request(limits);
         ComponentSettings {
             gossip: self.gossip.clone(),
-            rebuild: self.storage.rebuild_options(limits.max_request_timeout),
+            rebuild: self.storage.rebuild_options(longest_request),
             slow_disk: self.storage.slow_disk,
             anti_entropy: self.anti_entropy.settings(),
             scrub: self.anti_entropy.scrub(),
-            moves: self.moves.options(&self.anti_entropy, limits),
+            moves: self.moves.options(&self.anti_entropy, longest_request),
             move_rate: self.moves.bytes_per_second,
             reaping: self.reaping.pace(limits),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_cluster::moves::MoveOptions;
 use serde::Deserialize;
 
-use super::{AntiEntropy, ConfigError, Limits, fields};
+use super::{AntiEntropy, ConfigError, fields};
 
 /// Largest page of states in bytes; only a page with a single larger state exceeds it.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
@@ -40,14 +40,18 @@ impl Default for Moves {
 
 impl Moves {
     /// Returns the options for moves. They include the pause before differences are confirmed (`anti_entropy`) and the
-    /// longest timeout of a request (`limits`).
-    pub(crate) fn options(&self, anti_entropy: &AntiEntropy, limits: &Limits) -> MoveOptions {
+    /// longest timeout of a request.
+    pub(crate) fn options(
+        &self,
+        anti_entropy: &AntiEntropy,
+        longest_request: Duration,
+    ) -> MoveOptions {
         MoveOptions {
             streams: self.streams,
             page_bytes: self.page_bytes,
             retry: self.retry,
             confirm_after: anti_entropy.settings().confirm_after,
-            longest_request: limits.max_request_timeout,
+            longest_request,
         }
     }
 

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use annulus_cluster::site_notes::{Gate, Home, SiteNotes};
-use annulus_cluster::sites::Settings;
+use annulus_cluster::sites::{CALL_TIMEOUT, Settings};
 use annulus_proto::model::{KeyspaceName, is_address};
 use annulus_replica::replica::Replica;
 use serde::Deserialize;
 
-use super::{ConfigError, fields};
+use super::{ConfigError, Limits, fields};
 
 /// Most bytes in a site's name.
 const MAX_NAME_BYTES: usize = 63;
@@ -62,6 +62,14 @@ impl Default for Sites {
 }
 
 impl Sites {
+    /// Returns for how long a write may count confirmations. Those from other sites are not bound by `limits`.
+    pub(super) fn longest_request(&self, limits: &Limits) -> Duration {
+        if self.others.is_empty() {
+            return limits.max_request_timeout;
+        }
+        limits.max_request_timeout.max(CALL_TIMEOUT)
+    }
+
     pub(super) fn validate(&self, tls_dir: &Path) -> Result<(), ConfigError> {
         let field = |name: &str, reason: &str| {
             let path = format!("sites.{name}");
@@ -200,6 +208,22 @@ mod tests {
             let refused = refusal(|sites| sites.homes = homes);
             assert!(refused.contains("sites.homes"), "{refused}");
         }
+    }
+
+    #[test]
+    fn a_lost_copy_waits_for_writes_from_other_sites_however_short_requests_are() {
+        let waits = |sites: &str| {
+            let yaml = format!("limits: {{max_request_timeout: 3s}}\n{sites}");
+            let settings = crate::config::Config::parse(&yaml).unwrap().components();
+            [
+                settings.rebuild.longest_request,
+                settings.moves.longest_request,
+            ]
+        };
+        assert_eq!(waits(""), [Duration::from_secs(3); 2]);
+        let sites =
+            "sites: {name: fra, listen: '127.0.0.1:9606', others: {ams: ['ams.example:9606']}}";
+        assert_eq!(waits(sites), [CALL_TIMEOUT; 2]);
     }
 
     #[test]
