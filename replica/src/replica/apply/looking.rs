@@ -250,7 +250,11 @@ impl Turn<'_> {
     ///
     /// [`Self::ends`] would put it off to the vnode's last stamp, and the key would take its next writes along.
     pub(super) fn is_past(&self, expiry: Expiry) -> bool {
-        matches!(expiry, Expiry::At(ms) if ms <= self.now_ms)
+        match expiry {
+            Expiry::At(ms) => ms <= self.now_ms,
+            Expiry::In(left) => milliseconds(left) == 0,
+            Expiry::Keep | Expiry::Never => false,
+        }
     }
 
     /// Returns when the key expires after this step.

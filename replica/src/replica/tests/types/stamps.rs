@@ -139,3 +139,19 @@ async fn a_restarted_owner_still_knows_that_its_stamps_were_ahead() {
     let one = one.restart().await;
     assert_asks_first(&one, &other, &group).await;
 }
+
+#[tokio::test]
+async fn a_value_with_no_time_left_does_not_take_the_next_write_along() {
+    let owner = Fixture::new().await;
+    let address = key(&owner, "n");
+    owner.clock.set_wall_ms(NOW_MS + 400);
+    update(&owner, &address, Change::Add(1)).await;
+    owner.clock.set_wall_ms(NOW_MS);
+    let mut over = step(&address, set(Scalar::Number(1)));
+    over.expiry = Expiry::In(Duration::ZERO);
+    try_update(&owner, vec![over]).await.unwrap();
+    update(&owner, &address, Change::Add(5)).await;
+    owner.clock.set_wall_ms(NOW_MS + 1_000);
+    let shown = show(&owner, &address).await.0;
+    assert_eq!(shown, Some(Whole::One(Scalar::Number(5))));
+}
