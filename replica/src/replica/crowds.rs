@@ -291,10 +291,14 @@ impl Crowds {
         Some(count.crowd.members.iter().sum())
     }
 
-    /// Returns the key's members, if all of them are counted.
-    pub(super) fn counted(&self, address: &KeyAddress) -> Option<Crowd> {
+    /// Returns the key's members, if all of them are counted, and none was left out that the key's `cut` spares.
+    ///
+    /// Readers share the count, and one with a wrong clock may have taken the key for expired.
+    pub(super) fn counted(&self, address: &KeyAddress, cut: &Cut) -> Option<Crowd> {
         let count = self.counts.get(address.stored())?;
-        count.is_whole.then(|| count.crowd.clone())
+        let mut both = cut.clone();
+        both.join(&count.cut);
+        (count.is_whole && both == *cut).then(|| count.crowd.clone())
     }
 
     /// Returns the stored key after which the scan of a key's members continues; empty: from the first member.

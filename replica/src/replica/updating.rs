@@ -136,7 +136,8 @@ impl Committer {
         }
         let mut counted = BTreeMap::new();
         for key in apply.compared() {
-            let Some(crowd) = vnode.crowds.lock().counted(key) else {
+            let cut = records.state(key).and_then(|state| state.cut(now_ms));
+            let Some(crowd) = vnode.crowds.lock().counted(key, &cut.unwrap_or_default()) else {
                 return Ok(None);
             };
             counted.insert(key.stored().clone(), crowd);

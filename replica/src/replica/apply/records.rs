@@ -57,7 +57,7 @@ impl Records {
         self.0.insert(address.stored_bytes().clone(), touched);
     }
 
-    pub(super) fn state(&self, address: &KeyAddress) -> Option<&KeyState> {
+    pub(in crate::replica) fn state(&self, address: &KeyAddress) -> Option<&KeyState> {
         self.get(address)?.state()
     }
 

@@ -326,7 +326,7 @@ async fn a_clock_that_leaps_between_two_readings_drops_no_value() {
         fixture.replica.mint(short).await.unwrap();
         fixture.clock.leap_after(readings);
         let reclaimed = fixture.replica.reclaim(drop_expired(&key)).await;
-        let is_dropped = matches!(reclaimed, Ok(Reclaimed::Dropped { .. }));
+        let is_dropped = matches!(reclaimed, Ok(Reclaimed::Dropped { values: 1.., .. }));
         assert!(!is_dropped, "after {readings} readings");
     }
 }

@@ -31,6 +31,27 @@ async fn a_key_that_was_deleted_and_filled_again_is_not_absent() {
 }
 
 #[tokio::test]
+async fn a_reader_that_takes_a_key_for_expired_does_not_make_it_absent() {
+    let owner = Fixture::new().await;
+    let (address, end_ms) = (key(&owner, "s"), NOW_MS + 100_000);
+    let mut first = step(&address, add("a"));
+    first.expiry = Expiry::At(end_ms);
+    try_update(&owner, vec![first]).await.unwrap();
+    update(&owner, &address, members(Kind::Set, [remove("a")])).await;
+    let mut seen = Seen::default();
+    seen.members(&address, crowd(&owner, &address).await);
+    let mut second = step(&address, add("b"));
+    second.expiry = Expiry::At(end_ms);
+    try_update(&owner, vec![second]).await.unwrap();
+    let expired = Cut::until_ms(end_ms);
+    let counted = owner.replica.crowd(&address, &expired, false).await;
+    assert!(counted.unwrap().is_empty());
+    let (value, only) = (text("v"), Only::Absent);
+    let lock = vec![step(&address, Change::Set { value, only })];
+    assert_eq!(try_after(&owner, seen, lock).await, Err(Refusal::NotMet));
+}
+
+#[tokio::test]
 async fn replacing_the_last_counted_member_keeps_one_that_came_since() {
     let replace = vec![members(Kind::Set, [remove("a")]), add("c")];
     assert_eq!(overtaken(vec![add("b")], replace).await, (true, 2));
