@@ -76,10 +76,8 @@ impl View<'_> {
         if self.mv.stage.can_be_cancelled() && (self.cancelled || hopeless) {
             return self.call_off();
         }
-        // All new owners are destroyed: the leaver's copy is the best there is, so the move goes back to READ_NEW,
-        // where it can be cancelled.
-        if self.mv.stage == Stage::Commit && self.all_new(|it| it == Standing::Destroyed) {
-            return self.enter(Stage::ReadNew);
+        if self.mv.stage == Stage::Commit && self.needs_leaver_back() {
+            return self.enter(Stage::ReadNew); // where it can be called off
         }
         let needed = !self.mv.lost && self.mv.stage < Stage::Cleanup;
         if needed && self.mv.remove.is_some_and(|it| self.goes_on_without(it)) {
@@ -94,6 +92,17 @@ impl View<'_> {
             Stage::Commit => self.commit(),
             Stage::Cleanup => self.cleanup(),
         }
+    }
+
+    /// Whether the new owners can't do without the leaver, although it has missed the writes since COMMIT.
+    ///
+    /// If all of them are destroyed, its copy is the best there is. If they lack a majority, they can't agree on a
+    /// `strong` key that the drain brings, and no lost owner is replaced before the drain ends. Then it returns if no read
+    /// can miss those writes: one copy is no quorum, and a majority of the new owners is one of the old ones, too.
+    fn needs_leaver_back(&self) -> bool {
+        let is_odd = self.placement.old_owners(self.mv.partition()).len() % 2 == 1;
+        let do_overlap = is_odd && self.rules.read_min.min(self.rules.write_min) > 1;
+        self.all_new(|it| it == Standing::Destroyed) || (do_overlap && self.costs_majority())
     }
 
     /// Whether a sound owner leaves without a successor, while half or more of those that stay are given up.

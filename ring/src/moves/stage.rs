@@ -90,7 +90,7 @@ impl Stage {
 
     /// Whether a move may pass from this stage to `next`. `joins` and `leaves` say whether it has a joining owner and a
     /// leaver. The way back from READ_NEW to VERIFY begins a cancellation; that from COMMIT to READ_NEW is taken when
-    /// no new owner is left.
+    /// too few new owners are left.
     pub fn may_enter(self, next: Self, joins: bool, leaves: bool) -> bool {
         match (self, next) {
             (Self::Prepare, Self::Dual)

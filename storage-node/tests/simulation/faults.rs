@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_node::simulation::{
     Chance, DRIFTS_BY_AT_MOST_MS, SimNode, Snapshot, SyncTakes, Way, turned,
 };
+use annulus_ring::Stage;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::broken::Broken;
@@ -241,6 +242,16 @@ impl Faults {
 
     pub(crate) fn has_operator(&self) -> bool {
         self.plan.operators > 0
+    }
+
+    /// Returns whether a destroyed node could now make a move wait for ever, which is a known limit: N is being lowered,
+    /// the move can't turn back because single copies are read, and its drain may bring a `strong` key.
+    pub(crate) fn may_strand_a_drain(&self) -> bool {
+        let ring = self.arena.api.recorded();
+        let mut removals = ring.moves().iter().filter(|it| it.add.is_none());
+        self.plan.contenders > 0
+            && !self.plan.quorums_only
+            && removals.any(|it| matches!(it.stage, Stage::ReadNew | Stage::Commit))
     }
 
     fn spoil_clock(&mut self, fault: Fault, at: usize, chance: &Chance) {

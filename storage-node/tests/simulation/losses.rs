@@ -170,6 +170,9 @@ impl Faults {
         if !self.may_lose() || !is_member || !can_be || !self.has_operator() {
             return;
         }
+        if self.may_strand_a_drain() {
+            return;
+        }
         self.note(&format!("{} is destroyed", node.name()));
         node.crash();
         node.disk().wipe();

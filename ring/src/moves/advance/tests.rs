@@ -28,9 +28,14 @@ struct Story {
 
 impl Story {
     fn new(add: Option<usize>, remove: Option<usize>) -> Self {
-        let mut document = document();
         let owners = [0, 1, if remove.is_some() { 2 } else { u16::MAX }];
-        document.replication_factor = ReplicationFactor::new(3).unwrap();
+        Self::among(&owners, add, remove)
+    }
+
+    fn among(owners: &[u16], add: Option<usize>, remove: Option<usize>) -> Self {
+        let mut document = document();
+        let copies = u8::try_from(owners.len()).unwrap();
+        document.replication_factor = ReplicationFactor::new(copies).unwrap();
         document.owners = owners.repeat(4).into_iter().map(NodeIndex).collect();
         let stable = Placement::try_from(PlacementDocument { ..document }).unwrap();
         let id = |node: usize| stable.nodes()[node].id;
@@ -483,6 +488,50 @@ fn a_sound_copy_stays_while_one_of_the_two_others_is_away_for_long() {
     it.report(B).verified = it.nodes(&[A]);
     it.stands(C, Standing::GivenUp);
     it.ends_with(&[A, B, C]);
+}
+
+/// Returns a removal of A in COMMIT, whose drain is not done, and in which C is lost.
+fn committed(owners: &[u16], lost: Standing) -> Story {
+    let mut it = Story::among(owners, None, Some(A));
+    while it.stage() != Some(Stage::Commit) {
+        it.do_all();
+        assert!(it.goes_on());
+    }
+    it.ack(&[A, B]);
+    it.report(A).drained.clear();
+    it.stands(C, lost);
+    it
+}
+
+#[test]
+fn a_sound_copy_returns_from_commit_if_those_that_stay_have_no_majority() {
+    for lost in [Standing::GivenUp, Standing::Destroyed] {
+        let mut it = committed(&[0, 1, 2], lost);
+        it.enters(Stage::ReadNew);
+        it.enters(Stage::Verify);
+        assert!(!it.goes_on(), "requests to the new owners may still run");
+        it.ack(&[A, B]);
+        it.ends_with(&[B, C, A]);
+    }
+}
+
+#[test]
+fn a_copy_that_has_missed_writes_does_not_return_if_one_copy_is_a_quorum() {
+    for (read_min, write_min) in [(1, 2), (2, 1)] {
+        let mut it = committed(&[0, 1, 2], Standing::Destroyed);
+        it.rules = Rules {
+            read_min,
+            write_min,
+        };
+        assert!(!it.goes_on());
+    }
+}
+
+#[test]
+fn a_copy_that_has_missed_writes_does_not_return_if_majorities_grow_with_it() {
+    let mut it = committed(&[0, 1, 2, 3], Standing::GivenUp);
+    it.stands(D, Standing::GivenUp);
+    assert!(!it.goes_on(), "a write may be on only two of the four");
 }
 
 #[test]
