@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use annulus_ring::{
-    Batch, Desired, Evidence, MoveLimits, Node, NodeId, NodeState, PartitionId, Placement,
+    Batch, Desired, Evidence, MoveId, MoveLimits, Node, NodeId, NodeState, PartitionId, Placement,
     PlanError, RingEpoch, Standing, advance, next_batch, outline, plan,
 };
 use proptest::prelude::*;
@@ -26,6 +26,8 @@ struct Ring {
     begun: usize,
     epochs: usize,
     limits: MoveLimits,
+    /// Moves that have reached COMMIT. Those that turn back from there copy nothing, and don't wait for room.
+    committed: BTreeSet<MoveId>,
     /// The last placements.
     past: VecDeque<Placement>,
 }
@@ -41,6 +43,7 @@ impl Ring {
             begun: 0,
             epochs: 0,
             limits: LIMITS,
+            committed: BTreeSet::new(),
             past: VecDeque::new(),
         }
     }
@@ -90,13 +93,16 @@ impl Ring {
             // The change must also be plausible for somebody who has not seen the epochs in between.
             assert_eq!(past.unexplained_in(&self.placement), None);
         }
+        let moves = self.placement.moves().iter();
+        let committed = moves.filter(|it| !it.stage.can_be_cancelled());
+        self.committed.extend(committed.map(|it| it.id));
         self.assert_within_limits();
         true
     }
 
     fn assert_within_limits(&self) {
         let open = self.placement.moves().iter();
-        let open = open.filter(|it| it.stage.can_be_cancelled());
+        let open = open.filter(|it| !self.committed.contains(&it.id));
         let mut into: BTreeMap<_, usize> = BTreeMap::new();
         for it in open.clone() {
             *into.entry(it.add).or_default() += 1;
@@ -351,6 +357,17 @@ fn the_fifth_node_joins_in_few_epochs() {
     );
     assert_eq!(ring.begun, joined, "nothing else moved");
     assert!((614..=615).contains(&joined) && ring.epochs <= 150);
+}
+
+#[test]
+fn moves_that_turn_back_from_commit_while_others_fill_the_limit_end_as_desired() {
+    let mut ring = Ring::new(equal_nodes(5, 1), 5, 3);
+    let (rounds, seed) = (8, 14_759_142_345_158_418_382);
+    ring.happen(&Event::Factor { factor: 1 }, 100);
+    ring.happen(&Event::Run { rounds, seed }, 101);
+    ring.make_possible(500);
+    ring.settle();
+    ring.assert_as_desired();
 }
 
 proptest! {
