@@ -34,6 +34,8 @@ impl Coordinator {
     ///
     /// Not so where the last writer wins: its tombstone also replaces what the context does not cover. Then as many owners
     /// are read as the delete needs anyway, and no more than a read quorum.
+    ///
+    /// Even a delete that finds nothing needs a trusted clock: what seems to have expired may live on.
     pub(super) async fn find_deletable(
         &self,
         placement: &Arc<Placement>,
@@ -41,6 +43,7 @@ impl Coordinator {
         write: &QuorumWrite,
         deadline: Instant,
     ) -> Result<DeleteTarget, RoundError> {
+        let now_ms = self.trusted_ms(placement)?;
         let context = &write.context;
         let is_lww = address.keyspace().conflict == ConflictPolicy::Lww;
         let mut needed = write.read_quorum;
@@ -53,7 +56,7 @@ impl Coordinator {
                 local = self.0.replica.read(address).await;
             }
             let local = local.map_err(|error| OwnerFailure::of_own(error, placement))?;
-            if sees_victim(local.as_ref(), write, self.0.clock.wall_ms()) {
+            if sees_victim(local.as_ref(), write, now_ms) {
                 let has_siblings = local.is_some_and(|local| !local.siblings().is_empty());
                 let may_lack_newer = is_lww && !is_behind && has_siblings;
                 if !may_lack_newer || write.sloppy {
@@ -70,7 +73,7 @@ impl Coordinator {
             deadline,
         };
         let state = self.read_round(placement, &read).await?.unwrap_or_default();
-        let sight = sight(&state, write, self.0.clock.wall_ms());
+        let sight = sight(&state, write, now_ms);
         if state.known_request(write.request_id).is_some() {
             // Once this node's copy knows the first try, too, the delete is not made a second time.
             self.learn(placement, address, state, deadline).await?;

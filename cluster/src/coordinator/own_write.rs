@@ -41,8 +41,6 @@ impl Coordinator {
             // found here, and the write does not wait for what its client has seen, which may never come back.
             write.context = VersionVector::new();
         } else if write.value.is_none() {
-            // A delete that finds nothing needs the clock, too: what seems to have expired may live on.
-            self.trusted_ms(placement)?;
             let target = self.find_deletable(placement, address, &write, deadline);
             match Box::pin(target).await? {
                 DeleteTarget::Nothing { clock } => {

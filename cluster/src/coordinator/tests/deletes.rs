@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use annulus_proto::model::TimeToLive;
+use futures::future::join;
 
 use super::ask::put_of;
 use super::cluster::{Ask, Cluster, Fault};
@@ -100,6 +101,28 @@ async fn an_owner_whose_clock_may_be_wrong_takes_no_live_value_for_an_expired_on
     cluster.nodes[1].coordinator.write(put).await.unwrap();
     cluster.nodes[0].set_clock_ahead(Duration::from_secs(3_600));
     assert!(cluster.nodes[0].delete(&ask).await.unwrap().existed);
+    assert!(cluster.nodes[1].values(&ask).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_clock_that_leaps_while_a_delete_reads_the_owners_spares_no_live_value() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("k").w("all");
+    let put = WriteRequest {
+        ttl: Some(TimeToLive::from_seconds(1_800).unwrap()),
+        ..put_of(&ask, "value")
+    };
+    let first = &cluster.nodes[0];
+    first.coordinator.write(put).await.unwrap();
+    cluster.fail(1, Fault::Holds);
+    cluster.fail(2, Fault::Holds);
+    let leap = async {
+        cluster.until_stuck(1).await;
+        first.set_clock_ahead(Duration::from_secs(3_600));
+        cluster.heal();
+    };
+    let deleted = join(first.delete(&ask), leap).await.0.unwrap();
+    assert!(deleted.existed);
     assert!(cluster.nodes[1].values(&ask).await.is_empty());
 }
 
