@@ -48,6 +48,12 @@ impl Cut {
         stamp <= self.of(vnode)
     }
 
+    /// Whether everything that the other cut deletes is deleted by this one, too.
+    pub fn contains(&self, other: &Self) -> bool {
+        let mut later = other.vnodes.iter();
+        other.floor <= self.floor && later.all(|(vnode, stamp)| self.covers(*vnode, *stamp))
+    }
+
     /// Extends the cut to a vnode's writes up to this stamp.
     pub fn raise(&mut self, vnode: VnodeId, stamp: HlcStamp) {
         if stamp <= self.of(vnode) {
@@ -111,6 +117,13 @@ mod tests {
             }
             let (floor, vnodes) = both.parts();
             prop_assert_eq!(Cut::from_parts(floor, vnodes.to_vec()), Some(both.clone()));
+        }
+
+        #[test]
+        fn a_cut_contains_what_adds_nothing_to_it(a in some(), b in some()) {
+            let both = joined(&a, &b);
+            prop_assert_eq!(a.contains(&b), both == a);
+            prop_assert!(both.contains(&a) && both.contains(&b));
         }
     }
 }

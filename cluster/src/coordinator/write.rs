@@ -120,10 +120,8 @@ impl Coordinator {
         let Some(tried_for) = request.request_id.and(request.tried_for) else {
             return Ok(None);
         };
-        let now_ms = self.0.clock.known_ms().map_err(|doubt| {
-            let message = format!("this node can't tell when the first try began: {doubt}");
-            RequestError::rejected(ErrorCode::Unavailable, message)
-        })?;
+        let known = self.0.clock.known_ms();
+        let now_ms = known.map_err(|doubt| doubt.reject("when the first try began"))?;
         Ok(Some(now_ms.saturating_sub(milliseconds(tried_for))))
     }
 

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_ring::NodeId;
 use serde::{Serialize, Serializer};
 
@@ -66,6 +67,12 @@ pub enum ClockDoubt {
 }
 
 impl ClockDoubt {
+    /// Rejects a request that depends on the time. `question` completes "this node can't tell …".
+    pub fn reject(self, question: &str) -> RequestError {
+        let message = format!("this node can't tell {question}: {self}");
+        RequestError::rejected(ErrorCode::Unavailable, message)
+    }
+
     /// Returns whether the doubt comes from what other clocks have shown, and not from a lack of answers.
     pub(super) fn rests_on_answers(self) -> bool {
         !matches!(self, Self::Unheard { .. })

@@ -155,14 +155,11 @@ impl Count {
         if *cut == self.cut {
             return true;
         }
-        let mut all = cut.clone();
-        all.join(&self.cut);
-        all.join(&self.crowd.cut);
-        if all != *cut {
+        if !cut.contains(&self.cut) || !cut.contains(&self.crowd.cut) {
             return false; // some are gone and some are not, or somebody spoke of a cut that never came here
         }
         // All counted members are deleted.
-        self.cut = all;
+        self.cut = cut.clone();
         self.crowd = Crowd::default();
         true
     }
@@ -296,9 +293,7 @@ impl Crowds {
     /// Readers share the count, and one with a wrong clock may have taken the key for expired.
     pub(super) fn counted(&self, address: &KeyAddress, cut: &Cut) -> Option<Crowd> {
         let count = self.counts.get(address.stored())?;
-        let mut both = cut.clone();
-        both.join(&count.cut);
-        (count.is_whole && both == *cut).then(|| count.crowd.clone())
+        (count.is_whole && cut.contains(&count.cut)).then(|| count.crowd.clone())
     }
 
     /// Returns the stored key after which the scan of a key's members continues; empty: from the first member.

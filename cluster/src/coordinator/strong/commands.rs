@@ -90,10 +90,8 @@ impl Coordinator {
         if !ends.any(|end| matches!(end, Expiry::At(_))) {
             return Ok(self.0.clock.wall_ms());
         }
-        self.0.clock.trusted_ms().map_err(|doubt| {
-            let message = format!("this node can't tell whether the given time is over: {doubt}");
-            RequestError::rejected(ErrorCode::Unavailable, message)
-        })
+        let trusted = self.0.clock.trusted_ms();
+        trusted.map_err(|doubt| doubt.reject("whether the given time is over"))
     }
 
     /// Reads a string or number; `None`: there is no such key.

@@ -1,4 +1,4 @@
-//! An owner that has missed that a collection lives longer, and so takes it for expired.
+//! An owner that takes a collection for expired: it has missed that it lives longer, or its clock is wrong.
 
 use std::time::Duration;
 
@@ -114,4 +114,31 @@ async fn it_lets_no_other_type_replace_the_set() {
     let (cluster, owners) = missed([a_set()], Expiry::Never).await;
     let added = change_key(&cluster.nodes[owners[0]], "k", Change::Add(1), SOON).await;
     assert!(matches!(added, Ok(Updated::Refused { .. })), "{added:?}");
+}
+
+#[tokio::test]
+async fn with_a_clock_that_may_be_wrong_it_leaves_a_pop_to_the_next_owner() {
+    let cluster = Cluster::start(3).await;
+    let ask = Ask::key("k").typed();
+    let first = &cluster.nodes[cluster.owners(&ask).0[0]];
+    let (end, values) = (End::Left, vec!["job".into()]);
+    let push = Update {
+        keyspace: ask.keyspace.clone(),
+        steps: vec![Step {
+            key: ask.key.clone(),
+            change: Change::Push { end, values },
+            expiry: Expiry::In(Duration::from_secs(1_800)),
+        }],
+        read: None,
+        write: Some("all".parse().unwrap()),
+        short_pops: false,
+        deadline: SystemClock.now() + SOON,
+    };
+    first.coordinator.update(push).await.unwrap();
+    first.set_clock_ahead(Duration::from_secs(3_600));
+    let popped = change_key(first, "k", Change::Pop { end, most: 1 }, SOON).await;
+    let Ok(Updated::Done(answers)) = popped else {
+        panic!("{popped:?}");
+    };
+    assert_eq!(answers[0].members.len(), 1, "{answers:?}");
 }

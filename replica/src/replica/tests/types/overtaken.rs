@@ -52,6 +52,19 @@ async fn a_reader_that_takes_a_key_for_expired_does_not_make_it_absent() {
 }
 
 #[tokio::test]
+async fn an_owner_that_cannot_tell_the_time_counts_members_that_seem_expired() {
+    let owner = Fixture::new().await;
+    let (address, end_ms) = (key(&owner, "s"), NOW_MS + 100_000);
+    let mut first = step(&address, add("a"));
+    first.expiry = Expiry::At(end_ms);
+    try_update(&owner, vec![first]).await.unwrap();
+    owner.clock.set_wall_ms(end_ms + 1);
+    owner.clock.set_doubtful(true);
+    let counted = owner.replica.crowd(&address, &Cut::default(), false).await;
+    assert!(!counted.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn replacing_the_last_counted_member_keeps_one_that_came_since() {
     let replace = vec![members(Kind::Set, [remove("a")]), add("c")];
     assert_eq!(overtaken(vec![add("b")], replace).await, (true, 2));

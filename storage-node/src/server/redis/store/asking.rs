@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use annulus_cluster::coordinator::{MOST_TOGETHER, Seen};
-use annulus_proto::model::{Consistency, ErrorCode, Key, RequestError};
+use annulus_proto::model::{Consistency, Key, RequestError};
 use annulus_replica::types::{Content, CountMembers, Counted, Head, ReadMembers, ReadValue};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -48,10 +48,8 @@ impl Store {
 
     /// Returns the wall time, or refuses the command if this node can't tell it.
     pub(super) fn known_ms(&self) -> Result<u64, RequestError> {
-        self.door.clock.known_ms().map_err(|doubt| {
-            let message = format!("this node can't tell which keys have expired: {doubt}");
-            RequestError::rejected(ErrorCode::Unavailable, message)
-        })
+        let known = self.door.clock.known_ms();
+        known.map_err(|doubt| doubt.reject("which keys have expired"))
     }
 
     /// Refuses a command that is going to write by what it has just read, if a wrong clock may have hidden a key.
