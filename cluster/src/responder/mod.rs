@@ -135,8 +135,14 @@ impl Responder {
     }
 
     /// Answers one request, by its deadline at the latest.
-    pub async fn respond(&self, request: Request) -> Reply {
+    ///
+    /// Its time runs from this call, not from the first poll: a stream polls nothing while it waits to send replies.
+    pub fn respond(&self, request: Request) -> impl Future<Output = Reply> {
         let deadline = self.0.clock.now() + Duration::from_millis(request.deadline_ms.into());
+        self.respond_by(request, deadline)
+    }
+
+    async fn respond_by(&self, request: Request, deadline: Instant) -> Reply {
         let epoch = RingEpoch(request.epoch);
         let answer = match request.body {
             Some(request::Body::InstallPlacement(install)) => Box::pin(self.install(install)).await,
@@ -148,7 +154,7 @@ impl Responder {
             Some(request::Body::VoteKeyspaces(asked)) => Box::pin(self.vote_keyspaces(asked)).await,
             Some(request::Body::Publish(said)) => self.publish(&said),
             // It lay around somewhere for too long, and its caller has gone on without an answer.
-            Some(_) if request.deadline_ms == 0 => Err(too_late()),
+            Some(_) if deadline <= self.0.clock.now() => Err(too_late()),
             Some(body) => {
                 self.0.membership.asked();
                 self.learn_keyspace(&body, deadline).await;

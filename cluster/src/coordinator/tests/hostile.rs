@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_proto::peer::v1::{Reply, Request, reply};
+use annulus_proto::peer::v1::{AskDisk, Reply, Request, reply, request};
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
 
@@ -116,6 +116,23 @@ async fn messages_that_once_ended_a_node_do_not() {
         let values = cluster.nodes[0].values(&Ask::key("k")).await;
         assert_eq!(values, ["value"], "{name}");
     }
+}
+
+/// A stream runs none of its requests while it waits for its caller to take replies.
+#[tokio::test]
+async fn the_time_that_a_request_waits_for_its_turn_counts_against_its_deadline() {
+    let cluster = Cluster::start(3).await;
+    let request = Request {
+        epoch: 1,
+        deadline_ms: 20,
+        body: Some(request::Body::AskDisk(AskDisk::default())),
+        ..Request::default()
+    };
+    let answer = cluster.nodes[0].components.responder.respond(request);
+    sleep(Duration::from_millis(21)).await; // paced: the deadline passes
+    let reply = answer.await.body;
+    let is_late = matches!(&reply, Some(reply::Body::Error(error)) if error.code == "timeout");
+    assert!(is_late, "{reply:?}");
 }
 
 #[tokio::test]

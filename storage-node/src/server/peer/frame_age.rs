@@ -10,8 +10,8 @@
 //! it is paused, and each clock has its own error. After a jump between them, all frames seem to be delayed, for
 //! [`REMEMBERED_MS`] to twice that.
 //!
-//! An age may be too low by the time that the fastest frame took, which is bounded by the timeout of a greeting. It is
-//! too high only after such a jump.
+//! An age may be too low by the time that the fastest recent frame took. So a delay that all frames have, as on a line
+//! that stays full, does not count. An age is too high only after such a jump.
 
 use std::time::Duration;
 
