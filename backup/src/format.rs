@@ -10,7 +10,8 @@
 //! All backups in a place share their objects. Files written by a newer program are refused, never treated as damaged.
 //!
 //! All files are verified when they are read: an object by its name, a list by its hash in the manifest, a manifest by
-//! its seal. All of them may be [encrypted](crate::encryption).
+//! its seal. A list of an interrupted backup has no manifest, so its pages have a seal, too.
+//! All files may be [encrypted](crate::encryption).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -102,9 +103,27 @@ pub(crate) struct PartitionList {
     pub(crate) partition: u16,
     /// Pages in ascending order of their slices.
     pub(crate) pages: Vec<Page>,
+    /// Hash of the pages as JSON. `None`: the list was written before there were seals.
+    seal: Option<ObjectName>,
 }
 
 impl PartitionList {
+    /// Returns the list of these pages, with their seal.
+    pub(crate) fn new(cluster: Uuid, partition: u16, pages: Vec<Page>) -> Self {
+        Self {
+            format: FORMAT,
+            cluster,
+            partition,
+            seal: seal_of(&pages),
+            pages,
+        }
+    }
+
+    /// Returns whether the pages are known to be as they were written, without a manifest that says so.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.seal.is_some() && self.seal == seal_of(&self.pages)
+    }
+
     /// Returns the folder with the lists of a backup.
     pub(crate) fn folder(backup: &str) -> String {
         format!("{BACKUPS}/{backup}/partitions")
@@ -119,6 +138,10 @@ impl PartitionList {
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
         self.pages.iter().flat_map(|page| &page.objects)
     }
+}
+
+fn seal_of(pages: &[Page]) -> Option<ObjectName> {
+    Some(ObjectName::of(&serde_json::to_vec(pages).ok()?))
 }
 
 /// Manifest of a backup: its metadata and the hashes of its partition lists.
@@ -247,12 +270,7 @@ mod tests {
             keys: [("kv".to_owned(), 1)].into(),
             objects: vec![object],
         };
-        PartitionList {
-            format: FORMAT,
-            cluster: Uuid::from_u128(9),
-            partition: 7,
-            pages: vec![page],
-        }
+        PartitionList::new(Uuid::from_u128(9), 7, vec![page])
     }
 
     /// Backups are kept for years.
@@ -260,11 +278,30 @@ mod tests {
     fn lists_are_a_stored_format() {
         let text = serde_json::to_string(&list()).unwrap();
         let hash = "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262";
-        let expected = format!(
+        let older = format!(
             r#"{{"format":1,"cluster":"00000000-0000-0000-0000-000000000009","partition":7,"pages":[{{"slices":{{"start":0,"end":4096}},"sum":{{"hash":18446744073709551615,"keys":2}},"keys":{{"kv":1}},"objects":[{{"name":"{hash}","bytes":7,"records":2}}]}}]}}"#
         );
-        assert_eq!(text, expected);
+        let seal = "d7c35cdee3796684674a8d35bef5193834576662afdda80b14decab584855b2c";
+        assert_eq!(
+            text,
+            older.replace("]}]}", &format!(r#"]}}],"seal":"{seal}"}}"#))
+        );
         assert_eq!(read::<PartitionList>("x", text.as_bytes()).unwrap(), list());
+        let older = read::<PartitionList>("x", older.as_bytes()).unwrap();
+        assert!(older.pages == list().pages && !older.is_sealed());
+    }
+
+    #[test]
+    fn any_other_letter_in_the_pages_of_a_list_is_seen() {
+        assert!(list().is_sealed());
+        let text = serde_json::to_vec(&list()).unwrap();
+        for at in 0..text.len() {
+            let mut damaged = text.clone();
+            damaged[at] ^= 1;
+            let read = read::<PartitionList>("x", &damaged).ok();
+            let sealed = read.filter(PartitionList::is_sealed);
+            assert!(sealed.is_none_or(|it| it.pages == list().pages), "{at}");
+        }
     }
 
     #[test]

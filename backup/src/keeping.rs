@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
     use crate::encryption::Keys;
-    use crate::format::{FORMAT, Object, Page};
+    use crate::format::{Object, Page};
     use crate::memory::Memory;
     use crate::rate::Rate;
     use crate::reading::Reading;
@@ -209,12 +209,7 @@ mod tests {
             keys: [].into(),
             objects: objects.iter().map(|object| (*object).clone()).collect(),
         };
-        let list = PartitionList {
-            format: FORMAT,
-            cluster: Uuid::from_u128(CLUSTER),
-            partition: 0,
-            pages: vec![page],
-        };
+        let list = PartitionList::new(Uuid::from_u128(CLUSTER), 0, vec![page]);
         let list = Bytes::from(serde_json::to_vec(&list).unwrap());
         let mut manifest = Manifest::empty(id, Uuid::from_u128(CLUSTER));
         manifest.lists = vec![ObjectName::of(&list)];
@@ -308,6 +303,8 @@ mod tests {
         overtaking: Option<Object>,
         /// Number of round trips that were made one after the other for deletes.
         round_trips: AtomicUsize,
+        /// Number of lists that are still to arrive spoilt.
+        spoilt_lists: AtomicUsize,
     }
 
     type Answer<'a, T> = LocalBoxFuture<'a, anyhow::Result<T>>;
@@ -318,6 +315,11 @@ mod tests {
         }
 
         fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Bytes>> {
+            let is_list = name.contains("/partitions/");
+            if is_list && self.spoilt_lists.load(Ordering::Relaxed) > 0 {
+                self.spoilt_lists.fetch_sub(1, Ordering::Relaxed);
+                return Box::pin(async { Ok(Some("spoilt".into())) });
+            }
             self.memory.get(name)
         }
 
@@ -442,5 +444,27 @@ mod tests {
         let said = reading.each("verified", async |_| Ok(())).await;
         let said = said.unwrap_err().to_string();
         assert!(said.contains("t1 was removed while it was read"), "{said}");
+    }
+
+    #[tokio::test]
+    async fn a_list_that_arrives_spoilt_hides_no_damaged_object() {
+        let place = Distant {
+            spoilt_lists: 1.into(),
+            ..Distant::default()
+        };
+        let store = Store::new(Arc::new(place), Keys::default());
+        let object = put_object(&store, "no keys").await;
+        put_backup(&store, "t1", &[&object]).await;
+        let catalogue = Catalogue::read(&store).await.unwrap();
+        let reading = Reading {
+            store: &store,
+            manifest: &catalogue.backups[0],
+            keyspace: None,
+            rate: &Rate::new(None),
+            watcher: &(),
+        };
+        reading.before_sealing().await.unwrap_err();
+        let kept = store.get(&object.name.path()).await.unwrap();
+        assert!(kept.is_some(), "it was read only once");
     }
 }

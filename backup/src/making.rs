@@ -6,13 +6,12 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::bail;
 use futures::stream::{self, StreamExt as _};
-use tokio::time::sleep;
 
 use crate::catalogue::Catalogue;
 use crate::clock::{self, LAST_DATE_MS, text_of_ms};
 use crate::format::{Manifest, OBJECTS, ObjectName, PartitionList};
 use crate::mistake::Mistake;
-use crate::nodes::{Nodes, PATIENCE, PAUSE};
+use crate::nodes::Nodes;
 use crate::partition::{Copying, Finds};
 use crate::rate::Rate;
 use crate::reading::Reading;
@@ -50,7 +49,7 @@ impl Making<'_> {
     pub async fn run(self) -> anyhow::Result<Made> {
         let Self { store, nodes, .. } = self;
         let keyspaces = nodes.cluster.keyspaces().await?;
-        settle(nodes).await?;
+        nodes.settle().await?;
         let id = new_id(self.began_ms, self.catalogue.ids())?;
         let mut manifest = Manifest {
             began_ms: self.began_ms,
@@ -195,25 +194,6 @@ fn removed(path: &str) -> anyhow::Error {
         "{path} was removed while the backup was made, maybe by another backup into the same place: run the command \
          again"
     )
-}
-
-/// Waits until hinted writes, which other nodes accepted for owners that were down, have reached these owners.
-async fn settle(nodes: &Nodes<'_>) -> anyhow::Result<()> {
-    let since = clock::now();
-    loop {
-        let held = nodes.held().await;
-        let Some(kept) = held.keeps_for_others() else {
-            return Ok(());
-        };
-        if since.elapsed() >= PATIENCE {
-            bail!(
-                "{kept}, and the backup would lack them: see with `annulus status` why they are not delivered"
-            );
-        }
-        nodes.tell_wait(since, &kept);
-        sleep(PAUSE).await;
-        nodes.look_again(&held).await?;
-    }
 }
 
 /// Returns a name for a backup that sorts after those of all others.

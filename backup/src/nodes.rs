@@ -3,6 +3,7 @@
 //! Temporary failures are retried with the newest placement, because nodes restart and partitions move while a command
 //! runs.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::ptr;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use annulus_proto::admin::v1::{
 };
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::{broke_off, read_status};
-use annulus_ring::{Node, NodeIndex, PartitionId, Placement};
+use annulus_ring::{Node, NodeId, NodeIndex, PartitionId, Placement};
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex as Lock;
@@ -159,6 +160,26 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
+    /// Waits until hinted writes, which other nodes accepted for owners that were down, have reached these owners.
+    pub(crate) async fn settle(&self) -> anyhow::Result<()> {
+        let (since, mut holders) = (clock::now(), BTreeMap::new());
+        loop {
+            let held = self.held().await;
+            holders = held.kept_for_others(holders);
+            let Some(kept) = holders.values().next() else {
+                return Ok(());
+            };
+            if since.elapsed() >= PATIENCE {
+                anyhow::bail!(
+                    "{kept}, and the backup would lack them: see with `annulus status` why they are not delivered"
+                );
+            }
+            self.tell_wait(since, kept);
+            sleep(PAUSE).await;
+            self.look_again(&held).await?;
+        }
+    }
+
     /// Returns the last known placement and nodes.
     pub(crate) async fn held(&self) -> Arc<Held> {
         self.held.lock().await.clone()
@@ -292,16 +313,25 @@ impl Held {
         (OBJECT_BYTES as u64 / key_bytes).max(1)
     }
 
-    /// Describes a node that holds hints (writes for owners that lack them), if there is one.
-    pub(crate) fn keeps_for_others(&self) -> Option<String> {
-        self.statuses().find_map(|status| {
-            let kept = status.hints.iter().find(|kept| kept.sloppy > 0)?;
-            let target = kept.target.parse().ok();
-            let target = target.and_then(|id| self.placement.node_by_id(id));
-            let target = target.map_or(&kept.target, |node| &node.name);
-            let (node, count) = (&status.name, kept.sloppy);
-            Some(format!("{node} keeps {count} writes for {target}"))
-        })
+    /// Describes the hints (writes for owners that lack them) of each node that holds some.
+    ///
+    /// A node that does not answer is taken to hold what it held `before`.
+    fn kept_for_others(&self, mut before: BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
+        let nodes = self.placement.nodes().iter().zip(&self.members);
+        let kept = nodes.filter_map(|(node, member)| match member {
+            Ok(member) => Some((node.id, self.kept_by(&member.status)?)),
+            Err(_) => before.remove_entry(&node.id),
+        });
+        kept.collect()
+    }
+
+    fn kept_by(&self, status: &GetStatusResponse) -> Option<String> {
+        let kept = status.hints.iter().find(|kept| kept.sloppy > 0)?;
+        let target = kept.target.parse().ok();
+        let target = target.and_then(|id| self.placement.node_by_id(id));
+        let target = target.map_or(&kept.target, |node| &node.name);
+        let (node, count) = (&status.name, kept.sloppy);
+        Some(format!("{node} keeps {count} writes for {target}"))
     }
 
     /// Returns the checksums of a node's copy.
@@ -392,10 +422,11 @@ impl Held {
 
 #[cfg(test)]
 mod tests {
+    use annulus_proto::admin::v1::HintBacklog;
     use annulus_proto::write_status;
     use annulus_ring::{
-        Capacity, HashSeed, NodeAddresses, NodeId, NodeState, PartitionCount, ReplicationFactor,
-        Zone, found,
+        Capacity, HashSeed, NodeAddresses, NodeState, PartitionCount, ReplicationFactor, Zone,
+        found,
     };
 
     use super::*;
@@ -459,10 +490,10 @@ mod tests {
         }
     }
 
-    /// The cluster of [`Away`], if all its addresses lead to the node with this status.
-    struct Misled(GetStatusResponse);
+    /// The cluster of [`Away`], if all its addresses lead to the node whose status this function returns.
+    struct Misled<F>(F);
 
-    impl Cluster for Misled {
+    impl<F: Fn() -> Result<GetStatusResponse, String> + Send + Sync> Cluster for Misled<F> {
         fn placement(&self) -> LocalBoxFuture<'_, anyhow::Result<Arc<Placement>>> {
             Away.placement()
         }
@@ -475,7 +506,7 @@ mod tests {
             &'a self,
             _: &'a Node,
         ) -> LocalBoxFuture<'a, Result<GetStatusResponse, String>> {
-            Box::pin(async { Ok(self.0.clone()) })
+            Box::pin(async { self.0() })
         }
 
         fn connect(&self, node: &Node) -> anyhow::Result<Channel> {
@@ -483,14 +514,38 @@ mod tests {
         }
     }
 
+    /// Returns the status of the first node, which keeps so many writes that it was counted for.
+    fn keeping(sloppy: u64) -> GetStatusResponse {
+        GetStatusResponse {
+            node_id: NodeId(Uuid::from_u128(1)).to_string(),
+            hints: vec![HintBacklog {
+                sloppy,
+                ..HintBacklog::default()
+            }],
+            ..GetStatusResponse::default()
+        }
+    }
+
     #[tokio::test]
     async fn a_node_that_answers_at_the_address_of_another_counts_once() {
-        let status = GetStatusResponse {
-            node_id: NodeId(Uuid::from_u128(1)).to_string(),
-            ..GetStatusResponse::default()
-        };
-        let held = Held::ask(Arc::new(Misled(status))).await.unwrap();
+        let cluster = Arc::new(Misled(|| Ok(keeping(0))));
+        let held = Held::ask(cluster).await.unwrap();
         let used = (0..3).filter(|node| held.copies(NodeIndex(*node)).is_ok());
         assert_eq!(used.count(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_that_a_node_keeps_are_waited_for_while_it_is_silent() {
+        for (silent_for, settles) in [(PATIENCE / 2, true), (PATIENCE * 2, false)] {
+            let began = clock::now();
+            let cluster = Misled(move || match began.elapsed() {
+                time if time < PAUSE => Ok(keeping(3)),
+                time if time < silent_for => Err("no answer".to_owned()),
+                _ => Ok(keeping(0)),
+            });
+            let nodes = Nodes::of(Arc::new(cluster), &()).await.unwrap();
+            assert_eq!(nodes.settle().await.is_ok(), settles);
+            assert!(began.elapsed() >= silent_for.min(PATIENCE));
+        }
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::collections::{Collection, Spread};
-use crate::format::{self, FORMAT, Manifest, Object, ObjectName, Page, PartitionList};
+use crate::format::{self, Manifest, Object, ObjectName, Page, PartitionList};
 use crate::merging::Merging;
 use crate::mistake::Mistake;
 use crate::nodes::{Held, Nodes};
@@ -67,13 +67,7 @@ impl Copying<'_> {
         copied
             .await
             .with_context(|| format!("partition {partition}"))?;
-        let pages = pages.into_inner();
-        let list = PartitionList {
-            format: FORMAT,
-            cluster: self.cluster,
-            partition: partition.0,
-            pages,
-        };
+        let list = PartitionList::new(self.cluster, partition.0, pages.into_inner());
         let content = Bytes::from(serde_json::to_vec(&list)?);
         let name = ObjectName::of(&content);
         let path = PartitionList::path(self.backup, partition.0.into());
@@ -93,10 +87,11 @@ impl Copying<'_> {
                 continue;
             };
             // A damaged list is ignored; then more is read from the nodes.
-            if manifest.is_some_and(|it| !it.has_list(partition.0.into(), &file.content)) {
-                continue;
-            }
             let list = format::read::<PartitionList>(&path, &file.content).ok();
+            let list = list.filter(|list| match manifest {
+                Some(manifest) => manifest.has_list(partition.0.into(), &file.content),
+                None => list.is_sealed(),
+            });
             if let Some(list) = list.filter(|list| list.cluster == self.cluster) {
                 return Ok(list.pages);
             }

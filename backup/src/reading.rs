@@ -104,10 +104,16 @@ impl Reading<'_> {
         }
         // A file may also have been spoilt on its way here. Older backups need it then.
         let mut damaged = self.read_back().await?;
-        damaged.retain(|again| first.iter().any(|damage| damage.path == again.path));
         if damaged.is_empty() {
             return Ok(());
         }
+        damaged.retain(|again| first.iter().any(|damage| damage.path == again.path));
+        // Two different findings don't make a good backup: behind a spoilt list, no object was read.
+        ensure!(
+            !damaged.is_empty(),
+            "the backup could not be verified: two readings found different files damaged, so some are spoilt on their way \
+             here. Nothing was removed: run the command again"
+        );
         for damage in &damaged {
             self.watcher.say(&format!("error: {}", damage.told));
             self.store.delete(&damage.path).await?;

@@ -180,15 +180,19 @@ async fn a_damaged_list_is_not_taken_over_into_the_next_backup() {
         "json",
     ];
     let first = ring.annulus(1, &create).ok().json();
-    for list in files(&backups.path().join("backups")) {
-        if list.parent().unwrap().ends_with("partitions") {
-            let text = std::fs::read_to_string(&list).unwrap();
-            std::fs::write(&list, text.replace("\"kv\"", "\"kw\"")).unwrap();
-        }
-    }
-    let second = ring.annulus(1, &create).ok().json();
     assert!(!first["keys"].is_null());
-    assert_eq!(second["keys"], first["keys"]);
+    for was_interrupted in [false, true] {
+        for file in files(&backups.path().join("backups")) {
+            if file.parent().unwrap().ends_with("partitions") {
+                let text = std::fs::read_to_string(&file).unwrap();
+                std::fs::write(&file, text.replace("\"kv\"", "\"kw\"")).unwrap();
+            } else if was_interrupted {
+                std::fs::remove_file(&file).unwrap(); // a manifest
+            }
+        }
+        let next = ring.annulus(1, &create).ok().json();
+        assert_eq!(next["keys"], first["keys"], "{was_interrupted}");
+    }
 }
 
 #[test]
