@@ -8,6 +8,7 @@
 //! does after it has answered all that it read.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use annulus_proto::kv::v1::batch_request::Request as Asked;
 use annulus_proto::kv::v1::batch_response::Response as Answer;
 use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::{BatchRequest, BatchResponse};
-use futures::stream;
+use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -24,6 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 use crate::attempts::milliseconds;
+use crate::clock;
 use crate::login::Login;
 use crate::ring_view::epoch_in;
 
@@ -62,13 +64,21 @@ struct Batch {
 #[derive(Debug, Default)]
 struct State {
     /// `None` before the node has accepted the stream, and once it takes no more.
-    requests: Option<mpsc::Sender<BatchRequest>>,
-    /// Requests without an answer. Those whose callers have gone stay, since the node still works on them.
+    requests: Option<mpsc::Sender<Queued>>,
+    /// Requests without an answer. Those that were sent stay if their callers go, since the node still works on them.
     waiting: HashMap<u64, oneshot::Sender<Result<Answer, Unanswered>>>,
     last_id: u64,
     /// Time after which nobody waits for an answer.
     last_deadline: Option<Instant>,
     epoch: Option<u64>,
+}
+
+/// A request that has not left for the node yet.
+#[derive(Debug)]
+struct Queued {
+    id: u64,
+    asked: Asked,
+    deadline: Instant,
 }
 
 /// Why a request of a stream has no answer.
@@ -118,17 +128,17 @@ impl Batching {
         if asked.encoded_len() > SMALL_BYTES || state.waiting.len() >= MAX_WAITING {
             return None;
         }
-        let id = state.last_id + 1;
-        let request = BatchRequest {
+        let (id, deadline) = (state.last_id + 1, now + time);
+        let request = Queued {
             id,
-            request: Some(asked),
-            timeout_ms: u32::try_from(milliseconds(time)).unwrap_or(u32::MAX),
+            asked,
+            deadline,
         };
         state.requests.as_ref()?.try_send(request).ok()?;
         let (tell, answer) = oneshot::channel();
         state.waiting.insert(id, tell);
         state.last_id = id;
-        state.last_deadline = state.last_deadline.max(Some(now + time));
+        state.last_deadline = state.last_deadline.max(Some(deadline));
         let epoch = state.epoch;
         Some(Ticket { answer, epoch })
     }
@@ -146,6 +156,23 @@ impl Batch {
     fn unopened(takes_until: Instant) -> Arc<Self> {
         let state = Mutex::default();
         Arc::new(Self { takes_until, state })
+    }
+
+    /// Returns the message of a request whose turn has come, with the time that it has left.
+    ///
+    /// `None`: nobody waits for it any more. Sent after a stall, it could replace what its caller has written since.
+    fn leaving(&self, queued: Queued, now: Instant) -> Option<BatchRequest> {
+        let mut state = self.state.lock();
+        if state.waiting.get(&queued.id)?.is_closed() {
+            state.waiting.remove(&queued.id);
+            return None;
+        }
+        let left = queued.deadline.saturating_duration_since(now);
+        Some(BatchRequest {
+            id: queued.id,
+            request: Some(queued.asked),
+            timeout_ms: u32::try_from(milliseconds(left)).unwrap_or(u32::MAX),
+        })
     }
 }
 
@@ -193,7 +220,10 @@ impl Carrier {
         login: Option<Login>,
     ) -> Result<Streaming<BatchResponse>, Status> {
         let (requests, mut queued) = mpsc::channel(MAX_WAITING);
-        let mut call = Request::new(stream::poll_fn(move |context| queued.poll_recv(context)));
+        let batch = self.0.clone();
+        let leaving = stream::poll_fn(move |context| queued.poll_recv(context))
+            .filter_map(move |request| ready(batch.leaving(request, clock::now())));
+        let mut call = Request::new(leaving);
         if let Some(login) = login {
             login.put_on(call.metadata_mut());
         }

@@ -34,6 +34,7 @@ mod batch;
 mod budget;
 mod client;
 mod clock;
+mod connecting;
 mod context;
 mod environment;
 mod error;

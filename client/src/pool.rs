@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::batch::Batching;
+use crate::connecting::{self, NotConnected};
 use crate::error::ClientError;
 use crate::options::ClientOptions;
 use crate::route::Address;
@@ -49,6 +50,7 @@ pub(crate) struct Pool {
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) batching: Batching,
+    not_connected: NotConnected,
     /// Time of the last answer; `None` before the first.
     answered: Mutex<Option<Instant>>,
 }
@@ -109,7 +111,11 @@ impl Pool {
         // This request finds out whether the node is back. If all did, a node that hangs would use up the retry budget.
         node.avoid_until = node.avoid_until.map(|_| now + AVOID_FOR);
         node.turn = (node.turn + 1) % node.connections.len();
-        Ok(node.connections[node.turn].clone())
+        let connection = &mut node.connections[node.turn];
+        if connection.not_connected.get().is_some() {
+            *connection = self.open(address)?;
+        }
+        Ok(connection.clone())
     }
 
     /// Replaces a connection on which a request has timed out, if it brings no other answers either.
@@ -161,19 +167,16 @@ impl Pool {
                     "{address:?} is no address of a node ({error}); give HOST:PORT"
                 ))
             })?
-            .connect_timeout(self.connect_timeout)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let channel = match &self.tls {
-            Some(tls) => tls.channel(&endpoint, address),
-            None => endpoint.connect_lazy(),
-        };
+        let (tls, time) = (self.tls.as_ref(), self.connect_timeout);
+        let (channel, not_connected) = connecting::channel((&endpoint, address), tls, time);
         Ok(Arc::new(Connection {
             channel,
             batching: Batching::default(),
+            not_connected,
             answered: Mutex::new(None),
         }))
     }

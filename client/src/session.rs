@@ -59,8 +59,8 @@ impl Session {
         }
         let reading = match self.client.get(key, &options).await {
             Err(error) if is_recalled && refuses_context(&error) => {
-                self.forget(&options.keyspace, key);
-                options.min_context = None;
+                self.forget_refused(&options.keyspace, key, options.min_context.as_ref());
+                options.min_context = self.recall(&options.keyspace, key);
                 self.client.get(key, &options).await?
             }
             reading => reading?,
@@ -88,7 +88,7 @@ impl Session {
         let value: Bytes = value.into();
         let writing = match self.client.put(key, value.clone(), &options).await {
             Err(error) if is_recalled && refuses_context(&error) => {
-                self.forget(&options.keyspace, key);
+                self.forget_refused(&options.keyspace, key, options.context.as_ref());
                 options.context = None;
                 self.client.put(key, value, &options).await?
             }
@@ -120,6 +120,14 @@ impl Session {
     pub fn forget(&self, keyspace: &KeyspaceName, key: &Key) {
         let key = (keyspace.clone(), key.clone());
         self.seen.lock().contexts.remove(&key);
+    }
+
+    /// Forgets a context that the cluster has refused, but not one that another request has brought since.
+    fn forget_refused(&self, keyspace: &KeyspaceName, key: &Key, refused: Option<&Context>) {
+        let (key, mut seen) = ((keyspace.clone(), key.clone()), self.seen.lock());
+        if seen.contexts.get(&key).map(|known| &known.context) == refused {
+            seen.contexts.remove(&key);
+        }
     }
 
     fn recall(&self, keyspace: &KeyspaceName, key: &Key) -> Option<Context> {

@@ -18,7 +18,7 @@ const HOST: &str = "ANNULUS_TLS_HOST";
 /// TLS configuration of all connections to nodes, with the trusted certificate authorities. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Tls {
-    dialer: Dialer,
+    pub(crate) dialer: Dialer,
     /// Name that the certificates of nodes must have; `None`: that of the host that is connected to.
     host: Option<String>,
 }
@@ -102,12 +102,16 @@ impl Tls {
     /// Returns a channel to the node's port at `address` (`host:port`), which must be where `endpoint` leads. It
     /// connects at the first request.
     pub fn channel(&self, endpoint: &Endpoint, address: &str) -> Channel {
-        let target = Target {
+        self.dialer.connect_lazy(endpoint, self.target(address))
+    }
+
+    /// Returns the destination at `address`, with the name that its certificate must have.
+    pub(crate) fn target(&self, address: &str) -> Target {
+        Target {
             address: address.to_owned(),
             host: self.host.clone(),
             identity: None,
-        };
-        self.dialer.connect_lazy(endpoint, target)
+        }
     }
 }
 

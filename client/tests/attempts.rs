@@ -17,9 +17,10 @@ use annulus_client::{
 };
 use annulus_proto::model::RequestError;
 use annulus_tls::{Acceptor, Authority, Identity, Lifetime, Subject};
-use futures::TryStreamExt as _;
+use futures::future::{join, join_all};
+use futures::{FutureExt as _, TryStreamExt as _};
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use self::forgetful_path::ForgetfulPath;
 use self::scripted_node::{ELEMENT_BYTES, Node, Reply, Running};
@@ -338,8 +339,15 @@ const ALWAYS: Lifetime = Lifetime {
     until: Duration::from_secs(4_000_000_000),
 };
 
-/// Starts a TLS proxy for a node that accepts plain connections. Returns its address.
-async fn encrypt(node: String, acceptor: Acceptor) -> String {
+/// Starts a TLS proxy for a node that accepts plain connections. Returns its address, and its authority as PEM.
+async fn encrypt(node: String) -> (String, String) {
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let subject = Subject {
+        identity: Identity::parse("annulus://c/node/n").unwrap(),
+        hosts: vec!["127.0.0.1".to_owned()],
+    };
+    let shown = authority.issue(&subject, ALWAYS).unwrap();
+    let acceptor = Acceptor::showing(shown.certificate.as_bytes(), shown.key.as_bytes()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -351,20 +359,49 @@ async fn encrypt(node: String, acceptor: Acceptor) -> String {
             }
         }
     });
-    address
+    (address, kept.certificate)
+}
+
+/// Sends more changes that can't be repeated than there is time to connect for, one by one, to the first endpoint.
+async fn add_at_once(endpoints: [&str; 2], tls: Option<Tls>) {
+    let options = ClientOptions {
+        routing: Routing::Endpoint,
+        tls,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect(endpoints, options).await.unwrap();
+    let (types, key) = (client.types(TypesOptions::default()), key());
+    for added in join_all((0..40).map(|_| types.add(&key, 7))).await {
+        assert_eq!(added.unwrap(), 7);
+    }
+}
+
+#[tokio::test]
+async fn all_that_wait_for_a_connection_to_a_lost_machine_go_to_the_next_node() {
+    // A listener whose queue is full drops what comes, as a lost machine does.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let lost = socket.listen(0).unwrap();
+    let address = lost.local_addr().unwrap().to_string();
+    let _fills_the_queue = TcpStream::connect(&address).await.unwrap();
+    let other = Node::start([]).await;
+    add_at_once([&address, &other.address], None).await;
+}
+
+#[tokio::test]
+async fn all_that_wait_for_a_handshake_with_a_paused_node_go_to_the_next_one() {
+    let paused = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = paused.local_addr().unwrap().to_string();
+    let running = Node::start([]).await;
+    let (other, authority) = encrypt(running.address.clone()).await;
+    let tls = Tls::trusting(authority.as_bytes()).unwrap();
+    add_at_once([&address, &other], Some(tls)).await;
 }
 
 #[tokio::test]
 async fn requests_are_encrypted_where_somebody_is_to_be_believed() {
-    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
-    let subject = Subject {
-        identity: Identity::parse("annulus://c/node/n").unwrap(),
-        hosts: vec!["127.0.0.1".to_owned()],
-    };
-    let shown = authority.issue(&subject, ALWAYS).unwrap();
-    let acceptor = Acceptor::showing(shown.certificate.as_bytes(), shown.key.as_bytes()).unwrap();
     let running = Node::start([]).await;
-    let address = encrypt(running.address.clone(), acceptor).await;
+    let (address, authority) = encrypt(running.address.clone()).await;
     let believing = async |authorities: &str| {
         let options = ClientOptions {
             routing: Routing::Endpoint,
@@ -373,7 +410,7 @@ async fn requests_are_encrypted_where_somebody_is_to_be_believed() {
         };
         Client::connect([&address], options).await.unwrap()
     };
-    put(&believing(&kept.certificate).await).await.unwrap();
+    put(&believing(&authority).await).await.unwrap();
 
     let (_, other) = Authority::make("other", ALWAYS).unwrap();
     let error = put(&believing(&other.certificate).await).await.unwrap_err();
@@ -382,6 +419,18 @@ async fn requests_are_encrypted_where_somebody_is_to_be_believed() {
         "{error}"
     );
     assert_eq!(running.node.puts.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_that_is_given_up_before_it_has_left_its_batch_s_queue_is_not_sent() {
+    let running = Node::start([]).await;
+    let client = busy_client(&running).await;
+    let (key, options) = (key(), PutOptions::default());
+    let given_up = client.put(&key, "given up", &options).now_or_never();
+    assert!(given_up.is_none());
+    put(&client).await.unwrap();
+    let puts = running.node.puts.lock();
+    assert!(puts.iter().all(|put| put.value != "given up"));
 }
 
 /// Returns a client that makes one attempt, and whose next requests go into a batch: others never get their answers.
@@ -530,6 +579,24 @@ async fn a_session_forgets_a_context_that_the_cluster_refuses() {
         (&gets[0].min_context[..], &gets[1].min_context[..]),
         (&b"written"[..], &b""[..])
     );
+}
+
+#[tokio::test]
+async fn a_late_refusal_does_not_make_a_session_forget_a_newer_write() {
+    let refused = RequestError::rejected(ErrorCode::InvalidArgument, "min_context: not given out");
+    let running = Node::start([Reply::Succeed, Reply::FailLate(refused)]).await;
+    let (session, key) = (client(&[&running.address]).await.session(), key());
+    let get = GetOptions::default();
+    session.get(&key, &get).await.unwrap();
+    let write = async {
+        while running.node.gets.lock().len() < 2 {
+            tokio::task::yield_now().await;
+        }
+        session.put(&key, "v", &PutOptions::default()).await
+    };
+    let (read, written) = join(session.get(&key, &get), write).await;
+    assert!(read.is_ok() && written.is_ok());
+    assert_eq!(running.node.gets.lock()[2].min_context, "written");
 }
 
 #[tokio::test]

@@ -78,23 +78,23 @@ impl Dialer {
         endpoint: &Endpoint,
         target: Target,
     ) -> Result<Channel, tonic::transport::Error> {
-        let connector = service_fn(self.connector(endpoint, target));
+        let connector = service_fn(self.connector(time_of(endpoint), target));
         endpoint.connect_with_connector(connector).await
     }
 
     /// Returns a channel that connects as [`Self::connect`] does, but at the first request, and again after the
     /// connection has broken.
     pub fn connect_lazy(&self, endpoint: &Endpoint, target: Target) -> Channel {
-        endpoint.connect_with_connector_lazy(service_fn(self.connector(endpoint, target)))
+        endpoint.connect_with_connector_lazy(service_fn(self.connector(time_of(endpoint), target)))
     }
 
-    fn connector(
+    /// Returns a function that makes a channel's connections. `time` limits reaching the target, but not the handshake.
+    pub fn connector(
         &self,
-        endpoint: &Endpoint,
+        time: Duration,
         target: Target,
     ) -> impl FnMut(Uri) -> Connecting + Send + use<> {
         let dialer = self.clone();
-        let time = endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
         move |_| {
             let (dialer, target) = (dialer.clone(), target.clone());
             Box::pin(async move {
@@ -134,6 +134,10 @@ impl Dialer {
             _ => Ok(stream),
         }
     }
+}
+
+fn time_of(endpoint: &Endpoint) -> Duration {
+    endpoint.get_connect_timeout().unwrap_or(Duration::MAX)
 }
 
 /// Connects to the first of these addresses that answers. Each is tried once the one before it has failed, or was

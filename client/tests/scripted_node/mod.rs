@@ -35,6 +35,7 @@ pub(crate) enum Reply {
     Succeed,
     SucceedLate,
     Fail(RequestError),
+    FailLate(RequestError),
     KeepSilent,
     /// Ends the batch in good order, without reading the request.
     EndBatch,
@@ -92,6 +93,10 @@ impl Node {
                 Ok(())
             }
             Some(Reply::Fail(error)) => Err(write_status(&error)),
+            Some(Reply::FailLate(error)) => {
+                sleep(LATE).await;
+                Err(write_status(&error))
+            }
             Some(Reply::KeepSilent) => pending().await,
             Some(Reply::EndBatch | Reply::FailBatch(_)) => panic!("the request came alone"),
         }
