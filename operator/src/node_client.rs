@@ -24,8 +24,9 @@ use annulus_ring::{MoveReport, NodeId, PartitionId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport};
 use annulus_tls::{Dialer, Target};
 use thiserror::Error;
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use crate::crd::NodePhase;
 pub(crate) use crate::node_client::health::{Health, Room};
@@ -195,11 +196,7 @@ impl GrpcNodeClient {
     async fn channel(address: &NodeAddress) -> Result<Channel, NodeError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| NodeError::Address(address.at.clone()))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(CALL_TIMEOUT)
-            // That timeout ends with the head of the answer. Only pings notice a node that dies after it.
-            .http2_keep_alive_interval(CALL_TIMEOUT)
-            .keep_alive_timeout(CALL_TIMEOUT);
+            .connect_timeout(CONNECT_TIMEOUT);
         let channel = match &address.encryption {
             Some((dialer, target)) => dialer.connect(&endpoint, target.clone()).await,
             None => endpoint.connect().await,
@@ -219,21 +216,15 @@ impl GrpcNodeClient {
 impl NodeClient for GrpcNodeClient {
     async fn status(&self, address: &NodeAddress) -> Result<NodeReport, NodeError> {
         let mut client = Self::connect(address).await?;
-        let answer = client
-            .get_status(GetStatusRequest {})
-            .await
-            .map_err(refusal)?;
-        report(answer.into_inner())
+        let answer = in_time(client.get_status(GetStatusRequest {})).await;
+        report(answer.map_err(refusal)?)
     }
 
     async fn placement(&self, address: &NodeAddress) -> Result<Placement, NodeError> {
         let mut client = Self::connect(address).await?;
-        let answer = client
-            .get_placement(GetPlacementRequest {})
-            .await
-            .map_err(refusal)?;
+        let answer = in_time(client.get_placement(GetPlacementRequest {})).await;
         let document = answer
-            .into_inner()
+            .map_err(refusal)?
             .placement
             .ok_or_else(|| NodeError::Answer("the placement is missing".to_owned()))?;
         Placement::try_from(document).map_err(|error| NodeError::Answer(error.to_string()))
@@ -244,14 +235,14 @@ impl NodeClient for GrpcNodeClient {
         let request = InstallPlacementRequest {
             placement: Some(placement.into()),
         };
-        client.install_placement(request).await.map_err(refusal)?;
-        Ok(())
+        let answer = in_time(client.install_placement(request)).await;
+        answer.map(drop).map_err(refusal)
     }
 
     async fn moves(&self, address: &NodeAddress) -> Result<MovesReport, NodeError> {
         let mut client = Self::connect(address).await?;
-        let answer = client.get_moves(GetMovesRequest {}).await;
-        moves(answer.map_err(refusal)?.into_inner())
+        let answer = in_time(client.get_moves(GetMovesRequest {})).await;
+        moves(answer.map_err(refusal)?)
     }
 
     async fn set_stream_rate(
@@ -261,8 +252,8 @@ impl NodeClient for GrpcNodeClient {
     ) -> Result<(), NodeError> {
         let mut client = Self::connect(address).await?;
         let request = SetStreamRateRequest { bytes_per_second };
-        client.set_stream_rate(request).await.map_err(refusal)?;
-        Ok(())
+        let answer = in_time(client.set_stream_rate(request)).await;
+        answer.map(drop).map_err(refusal)
     }
 
     async fn withhold_readiness(
@@ -272,8 +263,8 @@ impl NodeClient for GrpcNodeClient {
     ) -> Result<(), NodeError> {
         let mut client = Self::connect(address).await?;
         let request = WithholdReadinessRequest { seconds };
-        client.withhold_readiness(request).await.map_err(refusal)?;
-        Ok(())
+        let answer = in_time(client.withhold_readiness(request)).await;
+        answer.map(drop).map_err(refusal)
     }
 
     async fn install_access(
@@ -284,9 +275,16 @@ impl NodeClient for GrpcNodeClient {
         let mut client = Self::connect(address).await?;
         let access = Some(access.clone());
         let request = InstallAccessRequest { access };
-        client.install_access(request).await.map_err(refusal)?;
-        Ok(())
+        let answer = in_time(client.install_access(request)).await;
+        answer.map(drop).map_err(refusal)
     }
+}
+
+/// Waits for the whole answer of a call, for [`CALL_TIMEOUT`] at most. A channel's own timeout ends with the answer's head.
+async fn in_time<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded(format!("no answer within {CALL_TIMEOUT:?}"));
+    let answer = timeout(CALL_TIMEOUT, call).await.map_err(late)?;
+    answer.map(Response::into_inner)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "a function for map_err")]
@@ -409,7 +407,7 @@ fn phase(phase: WirePhase) -> NodePhase {
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
-    use tokio::time::{pause, timeout};
+    use tokio::time::{pause, sleep};
     use uuid::Uuid;
 
     use super::*;
@@ -503,12 +501,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_fails_if_the_node_dies_within_its_answer() {
+    async fn a_call_fails_if_its_answer_never_ends() {
         // Frames of HTTP/2.
         const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
         const HEAD_OF_REQUEST: &[u8] = b"\x01\x04\0\0\0\x01";
         const HEAD_OF_ANSWER: &[u8] = b"\0\0\x01\x01\x04\0\0\0\x01\x88";
         const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0all read";
+        const START_OF_LONG_MESSAGE: &[u8] = b"\0\0\x05\0\0\0\0\0\x01\0\0\x01\0\0";
+        const ONE_BYTE: &[u8] = b"\0\0\x01\0\0\0\0\0\x01\0";
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = NodeAddress {
             at: node.local_addr().unwrap().to_string(),
@@ -516,12 +516,20 @@ mod tests {
         };
         let asking = tokio::spawn(async move { GrpcNodeClient.status(&address).await.err() });
         let (mut connection, _) = node.accept().await.unwrap();
+        connection.set_nodelay(true).unwrap();
         connection.write_all(SETTINGS).await.unwrap();
         read_until(&mut connection, HEAD_OF_REQUEST).await;
         let begun = [HEAD_OF_ANSWER, PING].concat();
         connection.write_all(&begun).await.unwrap();
         read_until(&mut connection, b"all read").await;
         pause();
+        tokio::spawn(async move {
+            let mut next = START_OF_LONG_MESSAGE;
+            while connection.write_all(next).await.is_ok() {
+                next = ONE_BYTE;
+                sleep(Duration::from_secs(1)).await; // paced: as a node that trickles
+            }
+        });
         let ended = timeout(Duration::from_secs(60), asking).await;
         let error = ended.expect("the call ends").unwrap();
         assert!(

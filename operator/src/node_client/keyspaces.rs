@@ -11,7 +11,7 @@ use thiserror::Error;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::node_client::{GrpcNodeClient, NodeAddress, NodeError};
+use crate::node_client::{GrpcNodeClient, NodeAddress, NodeError, in_time};
 
 /// Error of a request about keyspaces.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -54,8 +54,8 @@ pub(crate) trait KeyspaceClient: Send + Sync + 'static {
 impl KeyspaceClient for GrpcNodeClient {
     async fn keyspaces(&self, address: &NodeAddress) -> Result<Vec<Keyspace>, KeyspaceFailure> {
         let mut client = connect(address).await?;
-        let listed = client.list_keyspaces(ListKeyspacesRequest {}).await?;
-        Ok(listed.into_inner().keyspaces)
+        let listed = in_time(client.list_keyspaces(ListKeyspacesRequest {})).await?;
+        Ok(listed.keyspaces)
     }
 
     async fn create(
@@ -65,9 +65,7 @@ impl KeyspaceClient for GrpcNodeClient {
     ) -> Result<(), KeyspaceFailure> {
         let mut client = connect(address).await?;
         let keyspace = Some(keyspace);
-        client
-            .create_keyspace(CreateKeyspaceRequest { keyspace })
-            .await?;
+        in_time(client.create_keyspace(CreateKeyspaceRequest { keyspace })).await?;
         Ok(())
     }
 
@@ -78,9 +76,7 @@ impl KeyspaceClient for GrpcNodeClient {
     ) -> Result<(), KeyspaceFailure> {
         let mut client = connect(address).await?;
         let keyspace = Some(keyspace);
-        client
-            .change_keyspace(ChangeKeyspaceRequest { keyspace })
-            .await?;
+        in_time(client.change_keyspace(ChangeKeyspaceRequest { keyspace })).await?;
         Ok(())
     }
 
@@ -95,7 +91,7 @@ impl KeyspaceClient for GrpcNodeClient {
             name: name.to_owned(),
             managed_by: managed_by.to_owned(),
         };
-        client.delete_keyspace(request).await?;
+        in_time(client.delete_keyspace(request)).await?;
         Ok(())
     }
 }
