@@ -66,6 +66,13 @@ pub(crate) struct Context<N> {
 }
 
 impl<N> Context<N> {
+    /// Returns the earliest time that waits may count from. Times from before the clock was set forward seem to be
+    /// longer ago than they are.
+    pub(crate) fn waits_count_from(&self) -> Timestamp {
+        let set_forward = self.watching.set_forward((self.now)(), (self.passed)());
+        set_forward.unwrap_or(Timestamp::MIN)
+    }
+
     /// Deletes everything that was remembered about a cluster that is gone.
     pub(crate) fn forget(&self, name: &str, namespace: &str) {
         self.metrics.forget(name, namespace);
@@ -143,10 +150,11 @@ impl Watching {
         *since
     }
 
-    /// Returns the time that the clock showed after it was set forward; `None`: it was not. Earlier times that were
-    /// recorded seem to be longer ago than they are.
-    pub(crate) fn set_forward(&self) -> Option<Timestamp> {
-        self.0.lock().set_forward
+    /// Returns the time that the clock showed after it was set forward, also just now; `None`: it was not.
+    fn set_forward(&self, now: Timestamp, passed: Duration) -> Option<Timestamp> {
+        let mut watched = self.0.lock();
+        watched.compare(now, passed);
+        watched.set_forward
     }
 
     /// Notes that the cluster could not be observed, which ends its time of unbroken watching.
@@ -158,7 +166,9 @@ impl Watching {
 impl Watched {
     /// Detects that the clock was set forward since the last look, which ends the watch of all clusters.
     fn compare(&mut self, now: Timestamp, passed: Duration) {
-        if self.set_forward > Some(now) {
+        // Concurrent runs may arrive here in another order than they have read the clock.
+        let ahead = self.set_forward.map(|time| time.duration_since(now));
+        if ahead.is_some_and(|ahead| ahead.is_positive() && ahead.unsigned_abs() > CLOCK_STEP) {
             self.set_forward = None; // it was set back again
         }
         let Some((looked, before)) = self.looked.replace((now, passed)) else {
@@ -213,13 +223,19 @@ mod tests {
         let (watching, cluster) = (Watching::default(), ObjectRef::new("c").within("n"));
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
         let since = |shown, passed| {
-            let since = watching.since(&cluster, at(shown), Duration::from_secs(passed));
-            (since, watching.set_forward())
+            let (now, passed) = (at(shown), Duration::from_secs(passed));
+            let set_forward = watching.set_forward(now, passed);
+            (watching.since(&cluster, now, passed), set_forward)
         };
         assert_eq!(since(0, 0), (at(0), None));
         assert_eq!(since(900, 900), (at(0), None));
         assert_eq!(since(4501, 901), (at(4501), Some(at(4501))));
-        assert_eq!(since(4561, 961), (at(4501), Some(at(4501))));
+        assert_eq!(
+            since(4500, 900).1,
+            Some(at(4501)),
+            "a run that was overtaken"
+        );
+        assert_eq!(since(4561, 961), (at(4500), Some(at(4501))));
         assert_eq!(since(962, 962), (at(962), None), "it was set back");
     }
 

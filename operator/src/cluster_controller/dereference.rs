@@ -8,7 +8,7 @@ use annulus_ring_control::MovesReport;
 use annulus_tls::{Dialer, Target};
 use futures::StreamExt;
 use futures::stream;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::Api;
@@ -55,6 +55,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) left_over: Vec<String>,
     /// Time of the observation.
     pub(crate) seen: Timestamp,
+    /// Earliest time that waits may count from, because the clock was set forward.
+    pub(crate) waits_count_from: Timestamp,
     /// The certificate authorities of the cluster.
     pub(crate) authorities: AuthoritiesView,
     /// Certificates that the nodes are to be given, if any. Set before the apply step.
@@ -64,6 +66,11 @@ pub(crate) struct ObservedCluster {
 }
 
 impl ObservedCluster {
+    /// Returns whether this much time has passed since a recorded time. A clock that was set forward makes none pass.
+    pub(crate) fn has_passed(&self, time: SignedDuration, since: Timestamp) -> bool {
+        self.seen.duration_since(since.max(self.waits_count_from)) >= time
+    }
+
     /// Whether data moves between nodes.
     pub(crate) fn moves(&self) -> bool {
         let ring = self.ring.placement();
@@ -382,6 +389,7 @@ pub(super) async fn observe<N: NodeClient>(
         certified_as,
         left_over,
         seen: (context.now)(),
+        waits_count_from: context.waits_count_from(),
         authorities,
         issuing: None,
         backups: None,

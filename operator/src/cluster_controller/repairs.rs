@@ -50,7 +50,7 @@ pub(crate) fn repairs_awaited(
         let status = view.node.as_deref()?.status.as_ref()?;
         Some(view.serves_since()?.max(status.repairs_since.as_ref()?.0))
     });
-    if since.is_some_and(|since| world.seen.duration_since(since) >= MENDED_WITHIN) {
+    if since.is_some_and(|since| world.has_passed(MENDED_WITHIN, since)) {
         return 0;
     }
     repairs_needed(node, world)

@@ -51,5 +51,5 @@ pub(crate) fn is_down(name: &str, world: &ObservedCluster) -> bool {
 }
 
 fn is_lasting(world: &ObservedCluster, since: Timestamp) -> bool {
-    world.seen.duration_since(since) >= SILENT_AFTER
+    world.has_passed(SILENT_AFTER, since)
 }

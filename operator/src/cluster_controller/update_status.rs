@@ -165,7 +165,7 @@ async fn update_nodes<N>(
 ) -> Result<(), ReconcileError> {
     let (cluster, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let now = Time((context.now)());
-    let earliest = context.watching.set_forward().unwrap_or(Timestamp::MIN);
+    let earliest = context.waits_count_from();
     let is_any_unheard = is_any_member_unheard(world);
     let mut news = Vec::new();
     for (name, view) in &world.nodes {

@@ -96,13 +96,13 @@ async fn nobody_may_go_while_a_node_lacks_what_it_missed() {
 #[tokio::test]
 async fn what_nobody_kept_for_a_node_counts_although_it_stayed_ready_but_not_for_ever() {
     let lab = Lab::ready(3).await;
-    let serve_for_an_hour = || {
+    let serve_until_an_hour_later = |advance: fn(i64)| {
         let mut pod = lab.api.get("pods", "orders-default-2").unwrap();
         pod["status"]["conditions"][0]["lastTransitionTime"] = json!("1970-01-01T00:00:00Z");
         lab.api.put("pods", pod);
-        pass(3600);
+        advance(3600);
     };
-    serve_for_an_hour();
+    serve_until_an_hour_later(pass);
     let nodes: Vec<FakeNode> = lab.nodes.0.lock().values().cloned().collect();
     let late = nodes.iter().find(|it| it.name.ends_with("-2")).unwrap().id;
     lab.every_node(|node| {
@@ -118,7 +118,12 @@ async fn what_nobody_kept_for_a_node_counts_although_it_stayed_ready_but_not_for
     let node = lab.api.all::<KVNode>("kvnodes").remove(2);
     assert_eq!(node.status.unwrap().repairs_needed, 8);
 
-    serve_for_an_hour();
+    serve_until_an_hour_later(set_clock);
+    lab.run().await.unwrap();
+    assert_eq!(lab.budget().1, 3, "a clock that is set makes no time pass");
+    lab.run().await.unwrap();
+
+    serve_until_an_hour_later(pass);
     assert_eq!(lab.disruption().await.0, "True", "it may never be mended");
 }
 
