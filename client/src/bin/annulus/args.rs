@@ -104,6 +104,9 @@ pub(crate) struct Connection {
     #[arg(skip)]
     secret: OnceLock<Secret>,
 
+    #[arg(skip)]
+    usual: endpoint::Usual,
+
     // Known once it is known where requests go.
     #[arg(skip)]
     local: OnceLock<Option<dev::LocalUser>>,
@@ -186,7 +189,7 @@ impl Connection {
         match std::env::var(endpoint::VARIABLE) {
             Ok(given) if !given.is_empty() => endpoint::parse(&given)
                 .map_err(|why| UsageError(format!("{}={given}: {why}", endpoint::VARIABLE))),
-            _ => Ok(endpoint::usual(dev::usual_nodes).await),
+            _ => Ok(self.usual.endpoint(dev::usual_nodes).await),
         }
     }
 

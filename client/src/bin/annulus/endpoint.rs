@@ -1,6 +1,7 @@
 //! Endpoints: parses addresses as people write them, and finds a default when none is given.
 
 use std::iter::{once, once_with};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -108,15 +109,38 @@ fn split(address: &str) -> Result<(&str, &str), String> {
     Ok((host, port))
 }
 
-/// Returns the default endpoint: a forwarded port, else a node of the local ring in the default directory (`ring` looks
-/// its nodes up), else a node of a local ring elsewhere. If nothing listens at any of these, returns the first, so that
-/// the request fails with the reason.
-pub(crate) async fn usual(ring: impl FnOnce() -> Vec<String>) -> String {
-    let forwarded = once(FORWARDED.to_owned());
-    let local = once_with(ring).flatten();
-    let elsewhere = LOCAL.map(str::to_owned);
-    let found = first_listening(forwarded.chain(local).chain(elsewhere)).await;
-    found.unwrap_or_else(|| FORWARDED.to_owned())
+/// Finds the default endpoint. A command stays with the cluster that it has found first, even if that is gone later:
+/// otherwise a restore whose forwarded port ends would go on in the local ring.
+#[derive(Debug, Default)]
+pub(crate) struct Usual {
+    /// Addresses of the cluster that was found.
+    found: OnceLock<Vec<String>>,
+}
+
+impl Usual {
+    /// Returns a forwarded port, else a node of the local ring in the default directory (`ring` looks its nodes up), else
+    /// a node of a local ring elsewhere. If nothing listens, returns the first, so that the request fails with the reason.
+    pub(crate) async fn endpoint(&self, ring: impl FnOnce() -> Vec<String>) -> String {
+        let forwarded = once(vec![FORWARDED.to_owned()]);
+        let elsewhere = once(LOCAL.map(str::to_owned).to_vec());
+        let clusters = forwarded.chain(once_with(ring)).chain(elsewhere);
+        let found = self.among(clusters).await;
+        found.unwrap_or_else(|| FORWARDED.to_owned())
+    }
+
+    async fn among(&self, clusters: impl Iterator<Item = Vec<String>>) -> Option<String> {
+        if let Some(nodes) = self.found.get() {
+            let listening = first_listening(nodes.iter().cloned()).await;
+            return listening.or_else(|| nodes.first().cloned());
+        }
+        for nodes in clusters {
+            if let Some(listening) = first_listening(nodes.iter().cloned()).await {
+                self.found.get_or_init(|| nodes);
+                return Some(listening);
+            }
+        }
+        None
+    }
 }
 
 /// Returns the forwarded port if something listens there, else `address`.
@@ -212,5 +236,24 @@ mod tests {
         assert_eq!(first([&one, &other]).await, Some(one));
         assert_eq!(first([NOBODY, &other]).await, Some(other));
         assert_eq!(first([NOBODY, "127.0.0.1:2"]).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_command_goes_on_with_another_node_but_not_with_another_cluster() {
+        let listen = async || {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            (listener.local_addr().unwrap().to_string(), listener)
+        };
+        let ((first, first_node), (second, second_node)) = (listen().await, listen().await);
+        let (other, _other_node) = listen().await;
+        let clusters = [vec![first.clone(), second.clone()], vec![other]];
+        let usual = Usual::default();
+        let find = async || usual.among(clusters.iter().cloned()).await.unwrap();
+        assert_eq!(usual.among(once(vec![NOBODY.to_owned()])).await, None);
+        assert_eq!(find().await, first);
+        drop(first_node);
+        assert_eq!(find().await, second);
+        drop(second_node);
+        assert_eq!(find().await, first);
     }
 }
