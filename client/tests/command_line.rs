@@ -391,6 +391,14 @@ fn nodes_whose_disks_hang_do_not_count_although_they_answer() {
 }
 
 #[test]
+fn copies_that_a_rebuilding_node_does_not_list_are_not_counted_on() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(reporting_nodes::start_rebuilding());
+    let status = annulus(&endpoint, &["status"]);
+    assert_eq!(status.code, 4, "{status:?}");
+}
+
+#[test]
 fn a_site_that_is_joining_is_not_available() {
     let joining = State {
         problems: vec![Problem {

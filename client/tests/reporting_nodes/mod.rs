@@ -23,12 +23,22 @@ struct Reporting {
     placement: Placement,
     hung: &'static [&'static str],
     state: State,
+    unsound: u32,
 }
 
 /// Starts the nodes, which run as long as the runtime. Returns the address of the first.
 ///
 /// `hung` names the nodes whose disks hang, and `state` is what each says of the cluster.
 pub(crate) async fn start(hung: &'static [&'static str], state: State) -> String {
+    start_with(hung, state, 0).await
+}
+
+/// Starts nodes that each report copies which answer no reads, and don't list which ones these are.
+pub(crate) async fn start_rebuilding() -> String {
+    start_with(&[], State::default(), 1).await
+}
+
+async fn start_with(hung: &'static [&'static str], state: State, unsound: u32) -> String {
     let mut listeners = Vec::new();
     for _ in 0..3 {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
@@ -44,6 +54,7 @@ pub(crate) async fn start(hung: &'static [&'static str], state: State) -> String
             placement: placement.clone(),
             hung,
             state: state.clone(),
+            unsound,
         };
         let serving = Server::builder()
             .add_service(RingServer::new(node.clone()))
@@ -120,6 +131,7 @@ impl Admin for Reporting {
             epoch: self.placement.epoch().0,
             fingerprint: self.placement.fingerprint(),
             peers: peers.collect(),
+            vnodes_unsound: self.unsound,
             ..pb::GetStatusResponse::default()
         }))
     }

@@ -138,13 +138,12 @@ pub(crate) async fn vnodes(address: &str, within: Duration) -> Result<Vec<Vnode>
     Ok(answer.vnodes)
 }
 
-/// Returns the partitions whose copies on this node do not answer reads.
-pub(crate) async fn unsound(address: &str, within: Duration) -> BTreeSet<PartitionId> {
-    // Without an answer, it went away since: the next look shows that.
-    let vnodes = vnodes(address, within).await.unwrap_or_default();
+/// Returns the partitions whose copies on this node do not answer reads; `None` if it does not list them.
+pub(crate) async fn unsound(address: &str, within: Duration) -> Option<BTreeSet<PartitionId>> {
+    let vnodes = vnodes(address, within).await.ok()?;
     let silent = vnodes.iter().filter(|vnode| !vnode.serving);
     let ids = silent.filter_map(|vnode| u16::try_from(vnode.partition).ok());
-    ids.map(PartitionId).collect()
+    Some(ids.map(PartitionId).collect())
 }
 
 /// Returns every node of the placement with its status, sorted by name.

@@ -170,7 +170,9 @@ impl Health {
             _ if verdict == "unavailable" => State::Unavailable,
             Some(_) => State::Degraded,
             // Nobody has said that all is well.
-            None if !denied.is_empty() && verdict != "healthy" => State::Degraded,
+            None if verdict.is_empty() || (!denied.is_empty() && verdict != "healthy") => {
+                State::Degraded
+            }
             None => State::Well,
         };
         let reads = if denied.is_empty() {
@@ -178,9 +180,11 @@ impl Health {
         } else {
             "this user may not read keys, so only the view of the endpoint's node is known"
         };
-        let more = worst.map_or("the nodes themselves can't be asked from here", |worst| {
-            worst.title.as_str()
-        });
+        let more = match worst {
+            Some(worst) => worst.title.as_str(),
+            None if verdict.is_empty() => "the endpoint's node has not said whether writes succeed",
+            None => "the nodes themselves can't be asked from here",
+        };
         Self {
             state,
             summary: format!("{reads}; {more}"),
@@ -497,6 +501,8 @@ mod tests {
         };
         let health = Health::outside(2, Vec::new(), &believed);
         assert_eq!(health.state, State::Unavailable);
+        let untold = Health::outside(2, Vec::new(), &ClusterState::default());
+        assert_eq!(untold.state, State::Degraded, "{untold:?}");
     }
 
     #[test]

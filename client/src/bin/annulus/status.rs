@@ -234,7 +234,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
             node.problem = Some("disk does not answer".to_owned());
         }
     }
-    // A node of an earlier version does not have this call.
+    // A node may be too busy for this call, or of an earlier version. Its verdict is empty then.
     let state = client.state().await.unwrap_or_default();
     let health = if answers.iter().any(|(_, answer)| answer.is_ok()) {
         let standings = answers.iter().zip(&nodes);
@@ -274,7 +274,7 @@ async fn standing<'a>(
         Some(status) if status.vnodes_unsound > 0 => {
             admin::unsound(&node.addresses.admin, within).await
         }
-        _ => BTreeSet::new(),
+        _ => Some(BTreeSet::new()),
     };
     let peers = status.iter().flat_map(|status| &status.peers);
     let missed = peers.filter(|peer| !peer.connected);
@@ -287,8 +287,9 @@ async fn standing<'a>(
         disconnected: missed.filter_map(|it| it.node_id.parse().ok()).collect(),
         id: node.id,
         name: &node.name,
-        serves: is_serving && !shown.seen.disk_hangs,
-        unsound,
+        // If it does not say which copies are unsound, any of them may be.
+        serves: is_serving && !shown.seen.disk_hangs && unsound.is_some(),
+        unsound: unsound.unwrap_or_default(),
         writes: status.map_or(Writes::Refuses, writes),
         default_read: level(status.map(|status| &status.default_read)),
         default_write: level(status.map(|status| &status.default_write)),
