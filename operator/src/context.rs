@@ -66,11 +66,10 @@ pub(crate) struct Context<N> {
 }
 
 impl<N> Context<N> {
-    /// Returns the earliest time that waits may count from. Times from before the clock was set forward seem to be
-    /// longer ago than they are.
+    /// Returns the earliest time that waits may count from: see [`Watching::waits_count_from`].
     pub(crate) fn waits_count_from(&self) -> Timestamp {
-        let set_forward = self.watching.set_forward((self.now)(), (self.passed)());
-        set_forward.unwrap_or(Timestamp::MIN)
+        self.watching
+            .waits_count_from((self.now)(), (self.passed)())
     }
 
     /// Deletes everything that was remembered about a cluster that is gone.
@@ -150,11 +149,12 @@ impl Watching {
         *since
     }
 
-    /// Returns the time that the clock showed after it was set forward, also just now; `None`: it was not.
-    fn set_forward(&self, now: Timestamp, passed: Duration) -> Option<Timestamp> {
+    /// Returns the earliest time that waits may count from: what the clock showed after it was set forward, also just
+    /// now. Times that were recorded before that seem to be longer ago than they are.
+    pub(crate) fn waits_count_from(&self, now: Timestamp, passed: Duration) -> Timestamp {
         let mut watched = self.0.lock();
         watched.compare(now, passed);
-        watched.set_forward
+        watched.set_forward.unwrap_or(Timestamp::MIN)
     }
 
     /// Notes that the cluster could not be observed, which ends its time of unbroken watching.
@@ -224,7 +224,8 @@ mod tests {
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
         let since = |shown, passed| {
             let (now, passed) = (at(shown), Duration::from_secs(passed));
-            let set_forward = watching.set_forward(now, passed);
+            let from = watching.waits_count_from(now, passed);
+            let set_forward = (from > Timestamp::MIN).then_some(from);
             (watching.since(&cluster, now, passed), set_forward)
         };
         assert_eq!(since(0, 0), (at(0), None));

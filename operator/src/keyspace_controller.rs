@@ -23,6 +23,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::cluster_controller::{Safe, node_address};
+use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
 use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
 use crate::names::{FIELD_MANAGER, SUCCEEDS_ANNOTATION, admin_address};
@@ -52,6 +53,10 @@ pub(crate) struct KeyspaceContext<N> {
     pub(crate) safe: Safe,
     /// Returns the current time.
     pub(crate) now: fn() -> Timestamp,
+    /// Returns how much time has passed since some moment, on a clock that nobody can set.
+    pub(crate) passed: fn() -> Duration,
+    /// Notices when the clock is set forward.
+    pub(crate) watching: Watching,
 }
 
 /// Error of a request to the API server.
@@ -102,7 +107,7 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
     let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
     // A successor takes over at once: if its creation is taken back, this object must be gone to be created again.
     let waits = founded.is_some()
-        && is_kept(&keyspace, (context.now)())
+        && is_kept(&keyspace, &context)
         && find_successor(&keyspace, &context).await?.is_none();
     let verdict = match &founded {
         // The cluster does not exist, so there is no keyspace to delete.
@@ -164,12 +169,14 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
 /// Whether the object was deleted so recently that its cluster may be about to be deleted as well.
 ///
 /// The time counts since the operator noted the deletion, because the API server's clock may differ from its own.
-fn is_kept(keyspace: &KVKeyspace, now: Timestamp) -> bool {
+fn is_kept<N>(keyspace: &KVKeyspace, context: &KeyspaceContext<N>) -> bool {
+    let now = (context.now)();
+    let earliest = context.watching.waits_count_from(now, (context.passed)());
     let is_deleted = keyspace.metadata.deletion_timestamp.is_some();
     let status = keyspace.status.as_ref();
     let noted = status.and_then(|status| status.conditions.first());
     let noted = noted.filter(|noted| noted.reason == DELETING);
-    let since = noted.map(|noted| noted.last_transition_time.0);
+    let since = noted.map(|noted| noted.last_transition_time.0.max(earliest));
     is_deleted && since.is_none_or(|since| now.duration_since(since) < KEPT_FOR)
 }
 
@@ -256,7 +263,7 @@ async fn carry_out_at<N: KeyspaceClient>(
             is_final: true,
         })?;
         if !is_handed_over {
-            if is_kept(keyspace, (context.now)()) {
+            if is_kept(keyspace, context) {
                 // The successor has just been deleted.
                 return Err(KeyspaceFailure {
                     message: why_kept(),

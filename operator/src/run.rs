@@ -166,6 +166,8 @@ async fn work(
             nodes: GrpcNodeClient,
             safe: context.safe.clone(),
             now: clock::now,
+            passed: clock::passed,
+            watching: context.watching.clone(),
         };
         let keyspaces = run_keyspaces(
             client.clone(),

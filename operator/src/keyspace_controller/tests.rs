@@ -14,10 +14,17 @@ use crate::metrics::Metrics;
 
 thread_local! {
     static CLOCK: Cell<Timestamp> = const { Cell::new(Timestamp::UNIX_EPOCH) };
+    static PASSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Advances this test's clock.
+/// Advances this test's clock as time passes, or sets it back.
 fn pass(seconds: i64) {
+    set_clock(seconds);
+    PASSED.set(PASSED.get() + Duration::from_secs(seconds.try_into().unwrap_or(0)));
+}
+
+/// Sets this test's clock, while no time passes.
+fn set_clock(seconds: i64) {
     CLOCK.set(CLOCK.get() + SignedDuration::from_secs(seconds));
 }
 
@@ -71,6 +78,7 @@ impl KeyspaceClient for FakeNode {
 struct Lab {
     api: FakeApi,
     node: FakeNode,
+    watching: Watching,
 }
 
 impl Lab {
@@ -144,6 +152,8 @@ impl Lab {
             nodes: self.node.clone(),
             safe: Safe::default(),
             now: || CLOCK.get(),
+            passed: || PASSED.get(),
+            watching: self.watching.clone(),
         };
         let run = reconcile_keyspace(Arc::new(keyspace), Arc::new(context));
         run.await.unwrap();
@@ -264,6 +274,19 @@ async fn a_deletion_that_was_noted_by_a_clock_that_was_ahead_takes_no_longer() {
     lab.delete();
     lab.run().await;
     pass(-3 * 86_400);
+    lab.run().await;
+    assert_eq!(lab.node.keyspaces.lock().len(), 1);
+    pass(30);
+    assert_eq!(lab.run().await.0, json!([]));
+}
+
+#[tokio::test]
+async fn a_clock_that_is_set_forward_deletes_no_keys_early() {
+    let lab = Lab::new();
+    lab.run().await;
+    lab.delete();
+    lab.run().await;
+    set_clock(3600);
     lab.run().await;
     assert_eq!(lab.node.keyspaces.lock().len(), 1);
     pass(30);

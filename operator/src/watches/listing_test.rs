@@ -18,6 +18,7 @@ use tower::service_fn;
 use super::run_keyspaces;
 use crate::clock;
 use crate::cluster_controller::Safe;
+use crate::context::Watching;
 use crate::keyspace_controller::KeyspaceContext;
 use crate::metrics::Metrics;
 use crate::node_client::GrpcNodeClient;
@@ -35,6 +36,8 @@ where
     });
     let client = Client::new(server, "default");
     let context = Arc::new(KeyspaceContext {
+        passed: clock::passed,
+        watching: Watching::default(),
         client: client.clone(),
         nodes: GrpcNodeClient,
         safe: Safe::new("default"),
