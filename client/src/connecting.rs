@@ -30,7 +30,7 @@ pub(crate) fn channel(
 ) -> (Channel, NotConnected) {
     if let Some(tls) = tls {
         // The dialer's limit ends first, so that the error says whether the address has answered at all.
-        let mut dial = tls.dialer.connector(time - time / 10, tls.target(address));
+        let mut dial = tls.dialer.connector(time / 10 * 9, tls.target(address));
         return until_failure(endpoint, move |uri| {
             let dialled = timeout(time, dial(uri));
             let late = move |_| {
