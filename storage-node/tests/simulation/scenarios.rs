@@ -156,6 +156,16 @@ fn a_hint_may_end_at_the_node_that_kept_it() {
     judge(&plan, &run(&plan));
 }
 
+/// One of two owners is destroyed in VERIFY, and the joining one refuses the other's copy of a `strong` key.
+#[test]
+fn a_strong_key_does_not_hold_up_the_replacement_of_one_of_two_owners() {
+    let plan = Plan {
+        lasts: Duration::from_secs(600),
+        ..Plan::of(1_799_077_641).reshaped().contended()
+    };
+    judge(&plan, &run(&plan));
+}
+
 #[test]
 fn a_healthy_cluster_serves_and_repairs_nothing() {
     // This fault has no effect, because all links are already open.

@@ -63,6 +63,24 @@ impl Proposing {
         RequestError { outcome, ..error }
     }
 
+    /// Whether the key is settled while one of its two owners is replaced as lost (S11).
+    fn settles_without_leaver(&self) -> bool {
+        let partition = self.address.partition();
+        let mv = self.placement.move_of(partition);
+        self.wanted.intent == Intent::Settle
+            && mv.is_some_and(|it| it.lost && it.add.is_some() && it.stage.writes_both())
+            && self.placement.new_owners(partition).len() == 2
+    }
+
+    /// Creates a count of the votes that a step of the ballot needs.
+    fn votes(&self) -> Tally {
+        if self.settles_without_leaver() {
+            let new = self.placement.new_owners(self.address.partition());
+            return Tally::of_majorities([new.iter()]);
+        }
+        majorities(&self.placement, &self.address)
+    }
+
     fn is_in(&self, state: &KeyState) -> bool {
         match &self.wanted.intent {
             Intent::Change(change) => state.changed_by(change.request_id).is_some(),
@@ -264,7 +282,7 @@ impl Coordinator {
         else {
             return Err(Setback::Overtaken);
         };
-        let mut poll = Poll::new(majorities(placement, address));
+        let mut poll = Poll::new(proposing.votes());
         let mut verdict = poll.promised(own, accepted);
         let others = placement.write_sets(address.partition()).targets();
         let mut replies: FuturesUnordered<_> = others
@@ -314,7 +332,7 @@ impl Coordinator {
             encoded: state.encode(),
             deadline: proposing.deadline,
         });
-        let mut tally = majorities(&asked.placement, &asked.address);
+        let mut tally = proposing.votes();
         let owners = asked.placement.write_sets(asked.address.partition());
         let mut replies: FuturesUnordered<Accepting> = owners
             .targets()
@@ -344,8 +362,11 @@ impl Coordinator {
             }
         }
         if tally.verdict() == Verdict::Reached {
-            let rest = self.clone().see_through(asked, replies, missed);
-            self.0.tasks.spawn(rest);
+            // The leaver has not confirmed this epoch. If it has gone on with others, a hint would replace their value.
+            if !proposing.settles_without_leaver() {
+                let rest = self.clone().see_through(asked, replies, missed);
+                self.0.tasks.spawn(rest);
+            }
             return Ok(());
         }
         if until.is_some() {

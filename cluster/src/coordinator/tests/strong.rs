@@ -7,7 +7,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, Proposal, ProposalStep, Vote, version_of};
 use annulus_replica::types::{Change, Expiry, Only, Scalar, Step, Update};
-use annulus_ring::{RingEpoch, Stage};
+use annulus_ring::{NodeIndex, Placement, PlannedMove, ReplicationFactor, RingEpoch, Stage};
 use futures::future::{join, join_all};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -385,4 +385,74 @@ async fn an_owner_whose_clock_is_set_during_its_ballot_leaves_the_write_to_the_n
     for copy in cluster.copies(&ask).await.iter().flatten() {
         assert!(copy.latest_stamp().unwrap().ms() <= SystemClock.wall_ms());
     }
+}
+
+/// Returns three nodes with two copies of a key. The first is lost, and the third replaces it, as far as VERIFY.
+async fn replacing_one_of_two(ask: &Ask) -> Cluster {
+    let cluster = Cluster::start_without_placement(3).await;
+    let mut document = cluster.document(1);
+    document.replication_factor = ReplicationFactor::new(2).unwrap();
+    let rows = document.partitions.ids().map(|_| [0, 1].map(NodeIndex));
+    document.owners = rows.flatten().collect();
+    let mut placement = Placement::try_from(document).unwrap();
+    for node in &cluster.nodes {
+        node.placement.install(placement.clone()).await.unwrap();
+        node.run(Job::Moves);
+    }
+    cluster.nodes[1].put(ask, "v").await.unwrap();
+    cluster.fail(0, Fault::Refuses);
+    let start = annulus_ring::Change::Start(PlannedMove {
+        partition: placement.locate("locks", ask.key.as_bytes()).0,
+        add: Some(cluster.nodes[2].id),
+        remove: Some(cluster.nodes[0].id),
+        lost: true,
+    });
+    placement = placement.apply(&[start]).unwrap();
+    let id = placement.moves()[0].id;
+    let install = async |placement: &Placement| {
+        for node in &cluster.nodes[1..] {
+            node.placement.install(placement.clone()).await.unwrap();
+        }
+    };
+    install(&placement).await;
+    for stage in [Stage::Dual, Stage::Stream, Stage::Verify] {
+        until("the joining owner has done its part", async || {
+            let reports = cluster.nodes[2].components.moves.report();
+            reports.iter().any(|it| match stage {
+                Stage::Verify => !it.streamed.from.is_empty(),
+                _ => it.ready || stage == Stage::Stream,
+            })
+        })
+        .await;
+        let enter = annulus_ring::Change::Enter { id, stage };
+        placement = placement.apply(&[enter]).unwrap();
+        install(&placement).await;
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn a_key_is_settled_without_the_lost_one_of_two_owners_and_leaves_it_no_hint() {
+    let ask = Ask::key("k").strong();
+    let cluster = replacing_one_of_two(&ask).await;
+    let stayer = &cluster.nodes[1];
+    let keyspace = Arc::new(Keyspace::new(strong_keyspace(), ConflictPolicy::Strong));
+    until("it is settled", async || {
+        let wanted = Wanted {
+            keyspace: strong_keyspace(),
+            key: ask.key.clone(),
+            intent: Intent::Settle,
+            tried: SystemClock.now(),
+            is_again: false,
+        };
+        let (place, deadline) = ((&keyspace, &ask.key), wanted.tried + ask.timeout);
+        let settled = stayer.coordinator.ask_an_owner(&wanted, place, deadline);
+        settled.await.is_ok()
+    })
+    .await;
+    assert_eq!(stayer.copy(&ask).await, cluster.nodes[2].copy(&ask).await);
+    let refused = stayer.put(&ask, "w").await.unwrap_err();
+    assert_eq!(refused.outcome, Outcome::Rejected, "{refused}");
+    sleep(Duration::from_millis(200)).await; // paced: a hint would be kept by now
+    assert_eq!(stayer.hints_pending(), 0);
 }
