@@ -219,6 +219,17 @@ mod tests {
         store.put(&path, manifest.into()).await.unwrap();
     }
 
+    /// Returns a reading of all keyspaces of a backup.
+    fn whole<'a>(store: &'a Store, manifest: &'a Manifest, rate: &'a Rate) -> Reading<'a> {
+        Reading {
+            store,
+            manifest,
+            keyspace: None,
+            rate,
+            watcher: &(),
+        }
+    }
+
     /// Removes older backups, which must succeed. Returns their names.
     async fn removed(store: &Store, keep: usize) -> Vec<String> {
         let removed = remove_older(store, Uuid::from_u128(CLUSTER), keep, None).await;
@@ -430,13 +441,8 @@ mod tests {
         let object = put_object(&store, "no keys").await;
         put_backup(&store, "t1", &[&object]).await;
         let catalogue = Catalogue::read(&store).await.unwrap();
-        let reading = Reading {
-            store: &store,
-            manifest: &catalogue.backups[0],
-            keyspace: None,
-            rate: &Rate::new(None),
-            watcher: &(),
-        };
+        let rate = Rate::new(None);
+        let reading = whole(&store, &catalogue.backups[0], &rate);
         let damaged = reading.each("verified", async |_| Ok(())).await;
         assert_eq!(damaged.unwrap().len(), 1, "damage in a backup that is kept");
         put_backup(&store, "t2", &[]).await;
@@ -456,13 +462,8 @@ mod tests {
         let object = put_object(&store, "no keys").await;
         put_backup(&store, "t1", &[&object]).await;
         let catalogue = Catalogue::read(&store).await.unwrap();
-        let reading = Reading {
-            store: &store,
-            manifest: &catalogue.backups[0],
-            keyspace: None,
-            rate: &Rate::new(None),
-            watcher: &(),
-        };
+        let rate = Rate::new(None);
+        let reading = whole(&store, &catalogue.backups[0], &rate);
         reading.before_sealing().await.unwrap_err();
         let kept = store.get(&object.name.path()).await.unwrap();
         assert!(kept.is_some(), "it was read only once");

@@ -231,12 +231,8 @@ mod tests {
         assert_eq!(since(0, 0), (at(0), None));
         assert_eq!(since(900, 900), (at(0), None));
         assert_eq!(since(4501, 901), (at(4501), Some(at(4501))));
-        assert_eq!(
-            since(4500, 900).1,
-            Some(at(4501)),
-            "a run that was overtaken"
-        );
-        assert_eq!(since(4561, 961), (at(4500), Some(at(4501))));
+        assert_eq!(since(4561, 961), (at(4501), Some(at(4501))));
+        assert_eq!(since(4500, 900).1, Some(at(4501)), "an overtaken run");
         assert_eq!(since(962, 962), (at(962), None), "it was set back");
     }
 

@@ -22,6 +22,8 @@ mod entropy;
 #[cfg(test)]
 mod fake_api;
 #[cfg(test)]
+mod fake_clock;
+#[cfg(test)]
 mod fixtures;
 mod generated;
 mod http;

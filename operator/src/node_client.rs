@@ -501,7 +501,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_call_fails_if_the_node_dies_within_its_answer() {
+        fails_after_the_head(false).await;
+    }
+
+    #[tokio::test]
     async fn a_call_fails_if_its_answer_never_ends() {
+        fails_after_the_head(true).await;
+    }
+
+    /// Asks a node that sends the head of its answer, and then nothing, or one byte a second.
+    async fn fails_after_the_head(trickles: bool) {
         // Frames of HTTP/2.
         const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
         const HEAD_OF_REQUEST: &[u8] = b"\x01\x04\0\0\0\x01";
@@ -524,9 +534,13 @@ mod tests {
         read_until(&mut connection, b"all read").await;
         pause();
         tokio::spawn(async move {
-            let mut next = START_OF_LONG_MESSAGE;
+            let (mut next, later) = if trickles {
+                (START_OF_LONG_MESSAGE, ONE_BYTE)
+            } else {
+                Default::default()
+            };
             while connection.write_all(next).await.is_ok() {
-                next = ONE_BYTE;
+                next = later;
                 sleep(Duration::from_secs(1)).await; // paced: as a node that trickles
             }
         });

@@ -2,7 +2,6 @@
 //!
 //! This file has the simulation; the tests are in its modules.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::NodeId;
@@ -21,6 +20,7 @@ use super::*;
 use crate::context::{Backoff, Figures, Turns, Watching};
 use crate::crd::{Approval, DesiredNodeState, KVNode, KVRing, OperationType, RetentionPolicy};
 use crate::fake_api::FakeApi;
+use crate::fake_clock::{CLOCK, PASSED, pass, set_clock};
 use crate::fixtures;
 use crate::metrics::Metrics;
 use crate::names::{self, NODE_LABEL};
@@ -55,22 +55,6 @@ mod sites;
 mod users;
 
 use fake_nodes::{FakeNode, FakeNodes};
-
-thread_local! {
-    static CLOCK: Cell<Timestamp> = const { Cell::new(Timestamp::UNIX_EPOCH) };
-    static PASSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-}
-
-/// Advances this test's clock as time passes, or sets it back.
-fn pass(seconds: i64) {
-    set_clock(seconds);
-    PASSED.set(PASSED.get() + Duration::from_secs(seconds.try_into().unwrap_or(0)));
-}
-
-/// Sets this test's clock forward or back, while no time passes.
-fn set_clock(seconds: i64) {
-    CLOCK.set(CLOCK.get() + SignedDuration::from_secs(seconds));
-}
 
 /// A simulated API server, kubelet and disks.
 #[derive(Clone, Default)]

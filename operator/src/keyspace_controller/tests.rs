@@ -1,7 +1,5 @@
 //! Tests of the reconcile loop for keyspaces, with an API server and a node in memory.
 
-use std::cell::Cell;
-
 use annulus_proto::kv::v1::Keyspace;
 use kube::runtime::{reflector, watcher};
 use parking_lot::Mutex;
@@ -9,24 +7,9 @@ use serde_json::Value;
 
 use super::*;
 use crate::fake_api::FakeApi;
+use crate::fake_clock::{CLOCK, PASSED, pass, set_clock};
 use crate::fixtures;
 use crate::metrics::Metrics;
-
-thread_local! {
-    static CLOCK: Cell<Timestamp> = const { Cell::new(Timestamp::UNIX_EPOCH) };
-    static PASSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-}
-
-/// Advances this test's clock as time passes, or sets it back.
-fn pass(seconds: i64) {
-    set_clock(seconds);
-    PASSED.set(PASSED.get() + Duration::from_secs(seconds.try_into().unwrap_or(0)));
-}
-
-/// Sets this test's clock, while no time passes.
-fn set_clock(seconds: i64) {
-    CLOCK.set(CLOCK.get() + SignedDuration::from_secs(seconds));
-}
 
 /// A node that has these keyspaces. It refuses every change if `refuses` is set.
 #[derive(Clone, Default)]
