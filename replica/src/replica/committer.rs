@@ -519,9 +519,13 @@ impl Committer {
             let took = now.saturating_duration_since(begun);
             self.metrics.log_sync_seconds.observe(took.as_secs_f64());
             self.meter.synced(now, took);
-            if let Some(high_water) = &self.high_water {
-                // This is a lower bound: other committers may have written in between.
-                high_water.reached(before + log.batch.changes().len() as u64);
+        }
+        if let Some(high_water) = &self.high_water {
+            // This is a lower bound: other committers may have written in between.
+            let end = before + log.batch.changes().len() as u64;
+            match persistence {
+                Persistence::Synced => high_water.reached(end),
+                Persistence::Buffered => high_water.buffered(end),
             }
         }
         Ok(())

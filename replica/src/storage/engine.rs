@@ -371,6 +371,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Writes all data in memory and the count of deleted bytes to disk, so that the next open is fast. Blocks until done.
     fn flush(&self) -> Result<(), EngineError>;
 
+    /// Brings all changes that were written so far to the disk. Blocks until done, but need not hold up buffered writes.
+    fn sync_log(&self) -> Result<(), EngineError> {
+        self.write(&Batch::new(), Persistence::Synced)
+    }
+
     /// Lets the log shrink in small steps, and stores the count of deleted bytes; call it about once a second. May block.
     ///
     /// The call also deletes what [`Self::drop_files`] has left on the disk, which takes longer the more there is.

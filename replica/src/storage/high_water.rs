@@ -73,6 +73,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     reached: u64,
+    /// Number of the last change that was acknowledged without an fsync.
+    buffered: u64,
     /// Whether the thread waits for news. Otherwise it looks again by itself, and need not be woken.
     is_idle: bool,
     stopped: bool,
@@ -136,6 +138,18 @@ impl HighWater {
     /// Returns the number of the last change that is surely on disk.
     pub fn get(&self) -> u64 {
         self.shared.state.lock().reached
+    }
+
+    /// Notes that the changes up to `sequence` are in the log, but perhaps not on disk.
+    pub fn buffered(&self, sequence: u64) {
+        let mut state = self.shared.state.lock();
+        state.buffered = state.buffered.max(sequence);
+    }
+
+    /// Returns whether a change that [`Self::buffered`] was told of is beyond the mark.
+    pub fn is_behind(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.buffered > state.reached
     }
 
     /// Notes that all changes up to `sequence` are on disk.

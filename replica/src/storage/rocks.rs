@@ -384,6 +384,11 @@ impl Engine for RocksEngine {
         self.flush_spaces(&Space::ALL, true)
     }
 
+    fn sync_log(&self) -> Result<(), EngineError> {
+        let synced = self.db.flush_wal(true);
+        synced.map_err(|error| failed("sync the log", &error))
+    }
+
     fn trim_log(&self) -> Result<(), EngineError> {
         self.delete_dropped()?;
         self.store_garbage()?;

@@ -30,6 +30,21 @@ impl Shared {
         self.vnodes.get(partition)
     }
 
+    /// Brings `async` writes to the disk if no other write has done so. Otherwise the high-water mark could stand still
+    /// for hours, and other nodes would take a snapshot of that time for the latest disk. May block.
+    fn sync_buffered(&self) {
+        let high_water = self.high_water.lock().clone();
+        let Some(mark) = high_water.filter(|mark| mark.is_behind() && !self.fatal.is_raised())
+        else {
+            return;
+        };
+        let written = self.engine.sequence();
+        match self.engine.sync_log() {
+            Ok(()) => mark.reached(written),
+            Err(error) => self.fatal.raise_for(&error),
+        }
+    }
+
     /// Ends the node if a failed flush or compaction has stopped all writes, which only a write shows. May block.
     fn end_if_writes_fail(&self) {
         if self.engine.estimates().background_errors == 0 {
@@ -83,11 +98,12 @@ impl Replica {
 
     /// Lets the storage engine delete old parts of its log, and dropped files; call it about once a second.
     ///
-    /// The call also ends the node if the engine takes no writes any more.
+    /// The call also brings `async` writes to the disk, and ends the node if the engine takes no writes any more.
     pub async fn trim_log(&self) -> Result<(), ReplicaError> {
         let shared = self.shared.clone();
         let trimmed = self.on_disk(move || {
             shared.end_if_writes_fail();
+            shared.sync_buffered();
             shared.engine.trim_log()
         });
         Ok(trimmed.await??)

@@ -15,7 +15,8 @@ use tokio::time::{Instant, timeout};
 use super::fixture::{Fixture, merge, request, write};
 use crate::keyspace::{Durability, Keyspace};
 use crate::replica::{ReplicaError, ReplicaOptions, SideRecords, TombstoneRule, Write};
-use crate::storage::{Engine as _, Persistence, Space};
+use crate::storage::high_water::HighWater;
+use crate::storage::{Engine as _, Persistence, Space, Store};
 
 const ONE_COMMITTER: ReplicaOptions = ReplicaOptions {
     committers: 1,
@@ -440,4 +441,26 @@ async fn notes_about_the_disk_wait_while_too_many_reads_do() {
     fixture.engine.hold_reads(false);
     assert!(early.is_pending(), "{early:?}");
     noting.await.unwrap();
+}
+
+/// Other nodes recognise a snapshot of this run by the mark, so it must not stand still while nobody asks for an fsync.
+#[tokio::test]
+async fn async_writes_reach_the_disk_and_the_mark_when_the_log_is_next_trimmed() {
+    let directory = tempfile::tempdir().unwrap();
+    let high_water = Some(HighWater::open(&directory.path().join("mark"), 0).unwrap());
+    let fixture = Fixture::with_store(|store| Store {
+        high_water,
+        ..store
+    });
+    let fixture = fixture.await;
+    fixture.put(&fixture.fast("k"), "v").await;
+    let written = fixture.engine.sequence();
+    assert!(fixture.replica.written() < written);
+    let syncs = fixture.engine.syncs();
+
+    fixture.replica.trim_log().await.unwrap();
+    assert_eq!(fixture.replica.written(), written);
+    assert_eq!(fixture.engine.syncs(), syncs + 1);
+    fixture.replica.trim_log().await.unwrap();
+    assert_eq!(fixture.engine.syncs(), syncs + 1, "an idle disk rests");
 }

@@ -148,10 +148,13 @@ impl Fixture {
 
     /// Creates a replica on a disk whose free space comes from `free_space`.
     pub(super) async fn on_disk(free_space: FreeSpace) -> Self {
+        Self::with_store(|store| store.with_free_space(free_space)).await
+    }
+
+    /// Creates a replica over a store that `complete` has added to.
+    pub(super) async fn with_store(complete: impl FnOnce(Store) -> Store) -> Self {
         let (engine, clock) = (Arc::default(), Arc::new(TestClock::at(NOW_MS)));
-        let store = Store::over(Arc::clone(&engine) as _)
-            .unwrap()
-            .with_free_space(free_space);
+        let store = complete(Store::over(Arc::clone(&engine) as _).unwrap());
         let engine = (engine, WorksIn::Threads);
         Self::start(engine, store, clock, ReplicaOptions::default()).await
     }
