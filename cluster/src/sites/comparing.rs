@@ -22,8 +22,9 @@ use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, ReplicaErro
 use annulus_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
+use super::call_size::MOST_BYTES;
 use super::due::{Begun, Copies, Due, Trouble, turn};
-use super::link::{LONGEST_READING, MOST_BYTES};
+use super::link::LONGEST_READING;
 use super::record::{record, shared_keyspace};
 use super::way::{Check, Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
@@ -36,6 +37,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Longest time between two requests for the keyspaces that the site accepts. Partitions that are compared more often
 /// should not wait for it. These requests also show whether the site can be reached while nothing is written.
 const ASK_EVERY: Duration = Duration::from_secs(5);
+
+/// Number of further nodes of the site that are asked after one has refused a keyspace. It may have missed its creation.
+const SECOND_OPINIONS: u8 = 5;
 
 /// Time for which the unused allowance of bytes may accumulate.
 const SAVES: Duration = Duration::from_secs(1);
@@ -69,6 +73,8 @@ pub(super) struct Comparer {
     /// The keyspaces that it accepts, each with the number that grows when it is created again there.
     taken: BTreeMap<KeyspaceName, u64>,
     cluster: String,
+    /// Number of further nodes that are still to be asked about the keyspaces that it refuses.
+    doubts: u8,
     /// The latest start of a node there whose disk may be an older copy, in milliseconds since 1970.
     unwitnessed_start_ms: Option<u64>,
     /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
@@ -98,6 +104,7 @@ impl Comparer {
             asked: None,
             taken: BTreeMap::new(),
             cluster: String::new(),
+            doubts: 0,
             unwitnessed_start_ms: None,
             logged: None,
             sending: RateLimiter::new(rate, SAVES, now),
@@ -260,6 +267,7 @@ impl Comparer {
                  `conflict`, siblings or lww, and without `evict`"
             );
         }
+        self.doubt(&refused);
         for partition in self.site.set_refused(refused.clone(), now) {
             self.due.begin_anew(partition); // what was compared so far lacks a keyspace
         }
@@ -274,6 +282,21 @@ impl Comparer {
         self.note_taken(taken.collect(), now);
         self.asked = Some(now);
         Ok(())
+    }
+
+    /// Goes on to another node of the site while this one's refusals may be due to its being out of date.
+    fn doubt(&mut self, refused: &BTreeSet<KeyspaceName>) {
+        let named = self.parts.node.site_notes.named(&self.parts.node.keyspaces);
+        let mut accepted = named.iter().filter(|it| !refused.contains(&it.name));
+        if accepted.any(|keyspace| self.site.refuses(&keyspace.name)) {
+            self.doubts = 0; // this node knows more than the last, to which further changes would lead back
+        } else if refused.iter().any(|name| !self.site.refuses(name)) {
+            self.doubts = SECOND_OPINIONS;
+        }
+        if self.doubts > 0 {
+            self.doubts -= 1;
+            self.way.leave_soon();
+        }
     }
 
     /// Notes which keyspaces the site accepts. If it has created one of them again, all partitions are compared anew.
@@ -445,7 +468,9 @@ impl Comparer {
                     states.push((address.partition(), RecordState { record, state }));
                 }
             }
-            if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
+            if bytes >= self.way.call_bytes()
+                || self.parts.node.clock.now() >= read_at + LONGEST_READING
+            {
                 let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
                 refusals.append(&mut self.merge(full, read_at).await?);
                 read_at = self.parts.node.clock.now();

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use annulus_proto::site::v1::RecordState;
 
 use super::SitesParts;
-use super::link::{MOST_BYTES, MOST_KEYS};
+use super::call_size::MOST_BYTES;
+use super::link::MOST_KEYS;
 use super::record::record;
 use super::way::{Way, WayError};
 use crate::site_notes::{Awaited, STATE_LIFETIME, SiteLacks};

@@ -8,6 +8,7 @@ use annulus_replica::replica::{KeyAddress, ReplicaError};
 use annulus_replica::storage::key_encoding;
 use tokio::time::sleep;
 
+use super::call_size::MOST_BYTES;
 use super::record::record;
 use super::way::{Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
@@ -15,9 +16,6 @@ use crate::site_notes::{Sent, SiteLacks};
 
 /// Most keys in one call.
 pub(super) const MOST_KEYS: usize = 256;
-
-/// Most bytes of states in one call, unless a single state is larger.
-pub(super) const MOST_BYTES: usize = 1 << 20;
 
 /// Longest time for reading the states of one call. The rest of their lifetime is for the way and the merge.
 pub(super) const LONGEST_READING: Duration = Duration::from_secs(3);
@@ -72,7 +70,9 @@ impl Link {
         let (site, mut large) = (self.site.clone(), None);
         let read_at = self.parts.node.clock.now();
         for key in taken {
-            if bytes >= MOST_BYTES || self.parts.node.clock.now() >= read_at + LONGEST_READING {
+            if bytes >= self.way.call_bytes()
+                || self.parts.node.clock.now() >= read_at + LONGEST_READING
+            {
                 self.site.put_back(&key);
                 continue;
             }

@@ -4,6 +4,7 @@
 //! | module | owns |
 //! |---|---|
 //! | [`way`] | connections to a site, and the calls over them |
+//! | [`call_size`] | how much a call carries (pure) |
 //! | [`record`] | identifies records in a way that both sites understand |
 //! | [`link`] | sends keys that were written here |
 //! | [`courier`] | sends states that clients wait for |
@@ -19,6 +20,7 @@
 //! Leaves to others: what has to be sent (`site_notes`), accepting what other sites send (`coordinator`,
 //! `server::sites`).
 
+mod call_size;
 mod comparing;
 mod courier;
 mod due;

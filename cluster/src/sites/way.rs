@@ -25,6 +25,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::call_size::{CallSize, LEAST_BYTES};
 use super::time::HeardTime;
 use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
 use crate::backoff::Backoff;
@@ -129,6 +130,7 @@ pub(super) struct Way {
     connected: Option<Connected>,
     /// The time of the node that last answered. It is forgotten with the connection, before the clocks can drift apart.
     heard: Option<HeardTime>,
+    call_size: CallSize,
 }
 
 impl Way {
@@ -148,6 +150,7 @@ impl Way {
             clock: parts.node.clock.clone(),
             connected: None,
             heard: None,
+            call_size: CallSize::FULL,
         }
     }
 
@@ -160,6 +163,11 @@ impl Way {
     /// Returns the name of the site.
     pub(super) fn site_name(&self) -> &str {
         self.site.name()
+    }
+
+    /// Returns the number of bytes from which a call of [`Self::merge`] should take no further state.
+    pub(super) fn call_bytes(&self) -> usize {
+        self.call_size.bytes()
     }
 
     /// Asks which of these keyspaces the site does not accept. Returns their indexes, and the rest of the answer.
@@ -188,8 +196,21 @@ impl Way {
         states: Vec<RecordState>,
         read_at: Instant,
     ) -> Result<Vec<String>, WayError> {
-        self.merge_by(states, (read_at + STATE_LIFETIME, false))
-            .await
+        let terms = (read_at + STATE_LIFETIME, false);
+        let bytes = states.iter().map(|it| it.state.len()).sum();
+        self.client().await?;
+        if self.heard.is_none() && bytes > LEAST_BYTES {
+            // Without the time of the node that answers, the states would be sent twice.
+            self.call_merge(Vec::new(), terms).await?;
+        }
+        let began = self.clock.now();
+        let merged = self.merge_by(states, terms).await;
+        match &merged {
+            Ok(_) => self.call_size.arrived(bytes, self.clock.now() - began),
+            Err(WayError::Late | WayError::Call(_)) => self.call_size.failed(bytes),
+            Err(_) => {}
+        }
+        merged
     }
 
     /// Sends states like [`Self::merge`], which a majority of the site's owners has to hold by the deadline.
@@ -204,11 +225,11 @@ impl Way {
     async fn merge_by(
         &mut self,
         states: Vec<RecordState>,
-        terms @ (_, by_majority): (Instant, bool),
+        terms @ (deadline, by_majority): (Instant, bool),
     ) -> Result<Vec<String>, WayError> {
         let sent = states.len();
         let mut answer = self.call_merge(states.clone(), terms).await?;
-        if answer.is_late {
+        if answer.is_late && self.clock.now() < deadline {
             // The time of the node that answers was not known. Now it is.
             answer = self.call_merge(states, terms).await?;
         }

@@ -37,10 +37,12 @@ struct Played {
     takes_keyspaces: bool,
     /// Whether it refuses the first record of each call, and the same records from then on.
     refuses_first: bool,
-    /// Whether the line to it is too slow for states of more than 1 MiB.
-    is_slow: bool,
+    /// Most bytes of states that the line to it carries within the time of a call; `None`: any number.
+    line_bytes: Option<usize>,
     /// Number of connections, from the first, that lead to a node which does not reach the others.
     cut_off: usize,
+    /// Whether that node has missed the creation of the keyspaces.
+    cut_off_is_stale: bool,
     /// The id of its cluster, after a common beginning.
     cluster: usize,
     /// The id of the cluster that takes states; empty if it is not told.
@@ -105,8 +107,8 @@ impl Sites for PlayedSite {
         request: Request<ShareRequest>,
     ) -> Result<Response<ShareResponse>, Status> {
         let mut played = self.0.lock();
-        played.is_cut_off(request.remote_addr()); // such a node knows the keyspaces, too
-        let takes = played.takes_keyspaces;
+        let is_stale = played.is_cut_off(request.remote_addr()) && played.cut_off_is_stale;
+        let takes = played.takes_keyspaces && !is_stale;
         let places = (0_u32..).zip(request.into_inner().keyspaces);
         let refused = places.filter(|_| !takes).map(|(place, _)| place);
         Ok(Response::new(ShareResponse {
@@ -124,7 +126,8 @@ impl Sites for PlayedSite {
         let mut played = self.0.lock();
         let is_cut_off = played.is_cut_off(request.remote_addr());
         let states = request.into_inner().states;
-        if played.is_slow && states.iter().any(|it| it.state.len() > 1 << 20) {
+        let bytes: usize = states.iter().map(|it| it.state.len()).sum();
+        if played.line_bytes.is_some_and(|most| bytes > most) {
             return Err(Status::deadline_exceeded("the call took too long"));
         }
         let keys = states.into_iter();
@@ -337,7 +340,7 @@ async fn a_tombstone_stays_if_states_went_to_another_cluster_than_the_one_that_i
 async fn a_state_that_is_too_large_for_the_line_holds_up_no_others_of_its_partition() {
     const SMALL: usize = 128;
     let site = PlayedSite::default();
-    site.0.lock().is_slow = true;
+    site.0.lock().line_bytes = Some(1 << 20);
     let cluster = start_beside(&site).await;
     // Nothing is noted of a keyspace that the site does not accept, so only comparisons find these keys.
     until(async || figure(&cluster, 0, "refused_keyspaces").await > 0.0).await;
@@ -352,6 +355,46 @@ async fn a_state_that_is_too_large_for_the_line_holds_up_no_others_of_its_partit
     until(async || site.0.lock().held.len() >= SMALL).await;
     assert_eq!(site.0.lock().held.len(), SMALL);
     assert!(figure(&cluster, 0, "marked_partitions").await >= 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_passes_a_line_that_is_too_narrow_for_full_calls() {
+    const BACKLOG: usize = 160;
+    for is_noted in [true, false] {
+        let site = PlayedSite::default();
+        site.0.lock().line_bytes = Some(0);
+        site.0.lock().takes_keyspaces = is_noted;
+        let cluster = start_beside(&site).await;
+        until(async || is_noted || figure(&cluster, 0, "refused_keyspaces").await > 0.0).await;
+        if is_noted {
+            site.0.lock().gate = Some(Arc::default()); // no comparison helps
+        }
+        let body = json!({"value": "v".repeat(20_000)}).to_string();
+        for key in 0..BACKLOG {
+            let path = format!("/v1/data/k-{key}");
+            let answer = cluster.send(0, "PUT", &path, body.clone()).await;
+            assert_eq!(answer.status, 200, "{answer:?}");
+        }
+        site.0.lock().line_bytes = Some(150_000);
+        site.0.lock().takes_keyspaces = true;
+        until(async || site.0.lock().held.len() == BACKLOG).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_node_that_has_missed_a_keyspace_does_not_speak_for_its_site() {
+    let site = PlayedSite::default();
+    {
+        let mut played = site.0.lock();
+        played.takes_keyspaces = true;
+        (played.cut_off, played.cut_off_is_stale) = (1, true);
+    }
+    let cluster = start_beside(&site).await;
+    // Nothing is written yet, so only comparisons make connections.
+    until(async || site.0.lock().connections.len() > 1).await;
+    let answer = cluster.send(0, "PUT", "/v1/data/k", r#"{"value": 1}"#);
+    assert_eq!(answer.await.status, 200);
+    until(async || !site.0.lock().held.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
