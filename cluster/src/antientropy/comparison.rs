@@ -5,10 +5,11 @@
 //! removed it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use annulus_causality::KeyState;
-use annulus_proto::model::RequestError;
+use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_replica::clock::Clock;
 use annulus_replica::hash_tree::{Block, Leaf, LeafKeys, MOST_OF_PART, PartRange, Way};
 use annulus_replica::keyspace::Keyspaces;
@@ -45,6 +46,8 @@ pub enum ComparisonError {
     Refused(#[from] RequestError),
     #[error("a read of this node's copy took too long")]
     Slow,
+    #[error("the other owner's disk has no room for values")]
+    FullThere,
 }
 
 /// Purpose of a comparison, which decides what is copied.
@@ -60,6 +63,14 @@ pub enum Purpose {
     /// To make sure that the other replica lacks nothing before this one is given up. Nothing is copied in the other
     /// direction.
     Leave,
+}
+
+/// Which side has refused a value during a comparison, because its disk is too full. No further values are sent in vain
+/// then: that could take hours, in which this node compares nothing else.
+#[derive(Default)]
+struct Full {
+    here: AtomicBool,
+    there: AtomicBool,
 }
 
 /// A comparison of two replicas of a partition.
@@ -96,7 +107,7 @@ impl Comparison<'_> {
         if self.purpose == Purpose::Leave {
             exchange = exchange.at_once();
         }
-        let mut looked = Looked::new();
+        let (mut looked, full) = (Looked::new(), Full::default());
         loop {
             step = match step {
                 Step::Compare(blocks) => self.compare(&mut exchange, blocks, throttle).await?,
@@ -108,7 +119,7 @@ impl Comparison<'_> {
                     sleep(pause).await;
                     exchange.waited()
                 }
-                Step::Move(moves) => exchange.moved(self.move_keys(moves, throttle).await),
+                Step::Move(moves) => exchange.moved(self.move_keys(moves, &full, throttle).await),
                 Step::End(outcome) => return Ok(outcome),
             };
             let (next_leaf, found) = exchange.so_far();
@@ -223,10 +234,10 @@ impl Comparison<'_> {
     }
 
     /// Repairs keys, and returns how many could not be repaired.
-    async fn move_keys(&self, moves: Vec<KeyMove>, throttle: &impl Throttle) -> usize {
+    async fn move_keys(&self, moves: Vec<KeyMove>, full: &Full, throttle: &impl Throttle) -> usize {
         let results = stream::iter(moves)
             .map(|each| async move {
-                let moved = self.move_key(&each, throttle).await;
+                let moved = self.move_key(&each, full, throttle).await;
                 moved.inspect_err(|error| {
                     let KeyMove { keyspace, key, .. } = each;
                     tracing::debug!(%keyspace, ?key, %error, "a key could not be repaired");
@@ -240,6 +251,7 @@ impl Comparison<'_> {
     async fn move_key(
         &self,
         each: &KeyMove,
+        full: &Full,
         throttle: &impl Throttle,
     ) -> Result<(), ComparisonError> {
         let keyspace = self.keyspaces.get(&each.keyspace)?;
@@ -247,10 +259,14 @@ impl Comparison<'_> {
             .with_member(each.member.clone());
         let mut changed = false;
         if each.way != Way::Push && self.purpose != Purpose::Leave {
-            changed |= self.pull(&address, each.is_absent, throttle).await?;
+            changed |= self
+                .pull(&address, each.is_absent, &full.here, throttle)
+                .await?;
         }
         if each.way != Way::Pull {
-            changed |= self.push(&address, each.is_absent, throttle).await?;
+            changed |= self
+                .push(&address, each.is_absent, &full.there, throttle)
+                .await?;
         }
         let way = match each.way {
             Way::Pull => "pull",
@@ -269,8 +285,13 @@ impl Comparison<'_> {
         &self,
         address: &KeyAddress,
         is_absent: bool,
+        is_full: &AtomicBool,
         throttle: &impl Throttle,
     ) -> Result<bool, ComparisonError> {
+        // The state of a key that this node has may be a tombstone, which makes room.
+        if is_absent && is_full.load(Ordering::Relaxed) {
+            return Err(ReplicaError::DiskFull.into());
+        }
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
         let theirs = self.peers.read(self.peer, epoch, address, deadline);
         let theirs = theirs.await?;
@@ -280,10 +301,12 @@ impl Comparison<'_> {
         if is_absent && self.is_being_reaped(address, &state) {
             return Ok(false);
         }
+        let bytes = MOVE_BYTES + state.value_bytes();
         if state.value_bytes() > 0 && !self.replica.has_room_for_background() {
+            is_full.store(true, Ordering::Relaxed);
+            self.pay(bytes, throttle).await;
             return Err(ReplicaError::DiskFull.into());
         }
-        let bytes = MOVE_BYTES + state.value_bytes();
         if mistake::is_made(Mistake::ExchangeMints) {
             let (deadline, epoch) = (self.deadline(), self.placement.epoch());
             self.replica
@@ -306,6 +329,7 @@ impl Comparison<'_> {
         &self,
         address: &KeyAddress,
         is_absent: bool,
+        is_full: &AtomicBool,
         throttle: &impl Throttle,
     ) -> Result<bool, ComparisonError> {
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
@@ -316,12 +340,18 @@ impl Comparison<'_> {
         if is_absent && self.is_being_reaped(address, &state) {
             return Ok(false);
         }
+        if state.value_bytes() > 0 && is_full.load(Ordering::Relaxed) {
+            return Err(ComparisonError::FullThere);
+        }
         let state = state.encode();
         let bytes = MOVE_BYTES + state.len();
         let repaired = self
             .peers
             .repair(self.peer, epoch, address, state, deadline)
             .await;
+        if matches!(&repaired, Err(PeerFailure::Refused(why)) if why.code == ErrorCode::DiskFull) {
+            is_full.store(true, Ordering::Relaxed);
+        }
         self.pay(bytes, throttle).await;
         Ok(repaired?)
     }

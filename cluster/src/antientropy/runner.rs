@@ -270,6 +270,9 @@ impl AntiEntropy {
         };
         self.0.metrics.comparisons.get_or_create(&labels).inc();
         let (now, draw) = (parts.clock.now(), parts.randomness.u64());
+        if result.is_ok_and(|it| it.unfinished > 0 && it.keys > 0 && it.failed == 0) {
+            self.0.schedule.lock().advanced(pair);
+        }
         self.0.schedule.lock().ended(pair, well, now, draw);
         if well {
             self.mended(pair, mark);

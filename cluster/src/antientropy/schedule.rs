@@ -179,6 +179,13 @@ impl Schedule {
         }
     }
 
+    /// Notes that a comparison has repaired all that it may at a time, so that the pause before the next one is short.
+    pub(super) fn advanced(&mut self, id: PairId) {
+        if let Some(pair) = self.pairs.get_mut(&id) {
+            pair.failures = 0;
+        }
+    }
+
     /// Notes that a comparison from [`Self::next`] ended. `well`: the replicas are equal now.
     pub(super) fn ended(&mut self, id: PairId, well: bool, now: Instant, draw: u64) {
         let interval = self.timing.interval;

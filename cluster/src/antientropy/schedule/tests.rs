@@ -75,6 +75,14 @@ fn what_fails_is_tried_again_soon_and_then_more_rarely() {
     assert_eq!(waits, [2, 4, 8, 16, 32, 60, 60, 60]);
     let lag = schedule.statuses(now)[0].lag;
     assert!(lag > seconds(200), "it is late all the while: {lag:?}");
+
+    // A large collection takes many comparisons, of which none has failed.
+    let Next::Compare(id, _) = schedule.next(now) else {
+        panic!("nothing due")
+    };
+    schedule.advanced(id);
+    schedule.ended(id, false, now, u64::MAX);
+    assert_eq!(schedule.pairs[&id].due.unwrap().0, now + seconds(2));
 }
 
 #[test]

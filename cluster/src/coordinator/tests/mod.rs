@@ -24,6 +24,8 @@ mod first_keyspaces;
 #[cfg(test)]
 mod forged;
 #[cfg(test)]
+mod full_disks;
+#[cfg(test)]
 mod half_updates;
 #[cfg(test)]
 mod hints;

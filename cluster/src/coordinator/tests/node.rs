@@ -13,6 +13,7 @@ use annulus_replica::replica::{
     KeyAddress, Merge, Reclaim, ReclaimStep, Reclaimed, Replica, TombstoneRule,
 };
 use annulus_replica::storage::Store;
+use annulus_replica::storage::free_space::FreeSpace;
 use annulus_replica::storage::test_engine::TestEngine;
 use annulus_ring::NodeId;
 use bytes::Bytes;
@@ -81,6 +82,8 @@ pub struct TestNode {
     pub components: Components,
     pub replica: Replica,
     pub engine: Arc<TestEngine>,
+    /// Free space of the disk, in percent.
+    pub free_percent: Arc<AtomicU64>,
     pub keyspaces: Arc<Keyspaces>,
     metrics: CoordinatorMetrics,
     pub hints: Hints,
@@ -126,6 +129,11 @@ impl TestNode {
     ) -> Self {
         let engine = Arc::new(TestEngine::default());
         let store = Store::over_disk_of_node(engine.clone(), had_data).unwrap();
+        let free_percent = Arc::new(AtomicU64::new(100));
+        let free = free_percent.clone();
+        let store = store.with_free_space(FreeSpace::probed(move || {
+            Some(free.load(Ordering::Relaxed))
+        }));
         let stamping = Arc::new(SetClock::default());
         let replica = replica_over(store, tombstones, stamping.clone());
         let placement = PlacementStore::open(id, PlacementStorage::Nowhere, replica.clone())
@@ -186,6 +194,7 @@ impl TestNode {
             components,
             replica,
             engine,
+            free_percent,
             keyspaces,
             metrics: metrics.coordinator,
             hints,
