@@ -29,6 +29,8 @@ pub struct Held {
     pub identity: Identity,
     /// Terms by which the node makes and accepts connections.
     pub terms: Terms,
+    /// Whether the terms are those of a file, and not the default ones.
+    states_terms: bool,
 }
 
 impl InFiles for Held {
@@ -45,6 +47,7 @@ impl InFiles for Held {
         let identity = credentials.identity().cloned();
         let identity = identity.filter(|it| matches!(it.role, Role::Node(_)));
         let nobody = "it is of no node: one of its names must be annulus://<cluster>/node/<name>";
+        let states_terms = !terms.is_empty();
         let terms = match terms {
             [] => Ok(Terms::default()),
             json => serde_json::from_slice(json),
@@ -53,6 +56,7 @@ impl InFiles for Held {
             credentials,
             identity: identity.ok_or_else(|| unusable("tls.crt", nobody))?,
             terms: terms.map_err(|error| unusable("terms.json", error))?,
+            states_terms,
         })
     }
 
@@ -65,6 +69,10 @@ impl InFiles for Held {
     }
 
     fn check_same(&self, before: &Self) -> Result<(), CertificateError> {
+        if before.states_terms && !self.states_terms {
+            let why = "it is gone, and the default terms let everybody in; write {} into it if you want those";
+            return Err(unusable("terms.json", why));
+        }
         if self.identity == before.identity {
             return Ok(());
         }

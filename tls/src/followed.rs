@@ -14,7 +14,7 @@ use rustls::pki_types::UnixTime;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::credentials::CertificateError;
+use crate::credentials::{CertificateError, unusable};
 
 /// A value that is stored in several files.
 pub trait InFiles: fmt::Display + Sized {
@@ -32,7 +32,7 @@ pub trait InFiles: fmt::Display + Sized {
     /// Returns the time at which the value expires, as the time since 1970.
     fn ends(&self) -> Option<Duration>;
 
-    /// Checks that the value belongs to the same holder as the previous one.
+    /// Checks that the value may follow the previous one: it has the same holder, and has lost none of its files.
     fn check_same(&self, before: &Self) -> Result<(), CertificateError>;
 }
 
@@ -48,13 +48,17 @@ impl Files {
 
     async fn read(
         directory: &Path,
-        names: &[&str],
+        names: &[&'static str],
         needed: usize,
     ) -> Result<Self, CertificateError> {
         let mut files = Vec::new();
         for (place, name) in names.iter().enumerate() {
             let path = directory.join(name);
             let file = match tokio::fs::read(&path).await {
+                // It may be in the middle of being written, and must not pass for one that does not exist.
+                Ok(file) if file.is_empty() && place >= needed => {
+                    return Err(unusable(name, "it is empty"));
+                }
                 Ok(file) => file,
                 Err(error) if place >= needed && error.kind() == io::ErrorKind::NotFound => {
                     Vec::new()

@@ -229,6 +229,23 @@ async fn files_that_change_count_once_they_fit() {
 }
 
 #[tokio::test]
+async fn terms_that_are_emptied_or_removed_let_no_stranger_in() {
+    let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
+    let (directory, terms) = (directory.path(), directory.path().join("terms.json"));
+    write(directory, &signer.pem(SERVER, ALWAYS));
+    std::fs::write(&terms, r#"{"clients": "known"}"#).unwrap();
+    let certificates = Certificates::open(directory).await.unwrap();
+
+    std::fs::write(&terms, "").unwrap();
+    assert!(certificates.refresh().await.is_err());
+    assert!(Certificates::open(directory).await.is_err());
+    std::fs::remove_file(&terms).unwrap();
+    let refusal = certificates.refresh().await.unwrap_err().to_string();
+    assert!(refusal.contains("terms.json"), "{refusal}");
+    assert_eq!(certificates.held().terms.clients, crate::Clients::Known);
+}
+
+#[tokio::test]
 async fn what_nobody_would_believe_replaces_nothing_that_counts() {
     let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
     let directory = directory.path();
