@@ -9,6 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap};
 
+use super::tokens::MAX_TOKEN_BYTES;
+
 /// A client's claim to be a user, which has not been checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login(pub(super) Proof);
@@ -52,7 +54,9 @@ impl Login {
 
     fn token(text: &[u8]) -> Self {
         // Files with tokens may end with a line break.
-        let text = text.trim_ascii().to_vec();
+        let text = text.trim_ascii();
+        // A connection keeps its login. One byte too many is enough for the token to be refused.
+        let text = text[..text.len().min(MAX_TOKEN_BYTES + 1)].to_vec();
         let hash = blake3::hash(&text);
         Self(Proof::Token(Token { text, hash }))
     }
@@ -122,6 +126,15 @@ mod tests {
         let token = read(Some("Bearer eyJa.b.c"), None).unwrap();
         assert_eq!(format!("{token:?}"), "Token(Token { .. })");
         assert_eq!(Login::new("any".to_owned(), b"eyJa.b.c\n").0, token);
+    }
+
+    #[test]
+    fn a_huge_token_is_not_kept() {
+        let huge = [b"eyJ", &vec![b'a'; 1 << 20][..], b".b.c"].concat();
+        let Proof::Token(token) = Login::new("any".to_owned(), &huge).0 else {
+            panic!("it looks like a token");
+        };
+        assert_eq!(token.text.len(), MAX_TOKEN_BYTES + 1);
     }
 
     #[test]

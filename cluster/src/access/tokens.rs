@@ -17,7 +17,7 @@ use super::login::Token;
 const ALGORITHMS: [Algorithm; 3] = [Algorithm::RS256, Algorithm::ES256, Algorithm::ES384];
 
 /// Most bytes of a token. Those of Kubernetes have some 1,200.
-const MAX_TOKEN_BYTES: usize = 8 << 10;
+pub(super) const MAX_TOKEN_BYTES: usize = 8 << 10;
 
 /// Most seconds until a token expires. One that lasts longer is refused, because nothing revokes a single token.
 const MAX_LIFE_SECONDS: u64 = 24 * 3600;

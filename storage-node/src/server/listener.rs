@@ -69,8 +69,8 @@ const HTTP2_IDLE: Duration = Duration::from_secs(300);
 const FAREWELL: Duration = Duration::from_secs(10);
 /// How long a client has to react when its connection is closed because of a timeout.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// How long requests may go on after the authority that stood for their caller is no longer trusted: as long as the
-/// longest timeout that a client may set.
+/// How long requests may go on after their connection would no longer be let in: as long as the longest timeout that a
+/// client may set.
 const LAST_REQUESTS: Duration = Duration::from_secs(30);
 /// Most surplus connections that are answered with an error at the same time; beyond that, they are closed without an
 /// answer.
@@ -310,7 +310,7 @@ impl Server {
             ended = connection.as_mut() => return report(ended),
             () = patience.overdue() => Some(LAST_WORDS),
             // Plain connections of clients may finish their requests when encryption becomes mandatory.
-            () = self.door.closes_to_plain(), if is_plain => of_nodes,
+            () = self.door.closes_to_plain(), if is_plain => of_nodes.or(Some(LAST_REQUESTS)),
             // Whoever has a leaked certificate must not keep its connection by never ending a request.
             () = self.door.disowns(caller.as_ref()) => of_nodes.or(Some(LAST_REQUESTS)),
         };

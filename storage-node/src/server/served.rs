@@ -13,16 +13,14 @@ use tower::ServiceExt as _;
 
 use super::answer_bytes::AnswerPlaces;
 use super::client_edge::ClientEdge;
+use super::grpc::framing::PREFIX_BYTES;
 use super::grpc::{KeyValueCalls, parts};
 use super::headers::Marks;
-use super::reflection::read_ahead;
+use super::reflection::{MAX_OPEN_MESSAGE_BYTES, read_ahead};
 use super::request_bytes::RequestBytes;
 
 /// Start of the paths of all calls of the gRPC service `KeyValue`.
 const KEY_VALUE: &str = "/annulus.kv.v1.KeyValue/";
-
-/// Starts of the paths of the gRPC services that are open to everyone.
-const OPEN: [&str; 2] = [HEALTH, REFLECTION];
 
 /// Start of the paths of gRPC health checks.
 const HEALTH: &str = "/grpc.health.";
@@ -39,8 +37,11 @@ const MAX_REFLECTIONS: usize = 64;
 /// clients that watch the health would take the node for down.
 const MAX_HEALTH_CALLS: usize = 8;
 
-/// Most bytes of calls to each of these services in memory. Theirs are small.
-const OPEN_BYTES: usize = 1 << 20;
+/// Most bytes of one connection's calls about health in memory.
+const HEALTH_BYTES: usize = MAX_HEALTH_CALLS * (PREFIX_BYTES + MAX_OPEN_MESSAGE_BYTES);
+
+/// Most bytes of a port's calls of reflection in memory.
+const REFLECTION_BYTES: usize = 1 << 20;
 
 /// The service behind a port: a router, and for client ports the handling common to all requests. Cheap to clone.
 #[derive(Clone)]
@@ -63,11 +64,20 @@ struct OfClients {
 /// Decides whose gRPC calls are read. Over HTTP, each handler checks the client before it reads a body.
 struct Callers {
     edge: ClientEdge,
-    /// The limits of the services that are open to everyone, each with the start of its paths.
-    open: [(&'static str, RequestBytes); OPEN.len()],
+    /// Limits of the two services that are open to everyone: that of health for one connection, the other for the port.
+    health: RequestBytes,
+    reflection: RequestBytes,
 }
 
 impl Callers {
+    fn new(edge: ClientEdge, reflection: RequestBytes) -> Arc<Self> {
+        Arc::new(Self {
+            health: RequestBytes::unreported(edge.limits(), HEALTH_BYTES),
+            edge,
+            reflection,
+        })
+    }
+
     /// Returns the limit that the bytes of a call count towards: `usual`, or that of calls which are open to everyone.
     /// Refuses a client that would have to log in, so that it takes no memory of others. The login of others is added
     /// to the request's extensions.
@@ -77,9 +87,11 @@ impl Callers {
         usual: &'a RequestBytes,
     ) -> Result<&'a RequestBytes, RequestError> {
         let path = request.uri().path();
-        let open = self.open.iter().find(|(start, _)| path.starts_with(start));
-        if let Some((_, bytes)) = open {
-            return Ok(bytes);
+        if path.starts_with(HEALTH) {
+            return Ok(&self.health);
+        }
+        if path.starts_with(REFLECTION) {
+            return Ok(&self.reflection);
         }
         if let Some(login) = self.edge.log_in(request.headers(), request.extensions())? {
             request.extensions_mut().insert(login);
@@ -114,17 +126,19 @@ impl Served {
     /// Serves gRPC: calls of `KeyValue` are answered by this service, which the router must have, too. Calls of clients
     /// that have to log in are only read if they have.
     pub(crate) fn with_calls(self, key_value: KeyValueCalls, edge: ClientEdge) -> Self {
-        let open = OPEN.map(|start| (start, RequestBytes::unreported(edge.limits(), OPEN_BYTES)));
+        let reflection = RequestBytes::unreported(edge.limits(), REFLECTION_BYTES);
         Self {
             key_value: Some(key_value),
-            callers: Some(Arc::new(Callers { edge, open })),
+            callers: Some(Callers::new(edge, reflection)),
             ..self
         }
     }
 
     /// Returns this service for a new connection, which has some limits of its own.
     pub(super) fn for_connection(&self) -> Self {
+        let callers = self.callers.as_ref();
         Self {
+            callers: callers.map(|it| Callers::new(it.edge.clone(), it.reflection.clone())),
             health_calls: AnswerPlaces::new(MAX_HEALTH_CALLS),
             ..self.clone()
         }

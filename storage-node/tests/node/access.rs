@@ -42,7 +42,7 @@ const SHOP: &str = "Basic c2hvcDpzZWNyZXQ=";
 const HOT_FOR: Duration = Duration::from_secs(10);
 
 /// Returns access rules by which the user `cart` may read in keyspace `kv`.
-fn access() -> InstallAccessRequest {
+pub(crate) fn access() -> InstallAccessRequest {
     let user = User {
         name: "cart".to_owned(),
         passwords: vec![blake3::hash(b"secret").as_bytes().to_vec().into()],
@@ -76,7 +76,7 @@ async fn status(channel: &Channel, method: &str, path: &str, login: &str) -> u16
 }
 
 /// Returns a request with these credentials.
-fn asked<T>(message: T) -> Request<T> {
+pub(crate) fn asked<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let login = LOGIN.parse().unwrap();
     request.metadata_mut().insert("authorization", login);

@@ -30,6 +30,7 @@ mod mending;
 #[path = "../no_destructors/mod.rs"]
 mod no_destructors;
 mod older_disks;
+mod open_batches;
 mod openapi;
 mod overview;
 mod played_site;

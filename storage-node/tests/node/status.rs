@@ -100,6 +100,35 @@ async fn placements_that_are_not_taken_hold_only_so_many_bytes() {
     until(async || ask(0).await.is_ok()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_of_keyspaces_that_are_not_taken_hold_only_so_many_bytes() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+        config.limits.max_streams_per_connection = 5000;
+    });
+    let ring = ring.await;
+    for number in 0..100 {
+        let path = format!("/v1/keyspaces/k{number:060}");
+        until(async || ring.send(0, "PUT", &path, "{}").await.status < 300).await;
+    }
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .http2_initial_stream_window_size(1)
+        .build::<_, Body>(connector);
+    let url = format!("http://{}/v1/keyspaces", ring.addresses(0).http);
+    let mut untaken = Vec::new();
+    loop {
+        let answer = client.get(url.parse().unwrap()).await.unwrap();
+        if answer.status() != 200 {
+            return assert!(untaken.len() > 1000, "{}", answer.status());
+        }
+        untaken.push(answer);
+        assert!(untaken.len() <= 4096, "no end");
+    }
+}
+
 /// Returns the founding placement of a node with a change.
 fn changed(node: &Node, change: impl FnOnce(&mut PlacementDocument)) -> WirePlacement {
     let mut document = PlacementDocument::from(&founding(std::slice::from_ref(node)));

@@ -4,11 +4,16 @@ use std::time::Duration;
 
 use annulus_node::config::EngineKind;
 use axum::body::Body;
+use futures::{StreamExt as _, stream};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
 use crate::batch::frame;
 use crate::cluster::{Cluster, until};
@@ -58,4 +63,25 @@ async fn an_untaken_answer_has_an_end_although_others_of_its_connection_are_take
         ring.get(0, "/kv/x").await.status == 200
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_about_health_that_goes_on_and_on_keeps_no_other_connection_out() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let node = format!("http://{}", ring.addresses(0).grpc);
+    // Messages of 1 KiB with their prefixes, each with the name of a service. Together they have 1 MiB.
+    let message = [&[0, 0, 0, 3, 251, 10, 248, 7][..], &[b's'; 1016]].concat();
+    let sent = stream::iter([std::io::Result::Ok(message.repeat(1024))]);
+    let call = http::Request::post(format!("{node}/grpc.health.v1.Health/Check"))
+        .header("content-type", "application/grpc")
+        .body(Body::from_stream(sent.chain(stream::pending())));
+    let stranger = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .build_http::<Body>();
+    let mut call = Box::pin(stranger.request(call.unwrap()));
+    let _refused = timeout(Duration::from_secs(2), &mut call).await;
+
+    let other = Channel::from_shared(node).unwrap().connect().await;
+    let mut other = HealthClient::new(other.unwrap());
+    other.check(HealthCheckRequest::default()).await.unwrap();
 }

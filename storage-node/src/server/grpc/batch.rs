@@ -10,9 +10,10 @@ use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
+use annulus_proto::write_status;
 use futures::future::join;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use prost::Message as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -32,9 +33,12 @@ const BESIDE_ANSWER_BYTES: usize = 32;
 /// Age up to which a stream is read although the node drains. The client library ends its streams before that, so it
 /// leaves no request unread.
 const YOUNG: Duration = Duration::from_millis(1500);
+/// Time between two checks that a stream's client is still a user. Each request is checked by itself, too.
+const LOGIN_CHECKED_EVERY: Duration = Duration::from_secs(5);
 
 /// Returns the answers to a stream of requests. After `drain`, a stream that is not [`YOUNG`] is read no further, and
-/// ends once the requests already read are answered. The memory of each answer goes to `rooms`.
+/// ends once the requests already read are answered. So does the stream of a client that is no user any more, but with
+/// an error. The memory of each answer goes to `rooms`.
 pub(super) fn answers(
     edge: ClientEdge,
     requests: impl Stream<Item = Result<Arrived<pb::BatchRequest>, Status>> + Send + 'static,
@@ -43,8 +47,11 @@ pub(super) fn answers(
 ) -> BoxStream<'static, Result<pb::BatchResponse, Status>> {
     let at_once = edge.limits().max_batch_requests_in_flight;
     let bytes = edge.request_bytes().clone();
+    let client = edge.clone();
+    let last_word = stream::once(async move { client.know().err() });
     requests
         .take_until(join(drain.cancelled_owned(), sleep(YOUNG)))
+        .take_until(until_unknown(edge.clone()))
         .then(move |request| find_room(bytes.clone(), request))
         .map(move |request| begin(edge.clone(), request))
         .buffer_unordered(at_once)
@@ -53,7 +60,18 @@ pub(super) fn answers(
             rooms.keep(room);
             Ok(response)
         })
+        .chain(last_word.filter_map(async |error| Some(Err(write_status(&error?)))))
         .boxed()
+}
+
+/// Waits until the client is no user any more. It could keep its stream's place then, and hold up others' messages.
+async fn until_unknown(edge: ClientEdge) {
+    loop {
+        sleep(LOGIN_CHECKED_EVERY).await;
+        if !edge.is_known() {
+            return;
+        }
+    }
 }
 
 /// A request, and the memory reserved for its bytes or the reason why there is none.
@@ -152,7 +170,6 @@ mod tests {
     use annulus_causality::{Actor, Context, ContextKey, KeyEpoch, VersionVector, VnodeId};
     use annulus_causality::{KEY_BYTES_MAX, SIBLINGS_MAX};
     use axum::body::Body;
-    use futures::stream;
     use prost::encoding;
     use tokio::time::timeout;
 

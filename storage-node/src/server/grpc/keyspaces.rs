@@ -7,13 +7,14 @@ use annulus_proto::kv::v1::keyspaces_server::Keyspaces;
 use annulus_proto::model::{Consistency, FieldRefused, KeyspaceName, RequestError};
 use annulus_replica::keyspace::KeyspaceRules;
 use annulus_replica::keyspace::change::Change;
+use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tonic::{Request, Response, Status};
 
-use super::edge_for;
 use super::timeout::timeout;
+use super::{edge_for, held};
 use crate::server::client_edge::ClientEdge;
 
 /// Start of the names of managers that the operator speaks for. It does so on the admin port.
@@ -139,7 +140,8 @@ impl Keyspaces for KeyspacesService {
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
         let listed = self.list(&call.map(drop))?;
-        Ok(Response::new(listed))
+        let room = self.edge.as_ref().map(|it| it.room(listed.encoded_len()));
+        Ok(held(listed, room.transpose()?))
     }
 
     async fn create_keyspace(

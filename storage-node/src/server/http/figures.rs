@@ -2,14 +2,13 @@
 
 use annulus_replica::clock::milliseconds;
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use http::Uri;
 use serde::Serialize;
 
 use super::cluster::Known;
 use super::error::HttpError;
-use super::json::JsonLine;
-use super::query;
+use super::{counted, query};
 use crate::telemetry::{ROW_TIME, Row};
 
 #[derive(Debug, Serialize)]
@@ -26,5 +25,5 @@ pub(super) async fn get(State(known): State<Known>, uri: Uri) -> Result<Response
         every_ms: milliseconds(ROW_TIME),
         rows: known.edge.lately(),
     };
-    Ok(JsonLine(body).into_response())
+    Ok(counted(&known.edge, &body)?)
 }

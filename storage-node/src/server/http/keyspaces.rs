@@ -81,7 +81,7 @@ fn list(edge: &ClientEdge, uri: &Uri) -> Result<Response, RequestError> {
     let may_read = |listed: &Listed| edge.could(&listed.name, Right::Read);
     let keyspaces = keyspaces.into_iter().filter(may_read);
     let keyspaces = keyspaces.map(KeyspaceBody::from).collect();
-    Ok(JsonLine(ListBody { version, keyspaces }).into_response())
+    super::counted(edge, &ListBody { version, keyspaces })
 }
 
 fn show(edge: &ClientEdge, name: &KeyspaceName, uri: &Uri) -> Result<Response, RequestError> {

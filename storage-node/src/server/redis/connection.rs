@@ -412,8 +412,15 @@ impl Talk {
     fn answer_at_once(&mut self, answered: Answered) {
         let (mut reply, mut rooms) = (answered.unwrap_or_else(Reply::from), Vec::new());
         let bytes = reply.weight();
-        // Subscriptions have changed by now, so their answers can't be refused. They repeat what the client has sent.
-        if bytes > UNTAKEN_BYTES && !reply.is_push() {
+        if bytes > UNTAKEN_BYTES && reply.is_push() {
+            // It repeats what the client has sent. Its subscriptions have changed by now, so a refusal ends them all.
+            let requests = self.session.door.edge.request_bytes();
+            let has = self.room.as_ref().map_or(0, Room::num_permits);
+            if !requests.hold(&mut self.room, bytes.max(has), FREE_BYTES) {
+                let message = "ERR there is no memory for the answer; connect again";
+                (reply, self.session.is_over) = (Failure::known(message).into(), true);
+            }
+        } else if bytes > UNTAKEN_BYTES {
             match self.session.edge.room(bytes) {
                 Ok(room) => rooms.push(room),
                 Err(error) => reply = Failure::from(error).into(),
@@ -489,8 +496,9 @@ impl Talk {
         if has_room || is_untaken || !self.running.is_empty() {
             return has_room;
         }
-        // No running command could release memory, so the current command or transaction is refused.
-        if self.decoder.is_within() {
+        // No running command could release memory, so the current transaction or command is refused. The transaction
+        // goes first: if its `EXEC` were refused, the client would take it for ended, and all later commands be queued.
+        if self.decoder.is_within() && self.session.queue.bytes() == 0 {
             self.decoder.refuse(if is_stranger {
                 Refusal::NoLogin
             } else {

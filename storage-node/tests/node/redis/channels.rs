@@ -150,3 +150,28 @@ async fn answers_that_repeat_their_commands_take_memory_until_they_are_taken() {
     let answer = redis.at_last(&format!("echo {word}")).await;
     assert_eq!(answer.len(), word.len(), "{answer:.200}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_command_that_ends_many_subscriptions_needs_memory_for_its_answer() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_request_bytes = 64 << 20;
+    })
+    .await;
+    let mut listener = client(&ring, 0).await;
+    for channel in 0..5_000 {
+        listener.ask(&format!("subscribe {channel:01000}")).await;
+    }
+    let mut slow = Vec::new();
+    for _ in 0..3 {
+        let sent = command(&["unsubscribe", &"x".repeat(20 << 20)]);
+        let mut stream = TcpStream::connect(ring.addresses(0).redis).await.unwrap();
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        receive(&mut stream, "*3\r\n").await;
+        slow.push(stream);
+    }
+    let answer = listener.ask("unsubscribe").await;
+    assert!(
+        answer.starts_with("!ERR there is no memory"),
+        "{answer:.99}"
+    );
+}

@@ -298,6 +298,43 @@ async fn popped_elements_take_memory_of_answers_and_none_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_names_that_keys_finds_take_memory_of_answers() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    for part in 0..24 {
+        let pairs = (0..500).map(|it| format!(" {{{part}}}{it:0250} v"));
+        let pairs: String = pairs.collect();
+        redis
+            .write(command(
+                &format!("mset{pairs}").split(' ').collect::<Vec<_>>(),
+            ))
+            .await;
+        assert_eq!(redis.read().await, "OK");
+    }
+    let value = "v".repeat(1 << 20);
+    for length in 1..=46 {
+        redis.write(command(&["rpush", "l", &value])).await;
+        assert_eq!(redis.read().await, length.to_string());
+    }
+    let mut slow = Vec::new();
+    for left in ["23", "0"] {
+        let mut popper = client(&ring, 0).await;
+        popper.write(command(&["lpop", "l", "23"])).await;
+        slow.push(popper);
+        let popped = async { while redis.ask("llen l").await != left {} };
+        let popped = tokio::time::timeout(std::time::Duration::from_secs(20), popped);
+        popped.await.unwrap();
+    }
+    let answer = redis.ask("keys *").await;
+    assert!(answer.starts_with('!'), "{answer:.100}");
+    assert!(redis.ask("keys {1}*").await.starts_with('['));
+    assert_eq!(redis.ask("dbsize").await, "12000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pop_of_many_members_holds_no_memory_for_those_that_stay() {
     let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
         config.limits.max_answer_bytes = 64 << 20;

@@ -148,17 +148,25 @@ async fn for_all(
 pub(crate) async fn keys(call: &Call) -> Answered {
     /// Most keys in one answer; more would take too much memory.
     const MOST: usize = 1_000_000;
+    /// Memory that a key of the answer takes beside its name, in bytes.
+    const BESIDE_NAME: usize = 64;
     let pattern = call.words.bytes(1);
     glob::check_length(pattern.len())?;
-    let mut found = Vec::new();
+    let most_bytes = call.store.door.edge.limits().max_answer_bytes / 2;
+    let (mut found, mut taken) = (Vec::new(), 0);
     let all = for_all(&call.store, prefix(&pattern), |mut keys| {
         glob::keep_fitting(&pattern, &mut keys, Key::as_bytes)?;
-        found.extend(keys.iter().map(Key::to_bytes));
-        if found.len() > MOST {
+        let bytes = keys.iter().map(|key| key.as_bytes().len() + BESIDE_NAME);
+        let bytes: usize = bytes.sum();
+        taken += bytes;
+        if found.len() + keys.len() > MOST || taken > most_bytes {
             return Err(Failure::known(
                 "ERR too many keys to read at once: use SCAN",
             ));
         }
+        call.store.reserve(bytes)?;
+        // A name may keep its whole page in memory.
+        found.extend(keys.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())));
         Ok(())
     });
     all.await?;
