@@ -98,6 +98,8 @@ fn a_value_is_read_changed_and_written_back() {
     );
     assert_eq!(run(&["delete", "new", "--context", "null"]).code, 3);
     run(&["put", "new", "v", "--context", "null"]).ok();
+    let unguarded = run(&["put", "new", "v", "--keyspace", "locks", "--context=null"]);
+    assert_eq!(unguarded.code, 2, "a write meanwhile would be replaced");
     let sloppy = run(&["delete", "new", "--keyspace", "types", "--sloppy"]);
     assert!(
         sloppy.code == 2 && sloppy.stderr.contains("--sloppy"),

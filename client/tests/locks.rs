@@ -142,6 +142,18 @@ fn a_holder_that_stood_still_ends_its_command_when_it_goes_on() {
 }
 
 #[test]
+fn a_holder_that_stood_still_says_so_although_its_command_has_ended_well() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 1, &[]);
+    let brief = r#"echo "$$ $ANNULUS_LOCK_TOKEN" > "$0"; kill -STOP $PPID"#;
+    let mut first = Contender::start_with(&ring, 1, dir.path(), ("5s", brief));
+    eventually("it leads", || first.leading().is_some());
+    ring.annulus(1, &["lock", "leader", "--", "true"]).ok();
+    first.signal(Signal::SIGCONT);
+    assert_eq!(first.annulus.wait().unwrap().code(), Some(124));
+}
+
+#[test]
 fn a_lock_ends_as_its_command_does_and_is_free_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);

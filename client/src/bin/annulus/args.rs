@@ -184,7 +184,7 @@ impl Connection {
             return Ok(given.clone());
         }
         if let Some(secret) = self.secret()? {
-            return Ok(endpoint::forwarded_or(secret.endpoint()?).await);
+            return Ok(self.usual.forwarded_or(secret.endpoint()?).await);
         }
         match std::env::var(endpoint::VARIABLE) {
             Ok(given) if !given.is_empty() => endpoint::parse(&given)

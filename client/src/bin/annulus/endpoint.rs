@@ -128,6 +128,17 @@ impl Usual {
         found.unwrap_or_else(|| FORWARDED.to_owned())
     }
 
+    /// Returns the forwarded port if something has listened there at the first call, else `address`.
+    pub(crate) async fn forwarded_or(&self, address: String) -> String {
+        self.listening_or(FORWARDED, address).await
+    }
+
+    async fn listening_or(&self, preferred: &str, address: String) -> String {
+        let found = self.among(once(vec![preferred.to_owned()])).await;
+        // The address is not tried: it may be too far away to answer at once.
+        found.unwrap_or_else(|| self.found.get_or_init(|| vec![address])[0].clone())
+    }
+
     async fn among(&self, clusters: impl Iterator<Item = Vec<String>>) -> Option<String> {
         if let Some(nodes) = self.found.get() {
             let listening = first_listening(nodes.iter().cloned()).await;
@@ -141,14 +152,6 @@ impl Usual {
         }
         None
     }
-}
-
-/// Returns the forwarded port if something listens there, else `address`.
-pub(crate) async fn forwarded_or(address: String) -> String {
-    if is_listening(FORWARDED).await {
-        return FORWARDED.to_owned();
-    }
-    address
 }
 
 /// Returns the first address that accepts connections.
@@ -255,5 +258,18 @@ mod tests {
         assert_eq!(find().await, second);
         drop(second_node);
         assert_eq!(find().await, first);
+    }
+
+    #[tokio::test]
+    async fn a_command_stays_with_a_secret_s_address_or_with_the_forwarded_port() {
+        let forwarder = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let forwarded = forwarder.local_addr().unwrap().to_string();
+        let address = || "orders.shop.svc:9600".to_owned();
+        let (early, late) = (Usual::default(), Usual::default());
+        assert_eq!(early.listening_or(NOBODY, address()).await, address());
+        assert_eq!(early.listening_or(&forwarded, address()).await, address());
+        assert_eq!(late.listening_or(&forwarded, address()).await, forwarded);
+        drop(forwarder);
+        assert_eq!(late.listening_or(&forwarded, address()).await, forwarded);
     }
 }

@@ -165,7 +165,13 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
     loop {
         tokio::select! {
             ended = running.ended() => {
-                return Ok(code_of(ended.context("wait for the command")?));
+                let code = code_of(ended.context("wait for the command")?);
+                if clock::now() < lock.until() {
+                    return Ok(code);
+                }
+                let (name, why) = (&args.name, LockLost::StoodStill);
+                say(format_args!("error: the lock {name} may have been lost before the command ended with code {code}: {why}"));
+                return Ok(LOST);
             }
             why = lock.keep() => {
                 running.end(lock, &why).await?;

@@ -3,8 +3,8 @@
 use std::io::Read;
 
 use annulus_client::{
-    Client, ClientError, Consistency, ErrorCode, GetOptions, KeyspaceName, Outcome, PutOptions,
-    Sibling, TimeToLive, UpdateOptions, Writing,
+    Client, ClientError, Consistency, ErrorCode, KeyspaceName, Outcome, PutOptions, Sibling,
+    TimeToLive, UpdateOptions, Writing,
 };
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -109,10 +109,10 @@ pub(crate) async fn run(
         );
     }
     let client = connection.client().await?;
-    if command.context == Some(Seen(None)) && lacks_contexts(&client, &command.key).await {
+    if command.context == Some(Seen(None)) && lacks_contexts(&client, &command.key).await? {
         let keyspace = &command.key.keyspace;
         let reason = format!(
-            "--context: keyspace {keyspace} has none; --if-version replaces just what you saw"
+            "--context: keyspace {keyspace} has none; --if-version or --if-absent replace just what you saw"
         );
         return Err(UsageError(reason).into());
     }
@@ -140,11 +140,11 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Returns whether the key has a value but no context. A missing context then does not mean that the key was absent.
-async fn lacks_contexts(client: &Client, key: &KeyArgs) -> bool {
-    let read = GetOptions::of(key.keyspace.clone());
-    let found = client.get(&key.key, &read).await;
-    found.is_ok_and(|found| found.context.is_none() && !found.values.is_empty())
+/// Returns whether the key's keyspace is `strong`. A write without a context then replaces all that is there.
+async fn lacks_contexts(client: &Client, key: &KeyArgs) -> Result<bool, ClientError> {
+    let keyspaces = client.keyspaces().await?.into_iter();
+    let mut its = keyspaces.filter(|it| it.name == key.keyspace.as_str());
+    Ok(its.any(|it| it.rules.and_then(|rules| rules.conflict).as_deref() == Some("strong")))
 }
 
 /// Writes the key. Returns how many values that replaced, if they were read first.
