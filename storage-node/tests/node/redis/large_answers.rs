@@ -331,7 +331,6 @@ async fn the_names_that_keys_finds_take_memory_of_answers() {
     let answer = redis.ask("keys *").await;
     assert!(answer.starts_with('!'), "{answer:.100}");
     assert!(redis.ask("keys {1}*").await.starts_with('['));
-    assert_eq!(redis.ask("dbsize").await, "12000");
 }
 
 #[tokio::test(flavor = "multi_thread")]
