@@ -1,7 +1,7 @@
 //! I14: a node deletes its copy of a partition only if it is no longer an owner, or to rebuild the copy from scratch. A
 //! node that leaves the partition deletes it only when the new owners have all of its writes on disk.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use annulus_causality::VersionVector;
 use annulus_node::simulation::{Erased, SimCluster, UNSYNCED_KEYSPACE};
@@ -15,11 +15,12 @@ use crate::broken::Broken;
 
 /// Checks a copy that is about to be deleted. `lossy`: nodes that have lost data, with the epoch under which they were
 /// repaired. A node that lost data during the move may get back writes that were not guaranteed only later.
+/// `restored`: nodes on an older disk.
 pub(super) fn erased(
     cluster: &SimCluster,
     erased: &Erased,
     (dots, reaped): (&DotsAreUnique, &ReapedWasEverywhere),
-    lossy: &HashMap<NodeId, Option<RingEpoch>>,
+    (lossy, restored): (&HashMap<NodeId, Option<RingEpoch>>, &BTreeSet<NodeId>),
 ) -> Result<(), Broken> {
     let Erased {
         node, partition, ..
@@ -28,8 +29,9 @@ pub(super) fn erased(
     let own = issued.index_of(*node);
     let mut targets = issued.write_sets(*partition).targets();
     // A node that joins may replace a leftover copy that was not made by its current move and that nobody reads yet.
+    // An older disk can bring one back at any stage, and its node may first hear of an earlier stage.
     let is_leftover = |mv: &Move| {
-        let joins = mv.add == own && !mv.stage.serves_new();
+        let joins = mv.add == own && (!mv.stage.serves_new() || restored.contains(node));
         joins && erased.joined != Some(mv.id)
     };
     let may_begin_again = issued.move_of(*partition).is_some_and(is_leftover);

@@ -313,7 +313,8 @@ impl Observer for Invariants {
         let mut inner = self.0.lock();
         if let Some(it) = inner.cluster.clone() {
             let known = (&inner.dots, &inner.reaped);
-            let found = copies_end_late::erased(&it.cluster, erased, known, &inner.lossy);
+            let losses = (&inner.lossy, &inner.restored);
+            let found = copies_end_late::erased(&it.cluster, erased, known, losses);
             inner.look(found);
         }
     }
