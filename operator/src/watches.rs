@@ -30,6 +30,7 @@ use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -174,7 +175,7 @@ pub(crate) async fn run_controller<N: NodeClient>(
     let rings = watcher(scope.api::<KVRing>(), own)
         .backoff(GrowingPause::default())
         .touched_objects();
-    let latest = clusters.clone();
+    let (latest, telling) = (clusters.clone(), Mutex::new(()));
     controller(changes, clusters)
         .watches_stream(scope.reflected_nodes(writers.nodes), cluster_of)
         .watches_stream(scope.reflected(writers.pods), cluster_of)
@@ -193,7 +194,7 @@ pub(crate) async fn run_controller<N: NodeClient>(
             context.clone(),
         )
         // Concurrently, because no run may wait for what is written here.
-        .for_each_concurrent(None, |result| note(result, &context))
+        .for_each_concurrent(None, |result| note(result, &telling, &context))
         .await;
 }
 
@@ -283,7 +284,10 @@ async fn in_turn<N: NodeClient>(
 }
 
 /// Logs the result of a run, or the error of a watch. Users whose cluster does not exist are told so.
-async fn note<N>(result: RunResult, context: &Context<N>) {
+///
+/// `telling` is held meanwhile. Each status that is written leads here again, and all such calls would write the
+/// remaining ones at the same time.
+async fn note<N>(result: RunResult, telling: &Mutex<()>, context: &Context<N>) {
     match result {
         Ok((cluster, _)) => tracing::debug!(%cluster, "reconciled"),
         // The cluster was deleted. Its objects are being garbage-collected, and each of them triggers a run.
@@ -293,7 +297,8 @@ async fn note<N>(result: RunResult, context: &Context<N>) {
                 cluster.namespace.as_deref().unwrap_or_default(),
             );
             tracing::debug!(%cluster, "gone");
-            tell_users((&cluster.name, cluster.namespace.as_deref()), context).await;
+            let cluster = (cluster.name.as_str(), cluster.namespace.as_deref());
+            tell_users(cluster, telling, context).await;
         }
         // Failed runs are logged where the delay before the next one is known.
         Err(ControllerError::ReconcilerFailed(..)) => {}
@@ -302,12 +307,17 @@ async fn note<N>(result: RunResult, context: &Context<N>) {
 }
 
 /// Tells users that their cluster, given by name and namespace, does not exist.
-async fn tell_users<N>((name, namespace): (&str, Option<&str>), context: &Context<N>) {
+async fn tell_users<N>(
+    (name, namespace): (&str, Option<&str>),
+    telling: &Mutex<()>,
+    context: &Context<N>,
+) {
     // The event of a user may arrive before the cache has the user.
     let users = timeout(SYNC_TIMEOUT, filled(&context.cache.users)).await;
     if !matches!(users, Ok(Ok(()))) {
         return; // without their CRD there are no users
     }
+    let _alone = telling.lock().await;
     let cluster = (name, namespace.unwrap_or_default());
     for error in refuse_users(cluster, &no_cluster(name), context).await {
         tracing::warn!(%error, "cannot tell a user that its cluster does not exist");

@@ -25,9 +25,14 @@ use crate::context::Context;
 use crate::crd::{ClientEncryption, KVUser, KVUserStatus, UserAccess, UserRight};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeAddress, NodeClient};
+use crate::status::listed;
 
 /// Number of nodes that are told about users at the same time.
 const CONCURRENT_HANDOVERS: usize = 16;
+
+/// Most statuses that one run writes although nothing about their users has changed. A single silent node changes all
+/// of them, and moves and revocations wait for the end of the run. Each write starts another run, which goes on.
+const MOST_RESTATED: usize = 20;
 
 /// Tells all nodes about the users of a cluster, and writes the users' Secrets for applications. Returns the errors.
 pub(crate) async fn admit_users<N: NodeClient>(
@@ -51,11 +56,13 @@ pub(crate) async fn admit_users<N: NodeClient>(
     let tokens = Tokens::of((&cluster.name, &cluster.namespace), &users, context).await;
     let access = access(&users, &issuing.authorities, &tokens);
     let unaware = tell(&access, world, context).await;
+    let mut restated = 0;
     for user in &users {
         let admitted = admit(
             (cluster, world),
             (user, issuing),
             (&unaware, &tokens),
+            &mut restated,
             context,
         )
         .await;
@@ -303,17 +310,19 @@ async fn tell<N: NodeClient>(
     unaware
 }
 
-/// Writes a user's Secret if its content is to change, and the user's status.
+/// Writes a user's Secret if its content is to change, and the user's status. `restated` counts towards
+/// [`MOST_RESTATED`].
 async fn admit<N>(
     (cluster, world): (&ValidCluster, &ObservedCluster),
     (user, issuing): (&KVUser, &Issuing),
     (unaware, tokens): (&[String], &Tokens),
+    restated: &mut usize,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
     let contents = Contents::of(cluster, world, user, issuing);
     let wanted = contents.digest();
     let old = user.status.clone().unwrap_or_default();
-    let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", unaware.join(", ")));
+    let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", listed(unaware)));
     let reserved = reserved_name(user);
     let may_write = unaware.is_empty() && reserved.is_none();
     let problem = reserved.or(unknown).or_else(|| tokens.problem(user));
@@ -323,6 +332,14 @@ async fn admit<N>(
         problem,
         secret: old.secret.clone(),
     };
+    let is_same_user =
+        old.observed_generation == new.observed_generation && old.secret.as_ref() == Some(&wanted);
+    if is_same_user && old != new {
+        *restated += 1;
+        if *restated > MOST_RESTATED {
+            return Ok(());
+        }
+    }
     let mut written = Ok(());
     if may_write && old.secret.as_ref() != Some(&wanted) {
         written = write_secret(cluster, user, contents, context).await;

@@ -381,6 +381,14 @@ fn valid_ring(cluster: &KVCluster, nodes: usize) -> Result<(u8, u32), InvalidSpe
             expected: "at most 1024 in all pools together",
         });
     }
+    // From some 250 nodes on, the text of all owners would not fit into the KVRing.
+    if factor == 9 && partitions == MAX_PARTITIONS && nodes > 200 {
+        return Err(InvalidSpec::Number {
+            field: "pools[].nodes",
+            value: int64(nodes),
+            expected: "at most 200 in all pools together, with 9 copies of 16384 partitions",
+        });
+    }
     Ok((factor_u8, partitions_u32))
 }
 
@@ -508,6 +516,11 @@ mod tests {
             refused(|c| c.spec.pools.push(c.spec.pools[0].clone())),
             InvalidSpec::DuplicatePool("default".into())
         );
+        let too_many_owners = refused(|c| {
+            (c.spec.replication_factor, c.spec.partitions) = (9, MAX_PARTITIONS);
+            c.spec.pools[0].nodes = 300;
+        });
+        assert!(matches!(too_many_owners, InvalidSpec::Number { .. }));
         assert_eq!(refused(|c| c.metadata.uid = None), InvalidSpec::Incomplete);
     }
 

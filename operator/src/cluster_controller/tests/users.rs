@@ -157,6 +157,30 @@ async fn a_user_is_ready_when_all_nodes_that_serve_know() {
 }
 
 #[tokio::test]
+async fn a_silent_node_does_not_make_one_run_write_to_all_users() {
+    const USERS: usize = 50;
+    let lab = Lab::with_users().await;
+    let names: Vec<_> = (0..USERS).map(|it| format!("cart-{it}")).collect();
+    let ready = || {
+        let statuses = names.iter().map(|name| lab.user(name).status.unwrap());
+        statuses.filter(|status| status.ready).count()
+    };
+    for name in &names {
+        lab.write_user(name, 0);
+    }
+    lab.run().await.unwrap();
+    assert_eq!(ready(), USERS, "a change of a user does not wait");
+
+    lab.nodes.0.lock().values_mut().next().unwrap().is_silent = true;
+    let _ = lab.run().await;
+    assert!((USERS / 2..USERS).contains(&ready()), "{}", ready());
+    for _ in 0..2 {
+        let _ = lab.run().await;
+    }
+    assert_eq!(ready(), 0);
+}
+
+#[tokio::test]
 async fn the_status_of_a_user_says_which_change_it_speaks_of() {
     let lab = Lab::with_users().await;
     let observed = || lab.user("cart").status.unwrap().observed_generation;
