@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 use crate::credentials::{Acceptor, CertificateError, Chain, Credentials, Pem, unusable};
 use crate::followed::{Files, Followed, InFiles};
 use crate::identity::{Identity, Role};
-use crate::terms::Terms;
+use crate::terms::{Clients, Terms};
 
 /// A node's certificate and connection terms, read again when their files change.
 pub type Certificates = Followed<Held>;
@@ -29,8 +29,8 @@ pub struct Held {
     pub identity: Identity,
     /// Terms by which the node makes and accepts connections.
     pub terms: Terms,
-    /// Whether the terms are those of a file, and not the default ones.
-    states_terms: bool,
+    /// Whether the terms for clients are stated in the file, and not the default ones.
+    states_clients: bool,
 }
 
 impl InFiles for Held {
@@ -47,7 +47,8 @@ impl InFiles for Held {
         let identity = credentials.identity().cloned();
         let identity = identity.filter(|it| matches!(it.role, Role::Node(_)));
         let nobody = "it is of no node: one of its names must be annulus://<cluster>/node/<name>";
-        let states_terms = !terms.is_empty();
+        let fields = serde_json::from_slice::<serde_json::Value>(terms);
+        let states_clients = fields.is_ok_and(|fields| fields.get("clients").is_some());
         let terms = match terms {
             [] => Ok(Terms::default()),
             json => serde_json::from_slice(json),
@@ -56,7 +57,7 @@ impl InFiles for Held {
             credentials,
             identity: identity.ok_or_else(|| unusable("tls.crt", nobody))?,
             terms: terms.map_err(|error| unusable("terms.json", error))?,
-            states_terms,
+            states_clients,
         })
     }
 
@@ -69,8 +70,8 @@ impl InFiles for Held {
     }
 
     fn check_same(&self, before: &Self) -> Result<(), CertificateError> {
-        if before.states_terms && !self.states_terms {
-            let why = "it is gone, and the default terms let everybody in; write {} into it if you want those";
+        if before.terms.clients != Clients::Accept && !self.states_clients {
+            let why = r#"it no longer has "clients"; write "clients": "accept" if you want to let everybody in"#;
             return Err(unusable("terms.json", why));
         }
         if self.identity == before.identity {

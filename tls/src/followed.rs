@@ -32,7 +32,7 @@ pub trait InFiles: fmt::Display + Sized {
     /// Returns the time at which the value expires, as the time since 1970.
     fn ends(&self) -> Option<Duration>;
 
-    /// Checks that the value may follow the previous one: it has the same holder, and has lost none of its files.
+    /// Checks that the value may follow the previous one: it has the same holder, and is not more open by an omission.
     fn check_same(&self, before: &Self) -> Result<(), CertificateError>;
 }
 

@@ -229,7 +229,7 @@ async fn files_that_change_count_once_they_fit() {
 }
 
 #[tokio::test]
-async fn terms_that_are_emptied_or_removed_let_no_stranger_in() {
+async fn terms_that_are_emptied_misspelt_or_removed_let_no_stranger_in() {
     let (signer, directory) = (Signer::new(), tempfile::tempdir().unwrap());
     let (directory, terms) = (directory.path(), directory.path().join("terms.json"));
     write(directory, &signer.pem(SERVER, ALWAYS));
@@ -239,10 +239,14 @@ async fn terms_that_are_emptied_or_removed_let_no_stranger_in() {
     std::fs::write(&terms, "").unwrap();
     assert!(certificates.refresh().await.is_err());
     assert!(Certificates::open(directory).await.is_err());
+    std::fs::write(&terms, r#"{"client": "known"}"#).unwrap();
+    assert!(certificates.refresh().await.is_err());
     std::fs::remove_file(&terms).unwrap();
     let refusal = certificates.refresh().await.unwrap_err().to_string();
     assert!(refusal.contains("terms.json"), "{refusal}");
     assert_eq!(certificates.held().terms.clients, crate::Clients::Known);
+    std::fs::write(&terms, r#"{"clients": "accept"}"#).unwrap();
+    assert!(certificates.refresh().await.unwrap());
 }
 
 #[tokio::test]
