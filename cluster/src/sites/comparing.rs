@@ -17,6 +17,7 @@ use std::time::Duration;
 use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
 use annulus_proto::site::v1::{RecordDigest, RecordState, ShareResponse};
+use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{ChangedLeaves, KeyAddress, KeyDigest, ReplicaError, Sweep};
 use annulus_ring::{NodeId, PartitionId};
@@ -267,7 +268,7 @@ impl Comparer {
                  `conflict`, siblings or lww, and without `evict`"
             );
         }
-        self.doubt(&refused);
+        self.doubt(&named, &refused);
         for partition in self.site.set_refused(refused.clone(), now) {
             self.due.begin_anew(partition); // what was compared so far lacks a keyspace
         }
@@ -285,8 +286,7 @@ impl Comparer {
     }
 
     /// Goes on to another node of the site while this one's refusals may be due to its being out of date.
-    fn doubt(&mut self, refused: &BTreeSet<KeyspaceName>) {
-        let named = self.parts.node.site_notes.named(&self.parts.node.keyspaces);
+    fn doubt(&mut self, named: &[Arc<Keyspace>], refused: &BTreeSet<KeyspaceName>) {
         let mut accepted = named.iter().filter(|it| !refused.contains(&it.name));
         if accepted.any(|keyspace| self.site.refuses(&keyspace.name)) {
             self.doubts = 0; // this node knows more than the last, to which further changes would lead back
@@ -485,7 +485,7 @@ impl Comparer {
 
     /// Sends a large state by itself. If it does not get through, it counts as refused, so that it holds up no others.
     async fn send_large(&mut self, address: &KeyAddress) -> Result<Vec<Refusal>, WayError> {
-        // An empty call shows that the site is there, and tells its time. Without that, the state would be sent twice.
+        // An empty call shows that the site is there, so that a failure afterwards is that of this state.
         let now = self.parts.node.clock.now();
         self.way.merge(Vec::new(), now).await?;
         let read_at = self.parts.node.clock.now();

@@ -112,14 +112,20 @@ pub(crate) async fn guarded(dir: &Path, authority: &Authority, kept: &Issued) ->
     ring.await
 }
 
+/// Starts a node that knows the user of [`access`]. Returns it, its authority's certificate, and the operator's client.
+pub(crate) async fn with_a_user(dir: &Path) -> (Cluster, Issued, AdminClient<Channel>) {
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir, &authority, &kept).await;
+    let mut operator = operator(&authority, &kept.certificate, ring.addresses(0).admin).await;
+    operator.install_access(access()).await.unwrap();
+    (ring, kept, operator)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn who_is_no_user_any_more_is_told_no_more() {
     let dir = tempfile::tempdir().unwrap();
-    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
-    let ring = guarded(dir.path(), &authority, &kept).await;
+    let (ring, kept, mut operator) = with_a_user(dir.path()).await;
     let addresses = ring.addresses(0);
-    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
-    operator.install_access(access()).await.unwrap();
     let over_http = believe(&kept.certificate, addresses.http).await.unwrap();
     let watching = http::Request::get("/v1/cluster/events").header("authorization", LOGIN);
     let watching = watching.body(Body::empty()).unwrap();
@@ -252,11 +258,8 @@ async fn users_may_do_what_they_are_granted_whichever_way_they_ask() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_of_strangers_are_refused_before_they_are_read() {
     let dir = tempfile::tempdir().unwrap();
-    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
-    let ring = guarded(dir.path(), &authority, &kept).await;
+    let (ring, kept, _) = with_a_user(dir.path()).await;
     let addresses = ring.addresses(0);
-    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
-    operator.install_access(access()).await.unwrap();
     let grpc = believe(&kept.certificate, addresses.grpc).await.unwrap();
     for method in ["KeyValue/Put", "KeyValue/Batch", "Types/Update"] {
         let endless = stream::pending::<Result<Bytes, Infallible>>();

@@ -10,18 +10,15 @@ use futures::stream;
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::access::{access, asked, guarded};
+use crate::access::{access, asked, with_a_user};
 use crate::cluster::{Cluster, SOON};
-use crate::encrypted::{ALWAYS, believe, issue, operator, write};
+use crate::encrypted::{ALWAYS, believe, issue, write};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_stream_ends_when_its_user_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
-    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
-    let ring = guarded(dir.path(), &authority, &kept).await;
+    let (ring, kept, mut operator) = with_a_user(dir.path()).await;
     let addresses = ring.addresses(0);
-    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
-    operator.install_access(access()).await.unwrap();
     let grpc = believe(&kept.certificate, addresses.grpc).await.unwrap();
     let idle = asked(stream::pending::<pb::BatchRequest>());
     let mut answers = KeyValueClient::new(grpc).batch(idle).await.unwrap();

@@ -134,9 +134,10 @@ impl Usual {
     }
 
     async fn listening_or(&self, preferred: &str, address: String) -> String {
-        let found = self.among(once(vec![preferred.to_owned()])).await;
         // The address is not tried: it may be too far away to answer at once.
-        found.unwrap_or_else(|| self.found.get_or_init(|| vec![address])[0].clone())
+        let prefers = self.found.get().is_none() && is_listening(preferred).await;
+        let chosen = if prefers { preferred } else { &address };
+        self.found.get_or_init(|| vec![chosen.to_owned()])[0].clone()
     }
 
     async fn among(&self, clusters: impl Iterator<Item = Vec<String>>) -> Option<String> {
