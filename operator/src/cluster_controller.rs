@@ -57,6 +57,7 @@ mod rollout_first;
 mod rules;
 mod safe;
 mod scale;
+mod secrets;
 mod silence;
 mod site_joining;
 mod sites;

@@ -43,6 +43,8 @@ struct State {
     disks_are_fixed: bool,
     /// Most pods that may exist without having ended; `None` for no quota.
     pod_quota: Option<usize>,
+    /// Whether the quota of Secrets is used up.
+    is_full_of_secrets: bool,
     /// Changes that a webhook makes to each object that is written, by kind.
     webhooks: BTreeMap<String, fn(&mut Value)>,
     /// Kinds that the operator may not read.
@@ -152,6 +154,11 @@ impl FakeApi {
         self.0.lock().disks_are_fixed = true;
     }
 
+    /// Refuses to create Secrets from now on, as a quota does that is used up.
+    pub(crate) fn limit_secrets(&self) {
+        self.0.lock().is_full_of_secrets = true;
+    }
+
     /// Refuses further pods from now on while there are this many that have not ended, as a quota does.
     pub(crate) fn limit_pods(&self, pods: usize) {
         self.0.lock().pod_quota = Some(pods);
@@ -259,7 +266,7 @@ impl State {
         {
             return failure(*code, "Refused");
         }
-        if *method == Method::POST && key.0 == "pods" && self.is_full_of_pods() {
+        if *method == Method::POST && self.is_full_of(&key.0) {
             return failure(StatusCode::FORBIDDEN, "exceeded quota");
         }
         let resizes = found.as_ref().is_some_and(|old| resizes(old, &body));
@@ -334,7 +341,10 @@ impl State {
         (StatusCode::OK, list)
     }
 
-    fn is_full_of_pods(&self) -> bool {
+    fn is_full_of(&self, plural: &str) -> bool {
+        if plural != "pods" {
+            return plural == "secrets" && self.is_full_of_secrets;
+        }
         let pods = self.objects.iter().filter(|((kind, _), _)| kind == "pods");
         let phases = pods.map(|(_, pod)| pod["status"]["phase"].as_str());
         let counted = phases.filter(|phase| !matches!(phase, Some("Failed" | "Succeeded")));

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use annulus_tls::{Clients, Identity, IssueError, Pem, Role, Stage, Subject, Target, Terms};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Api, PostParams};
+use kube::api::Api;
 use kube::{Resource, ResourceExt};
 
 use crate::certificates::{Authorities, Issue, Place, is_not_valid_yet, next};
-use crate::cluster_controller::apply::{Created, create, described, next_pod, post_params, seats};
+use crate::cluster_controller::apply::{Created, next_pod, seats};
 use crate::cluster_controller::build::{NodeSource, Revision, certificate, has_certificates};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, belongs};
 use crate::cluster_controller::encryption_progress::{
@@ -22,6 +22,7 @@ use crate::cluster_controller::encryption_progress::{
 };
 use crate::cluster_controller::pod_state::{is_over, waits_for_volumes};
 use crate::cluster_controller::safe::{Kept, Safe};
+use crate::cluster_controller::secrets::{create, replace};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
@@ -33,8 +34,11 @@ use crate::status::Reason;
 /// Age at which a certificate is renewed. Certificates live for a year.
 const RENEWED_AFTER: SignedDuration = SignedDuration::from_hours(30 * 24);
 
-/// Age at which a certificate is written again if its node can't use the files. A new one has reached the pod by then.
-const REFUSED_FOR: SignedDuration = SignedDuration::from_secs(150);
+/// Age at which a certificate is written again if its node does not use the files. A new one has reached the pod by then.
+const UNUSED_FOR: SignedDuration = SignedDuration::from_secs(150);
+
+/// Age at which a certificate is written again if its node does not answer. Its Secret may be gone, or an old one.
+const SILENT_FOR: SignedDuration = SignedDuration::from_mins(10);
 
 /// The certificate authorities of a cluster, as far as they have been read.
 #[derive(Default)]
@@ -378,38 +382,6 @@ fn rungs(nodes: &BTreeMap<String, NodeView>, authorities: &Authorities) -> Vec<P
     places.collect()
 }
 
-/// Overwrites a Secret that the operator can't read.
-///
-/// A restored Secret has no owner, and some API servers let only those change its owners who may delete it. It is then
-/// written without one. Other API servers would remove an owner with that write, and a refusal does not tell its cause.
-/// So the owner is left out only if it is refused both before and after a dry run without it has passed.
-pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<(), WriteError> {
-    let (name, params) = (secret.name_any(), post_params());
-    let failed = |error: kube::Error| WriteError::new(described(secret), &error);
-    let is_forbidden = || async {
-        match secrets.replace(&name, &params, secret).await {
-            Err(kube::Error::Api(status)) if status.code == 403 => Ok(true),
-            written => written.map(|_| false).map_err(failed),
-        }
-    };
-    if !is_forbidden().await? {
-        return Ok(());
-    }
-    let mut unowned = secret.clone();
-    unowned.metadata.owner_references = None;
-    let dry = PostParams {
-        dry_run: true,
-        ..post_params()
-    };
-    let tried = secrets.replace(&name, &dry, &unowned).await;
-    tried.map_err(failed)?;
-    if is_forbidden().await? {
-        let written = secrets.replace(&name, &params, &unowned).await;
-        written.map_err(failed)?;
-    }
-    Ok(())
-}
-
 /// The certificates and terms that nodes are to be given now.
 pub(crate) struct Issuing {
     /// The authorities, from whose keys the passwords of users are derived, too.
@@ -434,15 +406,7 @@ impl Issuing {
         (view, starts): (&mut NodeView, bool),
         context: &Context<N>,
     ) -> Result<(), WriteError> {
-        let is_refused = view
-            .report
-            .as_ref()
-            .is_some_and(|it| !it.certificate_refused.is_empty());
-        let lasts = if is_refused {
-            REFUSED_FOR
-        } else {
-            RENEWED_AFTER
-        };
+        let lasts = self.lasts(view);
         let is_like = |issue: Option<Issue>| issue.is_some_and(|it| self.is_like(&it, lasts));
         let is_ahead = view
             .issue()
@@ -462,6 +426,29 @@ impl Issuing {
         }
         view.given = Some(issue);
         Ok(())
+    }
+
+    /// Returns the age at which a node's certificate is written again. The operator can't see what the Secret holds, so
+    /// that is soon if there is reason to doubt it.
+    fn lasts(&self, view: &NodeView) -> SignedDuration {
+        let Some(report) = &view.report else {
+            return if view.is_certified() {
+                SILENT_FOR
+            } else {
+                RENEWED_AFTER
+            };
+        };
+        let uses_others = goes_by(view).is_some_and(|it| !self.is_like(&it, RENEWED_AFTER));
+        // The write that comes before each new pod has failed.
+        let made = view.pod.as_ref().and_then(|pod| pod.creation_timestamp());
+        let is_older_than_pod = made
+            .zip(view.issue())
+            .is_some_and(|(made, given)| made.0.duration_since(given.at) > UNUSED_FOR);
+        if uses_others || is_older_than_pod || !report.certificate_refused.is_empty() {
+            UNUSED_FOR
+        } else {
+            RENEWED_AFTER
+        }
     }
 
     fn issue(&self) -> Issue {

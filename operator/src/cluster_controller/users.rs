@@ -16,8 +16,9 @@ use serde_json::json;
 use crate::certificates::Authorities;
 use crate::cluster_controller::apply::{Created, create, described};
 use crate::cluster_controller::build::{first_user, user_secret};
-use crate::cluster_controller::certify::{Issuing, authorities_in_use, replace};
+use crate::cluster_controller::certify::{Issuing, authorities_in_use};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
+use crate::cluster_controller::secrets;
 use crate::cluster_controller::user_secrets::{Contents, digest, marks, passwords};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
@@ -379,8 +380,8 @@ async fn write_secret<N>(
         })?;
     let secret = user_secret(cluster, user, variables);
     let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    if create(&secrets, &secret).await? == Created::Before {
-        replace(&secrets, &secret).await?;
+    if secrets::create(&secrets, &secret).await? == Created::Before {
+        secrets::replace(&secrets, &secret).await?;
     }
     Ok(())
 }

@@ -281,10 +281,7 @@ async fn a_lost_authority_is_made_anew() {
 
 #[tokio::test]
 async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
-    let lab = Lab::new(3);
-    lab.encrypt(Encryption::Required, None);
-    lab.run_until("Ready").await;
-    lab.run_until_encryption_is("ConnectionsEncrypted").await;
+    let lab = encrypted().await;
     let spoil = |why: &str| {
         let mut nodes = lab.nodes.0.lock();
         why.clone_into(&mut nodes.values_mut().next().unwrap().certificate_refused);
@@ -306,25 +303,58 @@ async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
     lab.run_until_encryption_is("ConnectionsEncrypted").await;
 }
 
-#[tokio::test]
-async fn certificates_from_a_clock_that_was_ahead_are_written_anew_once() {
-    const DAY: i64 = 24 * 3600;
+/// Returns a cluster that is encrypted, and at rest.
+async fn encrypted() -> Lab {
     let lab = Lab::new(3);
     lab.encrypt(Encryption::Required, None);
     lab.run_until("Ready").await;
     lab.run_until_encryption_is("ConnectionsEncrypted").await;
-    for (seconds, is_rewritten) in [(40 * DAY, true), (-40 * DAY, true), (0, false)] {
+    lab
+}
+
+/// Lets each of these times pass, in seconds, and returns whether the run after it wrote the first node's Secret.
+async fn is_rewritten_after<const N: usize>(lab: &Lab, times: [i64; N]) -> [bool; N] {
+    let mut rewritten = [false; N];
+    for (seconds, is_rewritten) in times.into_iter().zip(&mut rewritten) {
         set_clock(seconds);
         lab.api.take_log();
         let _ = lab.run().await;
         let log = lab.api.take_log();
-        let is_of_node = |it: &String| it.contains("secrets/orders-default-0");
-        assert_eq!(
-            log.iter().any(is_of_node),
-            is_rewritten,
-            "{seconds}: {log:?}"
-        );
+        *is_rewritten = log.iter().any(|it| it.contains("secrets/orders-default-0"));
     }
+    rewritten
+}
+
+/// Its Secret may be gone, or from a backup that is older than the authority.
+#[tokio::test]
+async fn a_node_that_does_not_answer_gets_its_secret_again_now_and_then() {
+    let lab = encrypted().await;
+    assert_eq!(is_rewritten_after(&lab, [3600]).await, [false]);
+    lab.every_node(|node| node.is_silent = node.name == "orders-default-0");
+    let rewritten = is_rewritten_after(&lab, [0, 300, 300]).await;
+    assert_eq!(rewritten, [true, false, true]);
+}
+
+/// Only that write brings it the authority of a new site.
+#[tokio::test]
+async fn a_secret_that_could_not_be_written_for_a_new_pod_is_written_later() {
+    let lab = encrypted().await;
+    set_clock(3600);
+    lab.api.remove("pods", "orders-default-0");
+    lab.api.refuse("secrets", 500);
+    let _ = lab.run().await;
+    let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
+    pod["metadata"]["creationTimestamp"] = json!((lab.context().now)());
+    lab.api.put("pods", pod);
+    lab.api.refuse_nothing();
+    assert_eq!(is_rewritten_after(&lab, [5, 3600]).await, [true, false]);
+}
+
+#[tokio::test]
+async fn certificates_from_a_clock_that_was_ahead_are_written_anew_once() {
+    const DAY: i64 = 24 * 3600;
+    let rewritten = is_rewritten_after(&encrypted().await, [40 * DAY, -40 * DAY, 0]).await;
+    assert_eq!(rewritten, [true, true, false]);
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ async fn a_secret_that_is_forbidden_in_whatever_words_is_tried_once_more() {
     lab.api.take_requests();
     for (code, tries) in [(403, 2), (422, 1)] {
         lab.api.refuse("secrets", code);
-        assert!(certify::replace(&secrets, &secret).await.is_err());
+        assert!(secrets::replace(&secrets, &secret).await.is_err());
         assert_eq!(lab.api.take_requests().len(), tries, "{code}");
     }
 }
@@ -144,7 +144,7 @@ fn owned_secret(password: &str) -> Value {
 async fn overwrite(api: &FakeApi) -> (bool, Value) {
     let secrets = kube::Api::namespaced(api.client(), "shop");
     let secret: Secret = serde_json::from_value(owned_secret("new")).unwrap();
-    let written = certify::replace(&secrets, &secret).await;
+    let written = secrets::replace(&secrets, &secret).await;
     (written.is_ok(), api.get("secrets", "app").unwrap())
 }
 

@@ -22,6 +22,12 @@ impl Lab {
         lab
     }
 
+    fn secret_of_first_node(&self) -> Value {
+        let node: KVNode = self.api.all("kvnodes").remove(0);
+        let name = names::certificate_secret(&node.name_any(), &node.uid().unwrap());
+        self.api.get("secrets", &name).unwrap()
+    }
+
     fn user(&self, name: &str) -> KVUser {
         serde_json::from_value(self.api.get("kvusers", name).unwrap()).unwrap()
     }
@@ -359,6 +365,41 @@ async fn terms_that_were_never_recorded_are_taken_back() {
     ask("Authenticated");
     lab.run_times(3).await;
     assert!(all_ask_for_logins(&lab));
+}
+
+#[tokio::test]
+async fn a_node_s_secret_from_an_older_backup_lets_strangers_in_for_minutes_only() {
+    let lab = Lab::with_users().await;
+    let ask = async |clients: &str| {
+        pass(60);
+        lab.edit(|it| it.spec.tls = serde_json::from_value(json!({"clients": clients})).unwrap());
+        lab.run_times(3).await;
+    };
+    ask("Optional").await;
+    let backup = lab.secret_of_first_node();
+    ask("Authenticated").await;
+    lab.api.put("secrets", backup);
+    lab.run_times(2).await;
+    assert!(!all_ask_for_logins(&lab));
+    pass(150);
+    lab.run_times(2).await;
+    assert!(all_ask_for_logins(&lab));
+}
+
+#[tokio::test]
+async fn a_full_quota_of_secrets_holds_up_no_new_password_and_no_renewal() {
+    let lab = Lab::with_users().await;
+    lab.write_user("cart", 0);
+    lab.run_times(3).await;
+    let before = lab.secret_of_first_node();
+    lab.api.limit_secrets();
+    lab.write_user("cart", 2);
+    pass(31 * 24 * 3600);
+    lab.run_times(3).await;
+    let password = &lab.environment("cart").unwrap()["ANNULUS_PASSWORD"];
+    assert_eq!(lab.know("cart", password), 3);
+    assert_ne!(lab.secret_of_first_node(), before);
+    assert_eq!(lab.message("Stalled"), "");
 }
 
 #[tokio::test]
