@@ -4,6 +4,7 @@
     reason = "a test fails by panicking, in its helpers too"
 )]
 
+mod dev_directory;
 mod dev_process;
 mod keyspaces;
 
@@ -326,30 +327,6 @@ fn a_ring_waits_for_the_ports_of_nodes_that_are_ending() {
 }
 
 #[test]
-fn a_directory_belongs_to_one_ring_at_a_time() {
-    let dir = tempfile::tempdir().unwrap();
-    let ring = DevRing::start(dir.path(), 3, &[]);
-    let second = dev_command(dir.path(), free_base_port(3), 3, &[])
-        .output()
-        .unwrap();
-    assert_eq!(second.status.code(), Some(1));
-    assert!(
-        String::from_utf8_lossy(&second.stderr).contains("in use"),
-        "{second:?}"
-    );
-    assert_eq!(ring.stop(), 0);
-
-    let smaller = dev_command(dir.path(), free_base_port(3), 2, &[])
-        .output()
-        .unwrap();
-    assert_eq!(smaller.status.code(), Some(1));
-    assert!(
-        String::from_utf8_lossy(&smaller.stderr).contains("a ring of 3 nodes"),
-        "{smaller:?}"
-    );
-}
-
-#[test]
 fn nodes_end_with_their_supervisor_however_it_ends_and_even_if_they_stand_still() {
     let dir = tempfile::tempdir().unwrap();
     let ring = DevRing::start(dir.path(), 3, &[]);
@@ -452,6 +429,19 @@ fn a_node_is_replaced_without_a_wait_between_the_two_commands() {
         names == ["node-1", "node-3", "node-4"] && status["moves"].is_null()
     });
     assert_eq!(ring.annulus(4, &["get", "k"]).ok().stdout, "v");
+}
+
+#[test]
+fn a_node_whose_port_is_taken_is_not_added() {
+    let (dir, base_port) = (tempfile::tempdir().unwrap(), free_base_port(2));
+    let _ring = DevRing::start_at(dir.path(), base_port, 1, &[]);
+    let port = base_port + 201;
+    let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
+    command.args(["dev", "add", "--data-dir"]).arg(dir.path());
+    let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(said.contains(&format!("port {port} is not free")), "{said}");
+    assert!(!dir.path().join("wanted.json").exists());
 }
 
 #[test]

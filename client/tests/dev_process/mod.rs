@@ -152,8 +152,13 @@ impl DevRing {
     }
 
     /// Stops the ring by this signal and waits for its end. Returns the exit code.
-    pub(crate) fn stop_by(mut self, signal: Signal) -> i32 {
+    pub(crate) fn stop_by(self, signal: Signal) -> i32 {
         self.signal(signal);
+        self.wait()
+    }
+
+    /// Waits for the ring's end. Returns the exit code.
+    pub(crate) fn wait(mut self) -> i32 {
         let mut status = None;
         eventually("annulus dev ends", || {
             status = self.child.try_wait().expect("wait for annulus dev");

@@ -83,7 +83,7 @@ pub(crate) struct Dev {
 
     /// Encrypts everything, and has clients say who asks; so it stays with this directory. This command finds whom to
     /// believe, and the user, by itself where the ring is in the usual directory. All others get both from client.env
-    /// in the ring's directory. To have a plain ring again, end it and delete that file.
+    /// in the ring's directory. To have a plain ring again, end it and delete that file, ca.crt and ca.key.
     #[arg(long)]
     secure: bool,
 
@@ -198,7 +198,7 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
         .with_context(|| format!("find {}", dir.display()))?;
     // Used only for the names of the ring's files; one of these files says which ports the ring has.
     let unnumbered = Layout::new(&dir, layout::DEFAULT_BASE_PORT, 1).map_err(UsageError)?;
-    let _lock = lock::Lock::take(&unnumbered.lock_file())?;
+    let lock = lock::Lock::take(&unnumbered.lock_file())?;
     let ring = files::read_ring(&unnumbered.ring_file())?;
     let nodes = first_nodes(ring.as_ref(), &unnumbered, command.nodes)?;
     let shape = shape_of(ring.as_ref(), command.zones, command.partitions)?;
@@ -214,7 +214,11 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
         None => None,
     };
     leftover::stop_leftovers(&layout, 0..layout::MAX_NODES).await?;
-    check_ports(&layout, &nodes, had.filter(|had| *had != base_port)).await?;
+    let instead = had.filter(|had| *had != base_port).map_or_else(
+        || "give another --base-port".to_owned(),
+        |had| format!("leave --base-port out: the ring goes on at {had} then, as before"),
+    );
+    check_ports(&layout, &nodes, &instead).await?;
     if let Some(now) = &now {
         check_data(&layout, now)?;
         if ring.as_ref() != Some(now) {
@@ -228,7 +232,7 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
         layout
     };
     Driver::new(layout, (nodes, shape), program, (now, security))
-        .run(command.respawn)
+        .run(&lock, command.respawn)
         .await
 }
 
@@ -351,18 +355,14 @@ fn check_data(layout: &Layout, ring: &Placement) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails before anything is started if a port is taken. `had`: the previous base port, if it was a different one.
+/// Fails if a port of these nodes is taken. `instead`: what else people can do than to free it.
 async fn check_ports(
     layout: &Layout,
     nodes: &BTreeSet<NodeOrdinal>,
-    had: Option<u16>,
+    instead: &str,
 ) -> anyhow::Result<()> {
     for port in nodes.iter().flat_map(|node| layout.needed_ports(*node)) {
         if let Err(error) = leftover::until_free(port).await {
-            let instead = had.map_or_else(
-                || "give another --base-port".to_owned(),
-                |had| format!("leave --base-port out: the ring goes on at {had} then, as before"),
-            );
             bail!("port {port} is not free ({error}); stop who uses it, or {instead}");
         }
     }

@@ -19,6 +19,7 @@ use super::directory::{check_identities, readdressed};
 use super::files;
 use super::layout::{Layout, NodeOrdinal, node_name, ordinal_of};
 use super::local_ring::{LocalRing, Report, Reports, Rest, Shape, is_connected};
+use super::lock::Lock;
 use super::node_calls::{fetch_placement, install, install_access, report};
 use super::process::Process;
 use super::security::Security;
@@ -98,7 +99,7 @@ impl Driver {
     }
 
     /// Runs the ring until it is stopped.
-    pub(super) async fn run(mut self, respawn: bool) -> anyhow::Result<Exit> {
+    pub(super) async fn run(mut self, lock: &Lock, respawn: bool) -> anyhow::Result<Exit> {
         let mut signals = Signals::new()?;
         let mut ticks = interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,7 +115,7 @@ impl Driver {
                     _ = signals.recv() => Event::Stop,
                     _ = ticks.tick() => {
                         pending.push_back(Event::Tick);
-                        self.look(&supervisor, &mut pending).await
+                        self.look(lock, &supervisor, &mut pending).await
                     }
                 }
             };
@@ -247,7 +248,12 @@ impl Driver {
     }
 
     /// Asks all nodes for their status, and makes the changes of the placement that follow from it.
-    async fn look(&mut self, supervisor: &Supervisor, pending: &mut VecDeque<Event>) -> Event {
+    async fn look(
+        &mut self,
+        lock: &Lock,
+        supervisor: &Supervisor,
+        pending: &mut VecDeque<Event>,
+    ) -> Event {
         self.looks += 1;
         let moves = self
             .ring
@@ -284,7 +290,7 @@ impl Driver {
             }
         }
         self.tell_users(&reports).await;
-        match self.advance(&reports).await {
+        match self.advance(lock, &reports).await {
             Ok(()) => {
                 match self.to_run() {
                     Ok(nodes) => pending.push_back(Event::Wanted { nodes }),
@@ -312,7 +318,8 @@ impl Driver {
 
     /// Takes the steps that the operator's rules name, until nodes have work to do. Returns an error only if it is
     /// permanent; temporary failures are retried at the next check.
-    async fn advance(&mut self, reports: &Reports) -> anyhow::Result<()> {
+    async fn advance(&mut self, lock: &Lock, reports: &Reports) -> anyhow::Result<()> {
+        lock.check()?;
         if let Some(ring) = &self.ring {
             check_identities(ring, reports)?;
         }

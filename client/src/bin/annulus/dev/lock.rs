@@ -1,16 +1,18 @@
 //! Ensures that only one `annulus dev` runs per directory. The lock is a kernel lock on an open file, so it ends with
 //! the process in any case and never becomes stale.
 
-use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read, Seek, Write};
-use std::path::Path;
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
+use std::io::{ErrorKind, Read, Seek, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
 /// File lock that is held while the ring runs.
 #[derive(Debug)]
 pub(crate) struct Lock {
-    _file: File,
+    file: File,
+    path: PathBuf,
 }
 
 impl Lock {
@@ -23,11 +25,20 @@ impl Lock {
             .truncate(false)
             .open(path)
             .with_context(|| format!("open {}", path.display()))?;
-        match file.try_lock() {
-            Ok(()) => {}
+        let locked = file.try_lock();
+        let mut holder = Vec::new();
+        file.read_to_end(&mut holder)
+            .with_context(|| format!("read {}", path.display()))?;
+        let holder = String::from_utf8_lossy(&holder);
+        // After a crash of the machine, a file may hold zeros.
+        let is_own = |it: char| it.is_ascii_digit() || matches!(it, '\n' | '\0');
+        match locked {
+            Ok(()) if holder.chars().all(is_own) => {}
+            Ok(()) => bail!(
+                "{} is not a local ring's, and would be replaced; give another --data-dir",
+                path.display()
+            ),
             Err(TryLockError::WouldBlock) => {
-                let mut holder = String::new();
-                let _ = file.read_to_string(&mut holder); // only for the message
                 bail!(
                     "{} is in use by another `annulus dev` (process {}); stop it, \
                      or give another --data-dir",
@@ -42,8 +53,30 @@ impl Lock {
         file.set_len(0)?;
         file.rewind()?;
         writeln!(file, "{}", std::process::id())?;
-        Ok(Self { _file: file })
+        let path = path.to_owned();
+        Ok(Self { file, path })
     }
+
+    /// Fails if the file was deleted or moved: another ring can then take the directory.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        let identify = |file: Metadata| (file.dev(), file.ino());
+        let is_in_place = match self.path.metadata() {
+            Ok(found) => identify(found) == identify(self.file.metadata()?),
+            // Other errors don't tell whether it was moved.
+            Err(error) => error.kind() != ErrorKind::NotFound,
+        };
+        if !is_in_place {
+            let path = self.path.display();
+            bail!("{path} was deleted or moved, perhaps with its directory, so the ring ends");
+        }
+        Ok(())
+    }
+}
+
+/// Waits until no other command changes what the ring in a directory should be. Dropping the file ends the turn.
+pub(super) fn take_turn(dir: &Path) -> anyhow::Result<File> {
+    let turn = File::open(dir).and_then(|dir| dir.lock().map(|()| dir));
+    turn.with_context(|| format!("lock {}", dir.display()))
 }
 
 /// Returns whether some process holds the lock.

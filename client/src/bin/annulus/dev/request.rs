@@ -1,6 +1,7 @@
 //! `annulus dev add` and `remove`, `annulus drain`, `annulus move cancel`: writes a requested change down for the ring
 //! of a directory, then waits and reports what came of it. A change counts as in progress only once it has begun.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 
 use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal};
 use super::wanted::{self, Request, Wanted};
-use super::{data_dir, files, lock};
+use super::{check_ports, data_dir, files, lock};
 use crate::clock;
 use crate::exit::{Exit, UsageError};
 use crate::output::say;
@@ -27,6 +28,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     // The base port does not matter here; the running ring knows its ports.
     let layout = Layout::new(&data_dir(dir)?, 1, layout::MAX_NODES).map_err(UsageError)?;
     let ring = ring_of(&layout)?;
+    let turn = lock::take_turn(layout.dir())?;
     let now = wanted::read(&layout.wanted_file())?.unwrap_or_else(|| Wanted::of(&ring));
     if let Request::Remove(name) | Request::Drain(name) = request
         && let Err(why) = now.known(name)
@@ -46,9 +48,11 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     }
     if *request == Request::Add {
         check_space(layout.dir())?;
+        check_added(&layout, &ring, &next.nodes - &now.nodes).await?;
     }
     files::remove(&layout.refused_file())?;
     wanted::write(&layout.wanted_file(), &next)?;
+    drop(turn);
     if !lock::is_held(&layout.lock_file()) {
         let dir = layout.dir().display();
         say(format_args!(
@@ -75,6 +79,22 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
         layout.dir().display()
     ));
     Ok(Exit::NoQuorum)
+}
+
+/// Fails if a port of a node that a running ring would start is taken: it would end at once, and never join.
+async fn check_added(
+    layout: &Layout,
+    ring: &Placement,
+    mut added: BTreeSet<NodeOrdinal>,
+) -> anyhow::Result<()> {
+    // A node that was to leave may still run.
+    added.retain(|node| !layout.pid_file(*node).exists());
+    let base_port = layout::base_port_of(ring).filter(|_| lock::is_held(&layout.lock_file()));
+    let Some((base_port, last)) = base_port.zip(added.last()) else {
+        return Ok(());
+    };
+    let layout = Layout::new(layout.dir(), base_port, last + 1).map_err(UsageError)?;
+    check_ports(&layout, &added, "start the ring with another --base-port").await
 }
 
 /// Fails if the disk is too full: the new node would join but get no data.
@@ -124,6 +144,24 @@ mod tests {
             let exit = ask(Some(dir.path().to_owned()), &request).await.unwrap();
             assert_eq!(exit, Exit::NotFound);
         }
+    }
+
+    #[test]
+    fn changes_that_are_asked_for_at_once_all_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path(), 9600, 4).unwrap();
+        files::write_ring(&layout.ring_file(), &founded(3)).unwrap();
+        let add = || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            runtime.block_on(ask(Some(dir.path().to_owned()), &Request::Add))
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| add().unwrap());
+            }
+        });
+        let wanted = wanted::read(&layout.wanted_file()).unwrap().unwrap();
+        assert_eq!(wanted.nodes.len(), 11);
     }
 
     #[tokio::test]

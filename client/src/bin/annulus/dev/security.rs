@@ -15,7 +15,7 @@ use annulus_tls::{
     Authority, Clients, Credentials, Dialer, Identity, Issued, Lifetime, Pem, Role, Stage, Subject,
     Terms,
 };
-use anyhow::Context;
+use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
@@ -66,6 +66,14 @@ impl Security {
         let password = match password(layout)? {
             Some(password) => password,
             None if is_wanted => {
+                let files = [layout.authority_key_file(), layout.authority_file()];
+                if let Some(taken) = files.iter().find(|it| it.exists()) {
+                    bail!(
+                        "--secure would replace {}; give another --data-dir, or delete ca.key and ca.crt there if an \
+                         earlier run has left them",
+                        taken.display()
+                    );
+                }
                 let (_, kept) = Authority::make(AUTHORITY, LIFETIME)?;
                 files::replace(&layout.authority_key_file(), kept.key.as_bytes())?;
                 files::replace(&layout.authority_file(), kept.certificate.as_bytes())?;
