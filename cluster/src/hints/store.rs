@@ -6,14 +6,13 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::{Keyspace, Keyspaces};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{KeyAddress, Replica, ReplicaError, SideRecords};
+use annulus_replica::replica::{KeyAddress, Replica, ReplicaError, SideRecords, patiently};
 use annulus_replica::storage::key_encoding::DecodedKey;
 use annulus_replica::storage::{EngineError, Entry, KeyRange, ScanLimit, Space};
 use annulus_ring::{NodeId, PartitionId};
@@ -21,7 +20,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use super::backlog::{Backlog, DropReason, Item, TargetBacklog};
@@ -44,9 +43,6 @@ const DELIVERY_PAGE: ScanLimit = ScanLimit {
     entries: 64,
     bytes: 256 << 10,
 };
-
-/// Pause before a mark is offered again to a committer whose queue is full.
-const QUEUE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Everything that `Hints` are built from.
 pub struct HintParts {
@@ -365,16 +361,9 @@ impl Hints {
         let (target, partition) = place;
         let hints = self.clone();
         self.0.tasks.spawn(async move {
-            loop {
-                match hints.try_write_mark(place).await {
-                    Ok(()) => return,
-                    // paced: the queue is full, which is often why the hint was dropped, and is worked off
-                    Err(ReplicaError::Overloaded { .. }) => sleep(QUEUE_PAUSE).await,
-                    Err(error) => {
-                        tracing::warn!(%error, %target, %partition, "a mark for repair was not written");
-                        return;
-                    }
-                }
+            // The queue may be full, which is often why the hint was dropped.
+            if let Err(error) = patiently(|| hints.try_write_mark(place)).await {
+                tracing::warn!(%error, %target, %partition, "a mark for repair was not written");
             }
         });
     }

@@ -1,6 +1,7 @@
 //! One owner's part in removing tombstones, on this node or another.
 
 use annulus_causality::{KeyState, VnodeId};
+use annulus_proto::model::KeyspaceName;
 use annulus_proto::peer::v1::MergeReason;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{
@@ -162,14 +163,16 @@ impl Owners<'_> {
         partition: PartitionId,
         named: &[NamedTombstone],
     ) -> Result<(), Blocked> {
-        let may_be_kept = named.iter().any(|named| {
-            let keyspace = self.parts.keyspaces.get(&named.keyspace);
-            keyspace.is_ok_and(|keyspace| keyspace.allow_sloppy)
-        });
-        if may_be_kept {
+        if !named.iter().all(|it| self.is_strict(&it.keyspace)) {
             self.hints_delivered(placement, partition).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether a keyspace takes no sloppy writes.
+    pub(super) fn is_strict(&self, keyspace: &KeyspaceName) -> bool {
+        let keyspace = self.parts.keyspaces.get(keyspace);
+        !keyspace.is_ok_and(|keyspace| keyspace.allow_sloppy)
     }
 
     /// Checks that no node of the ring keeps an acknowledged write as a hint for an owner of the partition.

@@ -14,7 +14,9 @@ use annulus_causality::KeyState;
 use annulus_proto::model::{Key, KeyspaceName};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{Amount, Finding, KeyAddress, ReclaimStep, Replica, ScanPage};
+use annulus_replica::replica::{
+    Amount, Finding, KeyAddress, ReclaimStep, Replica, ScanPage, patiently,
+};
 use annulus_replica::storage::ScanLimit;
 use annulus_replica::storage::free_space::Room;
 use annulus_replica::storage::key_encoding::Member;
@@ -281,8 +283,11 @@ impl Reaper {
             let keyspaces = self.parts.keyspaces.clone();
             let is_deleted = move |name: &KeyspaceName| keyspaces.is_deleted(name);
             let replica = &self.parts.replica;
-            let after = scan.cursor.take();
-            let page = replica.scan_for_reclaiming(scan.partition, after, PAGE, now_ms, is_deleted);
+            let (partition, after) = (scan.partition, scan.cursor.take());
+            let page = patiently(|| {
+                let (after, is_deleted) = (after.clone(), is_deleted.clone());
+                replica.scan_for_reclaiming(partition, after, PAGE, now_ms, is_deleted)
+            });
             let mut page = match page.await {
                 Ok(page) => page,
                 Err(error) => {

@@ -294,11 +294,13 @@ impl Rebuilder {
         sound >= owners_needed(job.others.len())
     }
 
-    /// Returns whether an older vnode still waits for a silent owner.
-    fn is_patient(&mut self, copy: &CopyId) -> bool {
-        let now = self.parts.clock.now();
+    /// Returns whether an older vnode still waits for a silent owner. An attempt may take longer than all its patience,
+    /// so the owners are asked once more at the end.
+    async fn is_patient(&mut self, job: &Job) -> bool {
+        let (copy, now) = (&job.copy, self.parts.clock.now());
         let since = first_seen(&mut self.waits_since, copy, now);
-        let is_patient = now < since + self.options.longest_request * PATIENCE;
+        let is_patient = now < since + self.options.longest_request * PATIENCE
+            || serving(&self.ask_others(job).await) >= owners_needed(job.others.len());
         if !is_patient {
             tracing::warn!(partition = %copy.partition, "another owner stays away: the older copy serves, perhaps with deleted keys");
         }
@@ -354,7 +356,7 @@ impl Rebuilder {
                 return Ok(false);
             }
         }
-        if is_older && self.others_suffice(job, &rebuilding).await && self.is_patient(copy) {
+        if is_older && self.others_suffice(job, &rebuilding).await && self.is_patient(job).await {
             return Ok(false); // `renew` gives up the old data once they answer together
         }
         let replica = &self.parts.replica;

@@ -140,8 +140,10 @@ impl Comparer {
                     self.way.succeeded();
                     self.look_at_changes().await;
                 }
-                // The node is finding out whether its disk is the latest, which takes moments.
-                Err(WayError::Own(ReplicaError::Unrecognised { .. })) => break,
+                // The node is finding out whether its disk is the latest, or is busy. Both take moments.
+                Err(WayError::Own(
+                    ReplicaError::Unrecognised { .. } | ReplicaError::Overloaded { .. },
+                )) => break,
                 Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
                     tracing::debug!(%partition, %error, "a copy is compared with another site later");
                     self.due.postpone(partition, self.parts.node.clock.now());

@@ -34,6 +34,7 @@ pub use self::listing::HeadsWanted;
 use self::renaming::Renaming;
 pub use self::renaming::VnodeIds;
 pub use self::slices::SlicesWanted;
+pub use self::turns::patiently;
 pub use self::types::{MemberKnown, MembersPage, MembersWanted};
 use super::address::KeyAddress;
 use super::ancestries::Ancestries;

@@ -103,7 +103,7 @@ pub use crowds::Crowd;
 pub use deleted::Amount;
 pub use error::ReplicaError;
 pub use handle::SlicesWanted;
-pub use handle::{HeadsWanted, Replica, ReplicaOptions, VnodeIds};
+pub use handle::{HeadsWanted, Replica, ReplicaOptions, VnodeIds, patiently};
 pub use handle::{MemberKnown, MembersPage, MembersWanted};
 pub use operation::{
     DigestPage, Durable, HeldPartition, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage,

@@ -276,10 +276,14 @@ impl TestNode {
 
     /// What this node's own copy holds.
     pub async fn copy(&self, request: &Ask) -> Option<KeyState> {
+        self.replica.read(&self.address(request)).await.unwrap()
+    }
+
+    /// Returns where this node would keep a request's key.
+    pub fn address(&self, request: &Ask) -> KeyAddress {
         let placement = self.placement.current().unwrap();
         let keyspace = self.keyspaces.get(&request.keyspace).unwrap();
-        let address = KeyAddress::of(&placement, keyspace, request.key.clone());
-        self.replica.read(&address).await.unwrap()
+        KeyAddress::of(&placement, keyspace, request.key.clone())
     }
 
     /// Forgets what this node's copy has of a cache's key, and of others beside it.
@@ -292,9 +296,8 @@ impl TestNode {
     /// Merges a state into this node's copy, as another owner does.
     pub async fn merge(&self, ask: &Ask, state: &KeyState) {
         let placement = self.placement.current().unwrap();
-        let keyspace = self.keyspaces.get(&ask.keyspace).unwrap().clone();
         let merge = Merge {
-            address: KeyAddress::of(&placement, keyspace, ask.key.clone()),
+            address: self.address(ask),
             state: state.clone(),
             deadline: SystemClock.now() + ask.timeout,
             fence: placement.epoch(),
@@ -305,8 +308,7 @@ impl TestNode {
     /// Removes this node's copy of a deleted key, as the second phase of its removal does.
     pub async fn remove_tombstone(&self, ask: &Ask) {
         let placement = self.placement.current().unwrap();
-        let keyspace = self.keyspaces.get(&ask.keyspace).unwrap();
-        let address = KeyAddress::of(&placement, keyspace, ask.key.clone());
+        let address = self.address(ask);
         let vnodes = self.replica.vnodes();
         let own = vnodes
             .iter()

@@ -1,6 +1,7 @@
 //! Requests that meet a deleted key in the middle of its removal, or after it; and what removals wait for.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::future::poll_fn;
 use std::time::Duration;
 
@@ -185,15 +186,24 @@ async fn a_context_that_some_owner_may_have_reached_is_waited_for() {
     assert!(error.message.contains("context not reached"), "{error}");
 }
 
-/// Returns this many keys of a partition.
-fn keys_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
+/// Returns the keys of a partition, in the keyspace that `to` sends a request to.
+fn asks_in(
+    cluster: &Cluster,
+    partition: PartitionId,
+    to: fn(Ask) -> Ask,
+) -> impl Iterator<Item = Ask> + use<> {
     let placement = cluster.placement(1);
-    let is_there = |ask: &Ask| {
+    let is_there = move |ask: &Ask| {
         let (found, _) = placement.locate(ask.keyspace.as_str(), ask.key.as_bytes());
         found == partition
     };
     let asks = (0_u32..).map(|number| Ask::key(&number.to_string()));
-    asks.filter(is_there).take(keys).collect()
+    asks.map(to).filter(is_there)
+}
+
+/// Returns this many keys of a partition.
+fn keys_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
+    asks_in(cluster, partition, identity).take(keys).collect()
 }
 
 /// Deletes this many keys of a partition on all nodes.
@@ -235,6 +245,78 @@ async fn a_partition_with_much_to_remove_does_not_keep_the_others_waiting() {
     until("all keys go", async || !keeps_any(&cluster, &many).await).await;
 }
 
+/// Starts the first node's reaper for a single pass, and waits for the end of that.
+async fn one_pass(cluster: &Cluster, pace: Pace) {
+    let interval = Duration::from_hours(1);
+    let reaper = cluster.reaper(0, Pace { interval, ..pace });
+    let status = reaper.status();
+    tokio::spawn(reaper.run());
+    until("a pass ends", async || status.report().passes > 0).await;
+}
+
+#[tokio::test]
+async fn a_scan_waits_while_too_many_reads_do() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let asks = deleted_in(&cluster, PartitionId(0), 1).await;
+    let node = &cluster.nodes[0];
+    node.engine.make_cold();
+    node.engine.hold_reads(true);
+    let (address, mut waiting) = (node.address(&Ask::key("absent")), Vec::new());
+    for _ in 0..2 {
+        let mut read = Box::pin(node.replica.read(&address));
+        while futures::poll!(&mut read).is_pending() {
+            waiting.push(read);
+            read = Box::pin(node.replica.read(&address));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await; // paced: the threads take their reads from the queue
+    }
+    tokio::join!(one_pass(&cluster, AT_ONCE), async {
+        tokio::time::sleep(Duration::from_millis(100)).await; // paced: the reaper finds the queue full
+        node.engine.hold_reads(false);
+    });
+    until("the key goes", async || !keeps_any(&cluster, &asks).await).await;
+}
+
+#[tokio::test]
+async fn a_member_that_is_down_holds_up_only_keyspaces_with_sloppy_writes() {
+    let cluster = Cluster::start_forgetful(4).await;
+    let strict = [asks_in(&cluster, PartitionId(0), Ask::lww).next().unwrap()];
+    deleted(&cluster, &strict[0]).await;
+    let sloppy = deleted_in(&cluster, PartitionId(0), 1).await;
+    cluster.fail(cluster.owners(&strict[0]).1[0], Fault::Down);
+    one_pass(&cluster, AT_ONCE).await;
+    until("one goes", async || !keeps_any(&cluster, &strict).await).await;
+    assert!(keeps_any(&cluster, &sloppy).await);
+}
+
+/// Each tombstone that only some owners have removed costs a read and an fsync later.
+#[tokio::test]
+async fn no_removal_begins_while_an_owner_is_down() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let ask = asks_in(&cluster, PartitionId(0), Ask::lww).next().unwrap();
+    deleted(&cluster, &ask).await;
+    let settle = Duration::from_secs(1);
+    one_pass(&cluster, Pace { settle, ..AT_ONCE }).await;
+    cluster.fail(2, Fault::Down);
+    tokio::time::sleep(settle * 3 / 2).await; // paced: phase 2 is due
+    assert!(cluster.nodes[1].copy(&ask).await.is_some());
+}
+
+#[tokio::test]
+async fn an_owner_that_hangs_costs_a_round_one_timeout() {
+    let cluster = Cluster::start_forgetful(3).await;
+    for ask in deleted_in(&cluster, PartitionId(0), 5).await {
+        cluster.nodes[2].remove_tombstone(&ask).await;
+    }
+    cluster.fail(2, Fault::HangsOnMerges);
+    let pace = Pace {
+        request_timeout: Duration::from_millis(500),
+        ..AT_ONCE
+    };
+    one_pass(&cluster, pace).await;
+    assert!(cluster.stuck() <= 1, "{} merges waited", cluster.stuck());
+}
+
 #[tokio::test]
 async fn a_scan_is_as_fast_as_the_amount_of_data_needs() {
     let cluster = Cluster::start_forgetful(3).await;
@@ -248,10 +330,7 @@ async fn a_scan_is_as_fast_as_the_amount_of_data_needs() {
         scan_within: Some(Duration::from_secs(1)),
         ..AT_ONCE
     };
-    let reaper = cluster.reaper(0, pace);
-    let status = reaper.status();
-    tokio::spawn(reaper.run());
-    until("a pass ends", async || status.report().passes > 0).await;
+    one_pass(&cluster, pace).await;
 }
 
 /// Returns a document with `kv` and another keyspace, and the one that deletes the other.

@@ -13,7 +13,7 @@ use crate::reaping::tally::{Blocked, Reason};
 impl Reaper {
     /// Starts phase 1 for the gathered tombstones.
     pub(super) async fn begin_round(&mut self, scan: &mut Scan) {
-        let gathered = std::mem::take(&mut scan.candidates);
+        let mut gathered = std::mem::take(&mut scan.candidates);
         if gathered.is_empty() {
             return;
         }
@@ -24,9 +24,24 @@ impl Reaper {
             sleep_until(due.unwrap_or_else(|| self.parts.clock.now())).await;
             self.finish_rounds().await;
         }
-        if let Err(blocked) = self.confirm_round(scan, &gathered).await {
+        self.spare_for_hints(scan, &mut gathered).await;
+        if !gathered.is_empty()
+            && let Err(blocked) = self.confirm_round(scan, &gathered).await
+        {
             for candidate in &gathered {
                 scan.tally.block(blocked, candidate.amount());
+            }
+        }
+    }
+
+    /// Takes out the tombstones that hints may still contradict (rule T5). Those of other keyspaces go on.
+    async fn spare_for_hints(&self, scan: &mut Scan, gathered: &mut Vec<Candidate>) {
+        let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
+        let owners = self.owners();
+        let checked = owners.check_hints(&scan.placement, scan.partition, &named);
+        if let Err(blocked) = checked.await {
+            for spared in gathered.extract_if(.., |it| !owners.is_strict(it.places().0)) {
+                scan.tally.block(blocked, spared.amount());
             }
         }
     }
@@ -39,9 +54,6 @@ impl Reaper {
         let placement = scan.placement.clone();
         let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
         let owners = self.owners();
-        owners
-            .check_hints(&placement, scan.partition, &named)
-            .await?;
         let answers = owners.ask_all(&placement, &scan.owners, &named).await;
         let found = confirm(named.len(), &answers)?;
         for (place, node) in &found.damaged {
@@ -49,11 +61,12 @@ impl Reaper {
             let amount = gathered[*place].amount();
             scan.tally.block(Blocked { reason, node }, amount);
         }
+        let mut are_prompt = true;
         for place in &found.different {
             let (reason, node) = (Reason::CopiesDiffer, None);
             let amount = gathered[*place].amount();
             scan.tally.block(Blocked { reason, node }, amount);
-            self.mend_all(scan, &gathered[*place]).await;
+            are_prompt = are_prompt && self.mend_all(scan, &gathered[*place]).await;
         }
         let confirmed = found.confirmed.iter().map(|at| &gathered[*at]);
         let (shared, own): (Vec<_>, Vec<_>) = confirmed.partition(|it| self.may_be_shared(it));
@@ -88,19 +101,23 @@ impl Reaper {
         }
     }
 
-    /// Makes the owners' replicas equal for each record that the candidate names.
-    async fn mend_all(&mut self, scan: &Scan, different: &Candidate) {
+    /// Makes the owners' replicas equal for each record that the candidate names. Gives up, and returns `false`, once a
+    /// request has timed out: each further one would take as long.
+    async fn mend_all(&mut self, scan: &Scan, different: &Candidate) -> bool {
         let (keyspace, key, members) = different.places();
         for (place, member) in members.into_iter().enumerate() {
             if place > 0 {
                 self.pay_for_changes(1).await; // for the first one it is done
             }
             if let Some(address) = self.address(&scan.placement, keyspace, (key, member)) {
-                self.owners()
-                    .mend(&scan.placement, &scan.owners, &address)
-                    .await;
+                let (owners, deadline) = (self.owners(), self.owners().deadline());
+                owners.mend(&scan.placement, &scan.owners, &address).await;
+                if self.parts.clock.now() >= deadline {
+                    return false;
+                }
             }
         }
+        true
     }
 
     /// Carries out phase 2 for the rounds that are due.
@@ -128,8 +145,17 @@ impl Reaper {
 
     async fn remove(&mut self, placement: &Placement, mut round: ReapRound) {
         let owners = self.owners();
-        let hints = owners.check_hints(placement, round.partition, &round.tombstones);
-        if let Err(blocked) = hints.await {
+        // A removal that only some owners make has to be undone, record by record.
+        let holders: Vec<_> = round.vnodes.iter().map(|(owner, _)| *owner).collect();
+        let checked = match owners.standing_block(placement, round.partition, &holders) {
+            Some(blocked) => Err(blocked),
+            None => {
+                owners
+                    .check_hints(placement, round.partition, &round.tombstones)
+                    .await
+            }
+        };
+        if let Err(blocked) = checked {
             tracing::debug!(?blocked, "reaping waits");
             return;
         }

@@ -101,7 +101,7 @@ impl Replica {
     /// The call also brings `async` writes to the disk, and ends the node if the engine takes no writes any more.
     pub async fn trim_log(&self) -> Result<(), ReplicaError> {
         let shared = self.shared.clone();
-        let trimmed = self.on_disk(move || {
+        let trimmed = self.on_disk_patiently(move || {
             shared.end_if_writes_fail();
             shared.sync_buffered();
             shared.engine.trim_log()

@@ -45,8 +45,8 @@ impl Replica {
     }
 }
 
-/// Repeats an attempt for as long as it finds a queue full.
-async fn patiently<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, ReplicaError>
+/// Repeats an attempt for as long as it finds a queue full ([`ReplicaError::Overloaded`]).
+pub async fn patiently<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, ReplicaError>
 where
     F: Future<Output = Result<T, ReplicaError>>,
 {

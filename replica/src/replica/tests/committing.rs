@@ -415,7 +415,7 @@ async fn a_merge_whose_log_write_failed_is_unknown() {
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
 
-/// A node ends if it can't note what others know of its disk.
+/// A node ends if it can't note what others know of its disk. Trimming the log brings `async` writes to the disk.
 #[tokio::test]
 async fn notes_about_the_disk_wait_while_too_many_reads_do() {
     let fixture = Fixture::with(ONE_COMMITTER).await;
@@ -432,7 +432,8 @@ async fn notes_about_the_disk_wait_while_too_many_reads_do() {
             tokio::task::yield_now().await;
         }
     }
-    let mut noting = Box::pin(futures::future::try_join3(
+    let mut noting = Box::pin(futures::future::try_join4(
+        replica.trim_log(),
         replica.raise_generation(9),
         replica.confirm_ids(),
         replica.doubt_disk(),
