@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::beside::Beside;
+use crate::cache::target;
 use crate::lab::Lab;
 use crate::scenarios::{Scenarios, prepare};
 use crate::steps::Steps;
@@ -89,10 +90,9 @@ fn on_kubernetes(steps: &mut Steps, simulations: &Command) -> Result<Beside> {
     steps.run("image for rollouts", lab::build_next_image)?;
     steps.within(SHORT, "cluster up", || prepare(Lab::FIRST))?;
     let measured = steps.within(SHORT, "scenario that measures", || scenarios.measured());
-    let checks = Beside::start(
-        "checks",
-        Command::new(std::env::current_exe()?).arg("verify"),
-    )?;
+    // Not `current_exe`: another call of cargo may have replaced this program since its start.
+    let xtask = target().join("debug/xtask");
+    let checks = Beside::start("checks", Command::new(xtask).arg("verify"))?;
     // The checks come first: they lock cargo's directory, so no other tests can begin before they end.
     let simulations = checks.then("simulations", simulations)?;
     let sharing = steps.within(LONG, "scenarios that share it", || scenarios.sharing());
