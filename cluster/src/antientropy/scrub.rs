@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use annulus_replica::clock::milliseconds;
 use annulus_replica::metrics;
-use annulus_replica::replica::{ReplicaError, patiently};
+use annulus_replica::replica::ReplicaError;
 use annulus_ring::{PartitionId, Placement};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::sleep;
@@ -164,8 +164,9 @@ impl Scrub {
         let position = self.positions.get(&partition).copied().unwrap_or(0);
         let (mut next, mut wrong, mut unstored) = (Some(position), 0, 0_u64);
         while let Some(first) = next {
-            let part =
-                patiently(|| replica.scrub(placement.partitions(), partition, first)).await?;
+            let part = replica
+                .scrub(placement.partitions(), partition, first)
+                .await?;
             metrics.wrong_sums.inc_by(part.wrong as u64);
             metrics.unreadable.inc_by(part.unreadable as u64);
             wrong += part.wrong;

@@ -439,11 +439,11 @@ impl Issuing {
             };
         };
         let uses_others = goes_by(view).is_some_and(|it| !self.is_like(&it, RENEWED_AFTER));
-        // The write that comes before each new pod has failed.
+        // The write that comes before each new pod has failed, or was undone.
         let made = view.pod.as_ref().and_then(|pod| pod.creation_timestamp());
         let is_older_than_pod = made
-            .zip(view.issue())
-            .is_some_and(|(made, given)| made.0.duration_since(given.at) > UNUSED_FOR);
+            .zip(goes_by(view))
+            .is_some_and(|(made, used)| made.0.duration_since(used.at) > UNUSED_FOR);
         if uses_others || is_older_than_pod || !report.certificate_refused.is_empty() {
             UNUSED_FOR
         } else {

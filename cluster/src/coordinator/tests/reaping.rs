@@ -314,7 +314,7 @@ async fn an_owner_that_hangs_costs_a_round_one_timeout() {
         ..AT_ONCE
     };
     one_pass(&cluster, pace).await;
-    assert!(cluster.stuck() <= 1, "{} merges waited", cluster.stuck());
+    assert_eq!(cluster.stuck(), 1);
 }
 
 #[tokio::test]

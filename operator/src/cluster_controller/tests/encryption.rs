@@ -337,8 +337,9 @@ async fn a_node_that_does_not_answer_gets_its_secret_again_now_and_then() {
 
 /// Only that write brings it the authority of a new site.
 #[tokio::test]
-async fn a_secret_that_could_not_be_written_for_a_new_pod_is_written_later() {
+async fn the_write_of_a_secret_for_a_new_pod_is_repeated_if_it_fails_or_is_undone() {
     let lab = encrypted().await;
+    let backup = lab.secret_of_first_node();
     set_clock(3600);
     lab.api.remove("pods", "orders-default-0");
     lab.api.refuse("secrets", 500);
@@ -347,6 +348,9 @@ async fn a_secret_that_could_not_be_written_for_a_new_pod_is_written_later() {
     pod["metadata"]["creationTimestamp"] = json!((lab.context().now)());
     lab.api.put("pods", pod);
     lab.api.refuse_nothing();
+    assert_eq!(is_rewritten_after(&lab, [5, 3600]).await, [true, false]);
+    lab.api.put("secrets", backup);
+    lab.kubelet();
     assert_eq!(is_rewritten_after(&lab, [5, 3600]).await, [true, false]);
 }
 

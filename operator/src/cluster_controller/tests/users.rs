@@ -22,7 +22,7 @@ impl Lab {
         lab
     }
 
-    fn secret_of_first_node(&self) -> Value {
+    pub(super) fn secret_of_first_node(&self) -> Value {
         let node: KVNode = self.api.all("kvnodes").remove(0);
         let name = names::certificate_secret(&node.name_any(), &node.uid().unwrap());
         self.api.get("secrets", &name).unwrap()

@@ -21,7 +21,7 @@ const MOST_IN_TURN: usize = 16 * 1024 * 1024;
 
 impl Replica {
     /// Scrubs a part of a vnode, starting from a block of leaves (the first is 0), and repairs wrong sums in its hash
-    /// tree.
+    /// tree. Waits while a queue is full.
     pub async fn scrub(
         &self,
         partitions: PartitionCount,
@@ -30,7 +30,8 @@ impl Replica {
     ) -> Result<Scrubbed, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || read_part(engine.as_ref(), partitions, partition, first));
+        let read = self
+            .on_disk_patiently(move || read_part(engine.as_ref(), partitions, partition, first));
         let (suspects, mut part) = self.intact(&vnode, read.await?)?;
         if part.unreadable > 0 {
             let _ = self.damaged(&vnode, format!("{} blocks of leaves", part.unreadable));
@@ -49,12 +50,12 @@ impl Replica {
     ) -> Result<Checked, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let mend = |reply| Operation::MendTree {
-            vnode,
+            vnode: vnode.clone(),
             partitions,
             block,
             reply,
         };
-        self.in_turn(partition, mend).await
+        self.in_turn_patiently(partition, mend).await
     }
 
     /// Returns when a vnode was last scrubbed, in milliseconds since 1970; `None`: not known.
@@ -72,7 +73,7 @@ impl Replica {
         partition: PartitionId,
     ) -> Result<Option<(u64, u32)>, ReplicaError> {
         let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || engine.get(Space::Meta, &key_of(partition)));
+        let read = self.on_disk_patiently(move || engine.get(Space::Meta, &key_of(partition)));
         let record = read.await??;
         // A malformed record counts as none: at worst this causes one more scrub.
         Ok(record.and_then(|record| decode(&record)))

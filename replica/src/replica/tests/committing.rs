@@ -432,7 +432,8 @@ async fn notes_about_the_disk_wait_while_too_many_reads_do() {
             tokio::task::yield_now().await;
         }
     }
-    let mut noting = Box::pin(futures::future::try_join4(
+    let mut noting = Box::pin(futures::future::try_join5(
+        replica.set_scrub_position(fixture.kv("k").partition(), 1),
         replica.trim_log(),
         replica.raise_generation(9),
         replica.confirm_ids(),

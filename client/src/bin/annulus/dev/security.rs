@@ -169,7 +169,7 @@ fn password(layout: &Layout) -> anyhow::Result<Option<String>> {
     let password = text.lines().find_map(|line| line.strip_prefix(PASSWORD));
     let password = password.with_context(|| {
         let path = path.display();
-        format!("{path} has no password; delete it, and give --secure again")
+        format!("{path} has no password; delete it, ca.crt and ca.key, and give --secure again")
     })?;
     Ok(Some(password.to_owned()))
 }
@@ -178,7 +178,7 @@ fn read(layout: &Layout, path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| {
         let (path, client) = (path.display(), layout.client_file());
         let client = client.display();
-        format!("read {path}; if it is lost, delete {client} and give --secure again")
+        format!("read {path}; if it is lost, delete {client}, ca.crt and ca.key, and give --secure again")
     })
 }
 
