@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_replica::mistake::{self, Mistake};
+use annulus_replica::storage::KeyRange;
 use annulus_replica::storage::key_encoding::DecodedKey;
 use annulus_ring::{NodeId, Placement};
 use bytes::Bytes;
@@ -74,18 +75,18 @@ impl Fate {
 type Routes = BTreeMap<NodeId, Vec<usize>>;
 
 impl Replayer {
-    /// Delivers the page after `cursor`, and advances the cursor. `reach`: whether to contact the target. If not, only
-    /// hints that have expired, or belong to other owners now, are handled.
+    /// Delivers the page after `cursor` in a range of a target's hints, and advances the cursor. `reach`: whether to
+    /// contact the target. If not, only hints that have expired, or belong to other owners now, are handled.
     pub(super) async fn deliver_page(
         &self,
-        target: NodeId,
+        (target, range): (NodeId, &KeyRange),
         reach: bool,
         cursor: &mut Option<Bytes>,
     ) -> Page {
         let Some(placement) = self.0.parts.placement.current() else {
             return Page::Unreached;
         };
-        let page = match self.0.parts.hints.page(target, cursor.as_ref()).await {
+        let page = match self.0.parts.hints.page(range, cursor.as_ref()).await {
             Ok(page) => page,
             Err(error) => {
                 tracing::warn!(%error, "hints can't be read");

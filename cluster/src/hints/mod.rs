@@ -39,6 +39,7 @@ mod receiver;
 mod record;
 mod replayer;
 mod store;
+mod sweeps;
 
 pub use backlog::TargetBacklog;
 pub use fallbacks::fallbacks;

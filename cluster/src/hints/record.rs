@@ -7,6 +7,7 @@
 //!
 //! This format is on disk, so changes must stay compatible.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use annulus_causality::{HlcStamp, KeyState};
@@ -14,7 +15,7 @@ use annulus_replica::keyspace::ConflictPolicy;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::storage::KeyRange;
 use annulus_replica::storage::key_encoding::{self, DecodedKey};
-use annulus_ring::NodeId;
+use annulus_ring::{NodeId, PartitionId};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use uuid::Uuid;
 
@@ -43,6 +44,20 @@ pub fn key(target: NodeId, stored_key: &[u8]) -> Bytes {
 /// Returns the range of all hints of a target.
 pub fn range_of(target: NodeId) -> KeyRange {
     KeyRange::with_prefix(target.0.as_bytes())
+}
+
+/// Returns the range of a target's hints in these partitions.
+pub fn range_in(target: NodeId, partitions: &RangeInclusive<PartitionId>) -> KeyRange {
+    let of = |partition: &PartitionId| {
+        KeyRange::with_prefix(&key(
+            target,
+            &key_encoding::partition_range(*partition).start,
+        ))
+    };
+    KeyRange {
+        end: of(partitions.end()).end,
+        ..of(partitions.start())
+    }
 }
 
 /// Splits a hint's key into the target node and the key as that node stores it.

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
-use annulus_ring::{NodeId, RingEpoch};
+use annulus_replica::storage::KeyRange;
+use annulus_ring::NodeId;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 use super::attempts::{Attempts, Next};
 use super::delivery::Page;
+use super::record;
 use super::store::Hints;
+use super::sweeps::{RingState, Sweeps, Swept};
 use crate::membership::{Liveness, MembershipView};
 use crate::peer::{Peers, Reachability};
 use crate::placement::PlacementStore;
@@ -22,9 +25,6 @@ use crate::tasks::Tasks;
 
 /// Time between two checks whether a target can be reached. Changes of its liveness are noticed at once.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-/// Pause before a sweep that could not deliver everything is repeated.
-const SWEEP_AGAIN: Duration = Duration::from_secs(30);
 
 /// Pause after a pass found no more hints. Hints are counted shortly before they are written, so some may be about to
 /// appear.
@@ -106,8 +106,7 @@ impl Replayer {
             ),
             cursor: None,
             left: false,
-            swept_at: (RingEpoch(0), 0),
-            next_sweep: self.0.parts.clock.now(),
+            sweeps: Sweeps::new(self.0.parts.hints.0.limits.ttl, self.0.parts.clock.now()),
         };
         loop {
             {
@@ -129,7 +128,7 @@ impl Replayer {
         match delivery.attempts.next(self.is_alive(target), random, now) {
             Next::Go => self.go(target, delivery).await,
             Next::Wait(until) => {
-                self.sweep(target, delivery).await;
+                self.sweep(target, &mut delivery.sweeps).await;
                 let until = until.min(self.0.parts.clock.now() + LOOK_EVERY);
                 tokio::select! {
                     biased;
@@ -141,7 +140,8 @@ impl Replayer {
     }
 
     async fn go(&self, target: NodeId, delivery: &mut Delivery) {
-        match self.deliver_page(target, true, &mut delivery.cursor).await {
+        let all = (target, &record::range_of(target));
+        match self.deliver_page(all, true, &mut delivery.cursor).await {
             Page::Done => delivery.attempts.succeeded(),
             Page::Left => delivery.left = true,
             Page::Unreached => delivery.attempts.failed(self.0.parts.clock.now()),
@@ -153,39 +153,41 @@ impl Replayer {
         }
     }
 
-    /// Handles the hints that don't need the target: those that other nodes own now, once in each epoch, those of
-    /// deleted keyspaces, and those that have expired, now and then.
-    async fn sweep(&self, target: NodeId, delivery: &mut Delivery) {
-        let Some(placement) = self.0.parts.placement.current() else {
+    /// Handles the hints that don't need the target, if a sweep is due: those that other nodes own now, those of
+    /// deleted keyspaces, and those that have expired.
+    async fn sweep(&self, target: NodeId, sweeps: &mut Sweeps) {
+        let parts = &self.0.parts;
+        let Some(placement) = parts.placement.current() else {
             return;
         };
-        let at = (
-            placement.epoch(),
-            self.0.parts.hints.0.keyspaces.deletions(),
-        );
-        let is_new = delivery.swept_at != at;
-        if !is_new && self.0.parts.clock.now() < delivery.next_sweep {
+        let ring = RingState {
+            epoch: placement.epoch(),
+            deletions: parts.hints.0.keyspaces.deletions(),
+            is_member: parts.placement.own_index(&placement).is_some(),
+        };
+        let Some(extent) = sweeps.due(ring, parts.clock.now()) else {
             return;
-        }
-        let (mut cursor, mut left) = (None, false);
-        loop {
-            match self.deliver_page(target, false, &mut cursor).await {
-                Page::Done => {}
-                Page::Left => left = true,
-                Page::End => break,
-                Page::Unreached => {
-                    left = true;
-                    break;
-                }
+        };
+        let mut swept = Swept::Fully;
+        for range in extent.ranges(&placement, target) {
+            swept = swept.max(self.sweep_range(target, &range).await);
+            if swept == Swept::BrokeOff {
+                break;
             }
         }
-        delivery.swept_at = at;
-        let pause = if left {
-            SWEEP_AGAIN
-        } else {
-            self.0.parts.hints.0.limits.ttl / 4
-        };
-        delivery.next_sweep = self.0.parts.clock.now() + pause;
+        sweeps.ended(ring, extent, swept, parts.clock.now());
+    }
+
+    async fn sweep_range(&self, target: NodeId, range: &KeyRange) -> Swept {
+        let (mut cursor, mut swept) = (None, Swept::Fully);
+        loop {
+            match self.deliver_page((target, range), false, &mut cursor).await {
+                Page::Done => {}
+                Page::Left => swept = Swept::SomeLeft,
+                Page::End => return swept,
+                Page::Unreached => return Swept::BrokeOff,
+            }
+        }
     }
 
     /// Returns whether it makes sense to contact the target. That holds for a node that left the ring too, since its
@@ -210,7 +212,5 @@ struct Delivery {
     cursor: Option<Bytes>,
     /// Whether some hint of this pass was not accepted.
     left: bool,
-    /// Epoch of the placement, and the counter of deleted keyspaces, at the last sweep.
-    swept_at: (RingEpoch, u64),
-    next_sweep: Instant,
+    sweeps: Sweeps,
 }

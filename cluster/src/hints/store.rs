@@ -258,13 +258,12 @@ impl Hints {
         Ok(())
     }
 
-    /// Reads the next hints of a target, in the order of their keys.
+    /// Reads the next hints in a range, in the order of their keys.
     pub(super) async fn page(
         &self,
-        target: NodeId,
+        range: &KeyRange,
         after: Option<&Bytes>,
     ) -> Result<Vec<Stored>, ReplicaError> {
-        let range = record::range_of(target);
         let range = after.map_or_else(|| range.clone(), |after| range.after(after));
         let replica = &self.0.replica;
         let found = replica

@@ -23,6 +23,7 @@ pub struct TestEngine {
     reads: AtomicUsize,
     scans: AtomicUsize,
     scanned: AtomicUsize,
+    hints_scanned: AtomicUsize,
     reads_held: Mutex<bool>,
     reads_released: Condvar,
     /// Number of writes that still succeed before later ones wait; `None`: none waits.
@@ -101,6 +102,11 @@ impl TestEngine {
     /// Returns the number of records that scans for clients have read so far.
     pub fn scanned(&self) -> usize {
         self.scanned.load(Ordering::SeqCst)
+    }
+
+    /// Returns the number of hints that scans have read so far.
+    pub fn hints_scanned(&self) -> usize {
+        self.hints_scanned.load(Ordering::SeqCst)
     }
 
     fn note_read(&self, space: Space) {
@@ -221,6 +227,9 @@ impl Engine for TestEngine {
             return Err(EngineError::Corruption { operation, detail });
         }
         self.scans.fetch_add(1, Ordering::SeqCst);
+        if space == Space::Hints {
+            self.hints_scanned.fetch_add(found.len(), Ordering::SeqCst);
+        }
         Ok(found)
     }
 

@@ -9,7 +9,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, SideRecords};
 use annulus_replica::storage::{Entry, KeyRange, ScanLimit, Space};
-use annulus_ring::PartitionId;
+use annulus_ring::{NodeIndex, PartitionId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -301,4 +301,36 @@ async fn what_its_target_no_longer_owns_goes_to_all_who_do() {
     until("it is handed over", async || minter.hints_pending() == 0).await;
     cluster.nodes[heir].until_whole().await;
     assert!(cluster.nodes[heir].copy(&ask).await.is_some());
+}
+
+#[tokio::test]
+async fn a_new_epoch_reads_only_the_hints_of_partitions_that_have_moved() {
+    const STAYING: usize = 1_000;
+    let cluster = Cluster::start(4).await;
+    let (keeper, away) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let in_partition = |partition| {
+        let asks = (0..).map(|number: u32| Ask::key(&format!("k{number}")));
+        asks.filter(move |ask| keeper.address(ask).partition() == PartitionId(partition))
+    };
+    cluster.fail(1, Fault::Down);
+    for ask in in_partition(0).take(STAYING).chain(in_partition(7).take(1)) {
+        keeper.put(&ask, "value").await.unwrap();
+    }
+    let are_left = async |hints: usize| keeper.hints_pending() == hints as u64;
+    until("all are kept", async || are_left(STAYING + 1).await).await;
+    keeper.run(Job::HintDelivery);
+    let read = || keeper.engine.hints_scanned();
+    until("all were read once", async || read() > STAYING).await;
+
+    let before = read();
+    let mut document = cluster.document(9);
+    // The last owner of the last partition is the one that is away.
+    *document.owners.last_mut().unwrap() = NodeIndex(2);
+    for node in cluster.nodes.iter().filter(|node| node.id != away.id) {
+        let placement = document.clone().try_into().unwrap();
+        node.placement.install(placement).await.unwrap();
+    }
+    until("one is handed over", async || are_left(STAYING).await).await;
+    let again = read() - before;
+    assert!(again < STAYING, "{again} hints were read again");
 }
