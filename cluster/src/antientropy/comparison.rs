@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::exchange::{Exchange, KeyMove, Name, Outcome, Pair, RoundLimit, Step};
 use super::metrics::{AntiEntropyMetrics, WayLabels};
-use super::parts::{Looked, Parts};
+use super::parts::{Ahead, Parts};
 use crate::overload::Throttle;
 use crate::peer::{PeerFailure, Peers};
 use crate::site_notes::SiteNotes;
@@ -73,6 +73,16 @@ struct Full {
     there: AtomicBool,
 }
 
+/// How far a comparison has got in leaves with very many keys.
+struct Crowded {
+    /// See [`RoundLimit::keys_of_leaf`].
+    most_keys: usize,
+    /// The parts that differed in the latest first look.
+    suspect: Ahead,
+    /// The parts that no look has covered yet, of leaves that were begun.
+    rests: Ahead,
+}
+
 /// A comparison of two replicas of a partition.
 pub struct Comparison<'a> {
     pub partition: PartitionId,
@@ -107,13 +117,18 @@ impl Comparison<'_> {
         if self.purpose == Purpose::Leave {
             exchange = exchange.at_once();
         }
-        let (mut looked, full) = (Looked::new(), Full::default());
+        let full = Full::default();
+        let mut crowded = Crowded {
+            most_keys: limit.keys_of_leaf,
+            suspect: Ahead::new(),
+            rests: Ahead::new(),
+        };
         loop {
             step = match step {
                 Step::Compare(blocks) => self.compare(&mut exchange, blocks, throttle).await?,
                 Step::List(leaves) => {
-                    let (mine, theirs) = self.list(leaves, &mut looked, throttle).await?;
-                    exchange.listed(self.wanted(mine), self.wanted(theirs))
+                    self.list(&mut exchange, leaves, &mut crowded, throttle)
+                        .await?
                 }
                 Step::Wait(pause) => {
                     sleep(pause).await;
@@ -157,14 +172,14 @@ impl Comparison<'_> {
         Ok(exchange.compared(&mine, &theirs))
     }
 
-    /// Lists the keys of these leaves on both sides. `looked`: what the look before has learned, then what
-    /// this one has.
+    /// Lists the keys of these leaves on both sides.
     async fn list(
         &self,
+        exchange: &mut Exchange,
         leaves: Vec<Leaf>,
-        looked: &mut Looked,
+        crowded: &mut Crowded,
         throttle: &impl Throttle,
-    ) -> Result<(Vec<LeafKeys>, Vec<LeafKeys>), ComparisonError> {
+    ) -> Result<Step, ComparisonError> {
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
         let asked = self
             .peers
@@ -175,18 +190,26 @@ impl Comparison<'_> {
         let mine = self.replica.leaf_keys(partitions, self.partition, leaves);
         let mut mine = here(self.deadline(), mine).await?;
         let mut theirs = theirs.answer;
-        let mut before = std::mem::take(looked);
+        let is_again = exchange.looks_again();
+        let mut begun = std::mem::take(&mut crowded.suspect);
+        if !is_again {
+            begun = std::mem::take(&mut crowded.rests);
+        }
         for (mine, theirs) in mine.iter_mut().zip(&mut theirs) {
             let is_intact = mine.keys.is_some() && theirs.keys.is_some();
             if is_intact && (mine.is_crowded || theirs.is_crowded) {
                 let leaf = mine.leaf;
-                let mut parts = Parts::begin(leaf, before.remove(&leaf));
+                let mut parts = Parts::begin(leaf, begun.remove(&leaf), crowded.most_keys);
                 self.list_by_parts(&mut parts, throttle).await?;
-                looked.insert(leaf, parts.differing());
+                crowded.suspect.insert(leaf, parts.differing());
+                if !is_again && let Some(rest) = parts.take_rest() {
+                    crowded.rests.insert(leaf, rest);
+                    exchange.continue_later(leaf);
+                }
                 (*mine, *theirs) = parts.into_lists();
             }
         }
-        Ok((mine, theirs))
+        Ok(exchange.listed(self.wanted(mine), self.wanted(theirs)))
     }
 
     /// Lists what differs in a leaf with very many keys, such as the members of one set.

@@ -9,7 +9,8 @@
 //! read twice.)
 //!
 //! One round covers a limited number of blocks and leaves. The next round continues after its last leaf, so a leaf that
-//! can't be repaired does not hold up the others.
+//! can't be repaired does not hold up the others. A leaf in which very many keys differ is listed and repaired piece by
+//! piece within its round, for as long as no repair fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub struct RoundLimit {
     pub blocks: usize,
     /// Most leaves whose keys are listed.
     pub leaves: usize,
+    /// Approximate limit on the differing keys of one leaf that are gathered before they are repaired.
+    pub keys_of_leaf: usize,
 }
 
 impl Default for RoundLimit {
@@ -34,6 +37,7 @@ impl Default for RoundLimit {
         Self {
             blocks: 32,
             leaves: 256,
+            keys_of_leaf: 1 << 15,
         }
     }
 }
@@ -86,7 +90,7 @@ pub struct Outcome {
     pub failed: usize,
     /// Number of leaves with a key that one side can't read.
     pub unreadable: usize,
-    /// Number of leaves in which more keys differ than are compared at a time, or that were not listed.
+    /// Number of leaves that were not compared to their end.
     pub unfinished: usize,
     /// Number of rounds that found differing leaves.
     pub rounds: usize,
@@ -115,6 +119,8 @@ pub struct Exchange {
     next_leaf: u32,
     /// First leaf after the present round.
     round_end: u32,
+    /// Leaves of the present round of which only a piece was listed.
+    to_continue: Vec<Leaf>,
     outcome: Outcome,
 }
 
@@ -138,6 +144,7 @@ impl Exchange {
             asked: Asked::Moves,
             next_leaf: 0,
             round_end: LEAVES,
+            to_continue: Vec::new(),
             outcome: Outcome::default(),
         };
         let first = exchange.begin_round();
@@ -212,6 +219,17 @@ impl Exchange {
         Step::List(leaves)
     }
 
+    /// Returns whether the requested listing is the second look at its leaves.
+    pub fn looks_again(&self) -> bool {
+        matches!(self.asked, Asked::Again(_))
+    }
+
+    /// Reports that the first look has listed only a piece of this leaf. The leaf is requested again after the repairs,
+    /// and the driver must then list what follows that piece.
+    pub fn continue_later(&mut self, leaf: Leaf) {
+        self.to_continue.push(leaf);
+    }
+
     /// Reports the keys of the requested leaves. The last leaves may be missing on either side.
     pub fn listed(&mut self, mine: Vec<LeafKeys>, theirs: Vec<LeafKeys>) -> Step {
         match std::mem::replace(&mut self.asked, Asked::Moves) {
@@ -268,6 +286,10 @@ impl Exchange {
     /// Reports that the repairs are finished, and how many keys failed.
     pub fn moved(&mut self, failed: usize) -> Step {
         self.outcome.failed += failed;
+        if failed > 0 {
+            // The rest would probably fail, too, as on a full disk.
+            self.outcome.unfinished += std::mem::take(&mut self.to_continue).len();
+        }
         self.end_round()
     }
 
@@ -278,6 +300,11 @@ impl Exchange {
     }
 
     fn end_round(&mut self) -> Step {
+        if !self.to_continue.is_empty() {
+            let leaves = std::mem::take(&mut self.to_continue);
+            self.asked = Asked::Suspects(leaves.clone());
+            return Step::List(leaves);
+        }
         self.next_leaf = self.round_end;
         if self.next_leaf >= LEAVES {
             return Step::End(self.outcome);

@@ -1,7 +1,8 @@
 //! Finds the differences between two owners in a leaf with very many keys, part by part: pure.
 //!
 //! This owner decides on the parts. The other one is sent the checksum of each, and lists its keys only if its own
-//! checksum differs. The second look at a leaf covers only the parts that differed in the first.
+//! checksum differs. The second look at a leaf covers only the parts that differed in the first. If very many keys
+//! differ, the first look ends early, and a later one goes on from there.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,11 +11,8 @@ use bytes::Bytes;
 
 use super::exchange::{Name, Pair, differences};
 
-/// Approximate limit on the keys that are gathered from differing parts. The next comparison finds the rest.
-const MOST_GATHERED: usize = 1 << 15;
-
-/// The parts of each leaf that differed in one look.
-pub(super) type Looked = BTreeMap<Leaf, Vec<PartRange>>;
+/// The parts of each leaf that a later look is to cover.
+pub(super) type Ahead = BTreeMap<Leaf, Vec<PartRange>>;
 
 /// The keys that were gathered so far.
 #[derive(Debug)]
@@ -23,15 +21,17 @@ pub(super) struct Parts {
     /// What is still to be compared, in the order of the stored keys.
     left: VecDeque<PartRange>,
     differing: Vec<PartRange>,
-    is_over: bool,
+    /// Approximate limit on the keys that are gathered from differing parts.
+    most: usize,
+    is_stuck: bool,
     is_damaged: bool,
     mine: Vec<KeySummary>,
     theirs: Vec<KeySummary>,
 }
 
 impl Parts {
-    /// Begins with the whole leaf, or with the parts that differed in the first look at it.
-    pub(super) fn begin(leaf: Leaf, first: Option<Vec<PartRange>>) -> Self {
+    /// Begins with these parts, or else with the whole leaf. About `most` keys are gathered.
+    pub(super) fn begin(leaf: Leaf, parts: Option<Vec<PartRange>>, most: usize) -> Self {
         let whole = PartRange {
             leaf,
             after: None,
@@ -39,24 +39,26 @@ impl Parts {
         };
         Self {
             leaf,
-            left: first.unwrap_or_else(|| vec![whole]).into(),
+            left: parts.unwrap_or_else(|| vec![whole]).into(),
             differing: Vec::new(),
-            is_over: false,
+            most,
+            is_stuck: false,
             is_damaged: false,
             mine: Vec::new(),
             theirs: Vec::new(),
         }
     }
 
-    /// Returns the range whose first keys are compared next; `None`: the leaf is finished.
+    /// Returns the range whose first keys are compared next; `None`: this look is finished.
     pub(super) fn next(&self) -> Option<PartRange> {
-        self.left.front().filter(|_| !self.is_over).cloned()
+        let is_full = self.mine.len().max(self.theirs.len()) >= self.most;
+        let is_over = self.is_damaged || self.is_stuck || is_full;
+        self.left.front().filter(|_| !is_over).cloned()
     }
 
     /// Reports what both owners have there. `theirs` is `None` if it is the same.
     ///
-    /// Only differences that `matters` accepts are gathered. Others must not count towards the limit: nobody repairs
-    /// them, so every comparison would end at the same place.
+    /// Only differences that `matters` accepts are gathered: nobody repairs the others.
     pub(super) fn compared(
         &mut self,
         mine: LeafPart,
@@ -88,10 +90,8 @@ impl Parts {
             }
             (None, _) | (_, Some((None, _))) => self.is_damaged = true,
         }
-        let is_full = self.mine.len().max(self.theirs.len()) >= MOST_GATHERED;
         // Stops if the other owner's answers make no progress, so that this can't loop forever.
-        let is_stuck = through.is_some() && through <= range.after;
-        self.is_over = self.is_damaged || is_full || is_stuck;
+        self.is_stuck = through.is_some() && through <= range.after;
         if through.is_some() {
             self.left.push_front(PartRange {
                 after: through,
@@ -105,8 +105,14 @@ impl Parts {
         self.differing.clone()
     }
 
+    /// Takes the parts that a finished look has left only because it has gathered enough; `None`: there are none.
+    pub(super) fn take_rest(&mut self) -> Option<Vec<PartRange>> {
+        let can_go_on = !self.is_damaged && !self.is_stuck && !self.left.is_empty();
+        can_go_on.then(|| self.left.drain(..).collect())
+    }
+
     /// Returns the keys of the differing parts as lists of the whole leaf. Parts that are equal are missing from both
-    /// lists. The lists are still marked as crowded if there may be more differences.
+    /// lists. The lists are still marked as crowded if there may be more differences, unless the rest was taken.
     pub(super) fn into_lists(self) -> (LeafKeys, LeafKeys) {
         let (leaf, is_crowded) = (self.leaf, !self.left.is_empty());
         let list = |keys| LeafKeys {
@@ -131,6 +137,8 @@ mod tests {
 
     /// Most keys in one answer of the other owner.
     const MOST: usize = 4;
+
+    const MOST_GATHERED: usize = 1_000;
 
     fn summary(key: u8) -> KeySummary {
         KeySummary {
@@ -167,7 +175,7 @@ mod tests {
         theirs: &BTreeSet<u8>,
         first: Option<Vec<PartRange>>,
     ) -> (Vec<u8>, Vec<u8>, Vec<PartRange>) {
-        let mut parts = Parts::begin(Leaf::new(3).unwrap(), first);
+        let mut parts = Parts::begin(Leaf::new(3).unwrap(), first, MOST_GATHERED);
         while let Some(range) = parts.next() {
             let here = part(mine, &range);
             let through = here.last.clone().or_else(|| range.through.clone());
@@ -231,7 +239,7 @@ mod tests {
 
     #[test]
     fn what_only_the_other_has_does_not_keep_a_leaving_owner_from_finishing() {
-        let mut parts = Parts::begin(Leaf::new(3).unwrap(), None);
+        let mut parts = Parts::begin(Leaf::new(3).unwrap(), None, MOST_GATHERED);
         let member = |number: usize| KeySummary {
             key: Key::new(number.to_string()).unwrap(),
             ..summary(0)
@@ -257,7 +265,7 @@ mod tests {
     #[test]
     fn damage_and_answers_that_lead_nowhere_end_it() {
         let all: BTreeSet<u8> = (0..20).collect();
-        let begin = || Parts::begin(Leaf::new(3).unwrap(), None);
+        let begin = || Parts::begin(Leaf::new(3).unwrap(), None, MOST_GATHERED);
         let range = begin().next().unwrap();
         let mut damaged = begin();
         let (keys, last) = (None, None);
@@ -266,7 +274,7 @@ mod tests {
             Some(TheirPart { keys, last }),
             |_, _| true,
         );
-        assert_eq!(damaged.next(), None);
+        assert_eq!((damaged.next(), damaged.take_rest()), (None, None));
         assert_eq!(damaged.into_lists().0.keys, None);
         let mut circling = begin();
         for _ in 0..2 {
@@ -276,7 +284,7 @@ mod tests {
             };
             circling.compared(part(&all, &range), Some(theirs), |_, _| true);
         }
-        assert_eq!(circling.next(), None);
+        assert_eq!((circling.next(), circling.take_rest()), (None, None));
         assert!(circling.into_lists().0.is_crowded, "there may be more");
     }
 }

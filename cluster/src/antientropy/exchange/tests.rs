@@ -248,7 +248,7 @@ proptest! {
     ) {
         let differ = (0..200).filter(|key| mine.get(key) != theirs.get(key)).count();
         let (mut mine, mut theirs) = (mine, theirs);
-        let limit = RoundLimit { blocks, leaves };
+        let limit = RoundLimit { blocks, leaves, ..RoundLimit::default() };
         let (outcome, moved) = exchange(&mut mine, &mut theirs, limit, |_, _| {});
         prop_assert_eq!(moved.len(), differ);
         prop_assert_eq!(outcome.keys, differ);

@@ -1,44 +1,23 @@
 //! Comparisons with an owner whose disk has no room for the values that it lacks.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::cluster::{Ask, Cluster, TestNode};
+use super::comparisons::compared;
+use crate::antientropy::Purpose;
 use crate::antientropy::exchange::{Outcome, RoundLimit};
-use crate::antientropy::{AntiEntropyMetrics, Comparison, Purpose};
-use crate::overload::Throttle;
 
 const VALUE_BYTES: usize = 100_000;
 
-#[derive(Default)]
-struct Spent(AtomicUsize);
-
-impl Throttle for Spent {
-    async fn spend(&self, bytes: usize) {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-    }
-}
-
 /// Compares the partition of the key `k`. Returns the outcome, and the number of values that were paid for.
 async fn compare(node: &TestNode, other: &TestNode) -> (Outcome, usize) {
-    let placement = node.placement.current().unwrap();
-    let comparison = Comparison {
-        partition: placement.locate("kv", b"k").0,
-        peer: other.id,
-        purpose: Purpose::Upkeep { is_reaping: false },
-        placement,
-        replica: &node.replica,
-        peers: &node.parts.peers,
-        keyspaces: &node.keyspaces,
-        site_notes: &node.parts.site_notes,
-        clock: node.parts.clock.as_ref(),
-        metrics: &AntiEntropyMetrics::default(),
-    };
-    let (rounds, spent) = ((RoundLimit::default(), Duration::ZERO), Spent::default());
-    let outcome = comparison.run(0, |_, _| {}, rounds, &spent).await;
-    (outcome.unwrap(), spent.0.into_inner() / VALUE_BYTES)
+    let partition = node.address(&Ask::key("k")).partition();
+    let upkeep = Purpose::Upkeep { is_reaping: false };
+    let (outcome, bytes) = compared((node, other), partition, upkeep, RoundLimit::default()).await;
+    (outcome, bytes / VALUE_BYTES)
 }
 
 #[tokio::test]

@@ -12,6 +12,8 @@ mod cluster;
 #[cfg(test)]
 mod collections;
 #[cfg(test)]
+mod comparisons;
+#[cfg(test)]
 mod costs;
 #[cfg(test)]
 mod damage;
