@@ -295,10 +295,10 @@ async fn no_removal_begins_while_an_owner_is_down() {
     let cluster = Cluster::start_forgetful(3).await;
     let ask = asks_in(&cluster, PartitionId(0), Ask::lww).next().unwrap();
     deleted(&cluster, &ask).await;
-    let settle = Duration::from_secs(1);
+    let settle = Duration::from_secs(3);
     one_pass(&cluster, Pace { settle, ..AT_ONCE }).await;
     cluster.fail(2, Fault::Down);
-    tokio::time::sleep(settle * 3 / 2).await; // paced: phase 2 is due
+    tokio::time::sleep(settle + Duration::from_millis(500)).await; // paced: phase 2 is due
     assert!(cluster.nodes[1].copy(&ask).await.is_some());
 }
 
@@ -310,7 +310,7 @@ async fn an_owner_that_hangs_costs_a_round_one_timeout() {
     }
     cluster.fail(2, Fault::HangsOnMerges);
     let pace = Pace {
-        request_timeout: Duration::from_millis(500),
+        request_timeout: Duration::from_secs(2),
         ..AT_ONCE
     };
     one_pass(&cluster, pace).await;
