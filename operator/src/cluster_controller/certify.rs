@@ -432,7 +432,10 @@ impl Issuing {
     /// that is soon if there is reason to doubt it.
     fn lasts(&self, view: &NodeView) -> SignedDuration {
         let Some(report) = &view.report else {
-            return if view.is_certified() {
+            // A single question without an answer says nothing about the Secret.
+            let is_lasting = |since| self.now.duration_since(since) >= UNUSED_FOR;
+            let is_brief = view.is_silent() && !view.silent_since().is_some_and(is_lasting);
+            return if view.is_certified() && !is_brief {
                 SILENT_FOR
             } else {
                 RENEWED_AFTER
@@ -442,6 +445,7 @@ impl Issuing {
         // The write that comes before each new pod has failed, or was undone.
         let made = view.pod.as_ref().and_then(|pod| pod.creation_timestamp());
         let is_older_than_pod = made
+            .filter(|made| made.0 <= self.now) // the API server's clock may be ahead
             .zip(goes_by(view))
             .is_some_and(|(made, used)| made.0.duration_since(used.at) > UNUSED_FOR);
         if uses_others || is_older_than_pod || !report.certificate_refused.is_empty() {

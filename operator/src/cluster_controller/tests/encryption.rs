@@ -331,8 +331,8 @@ async fn a_node_that_does_not_answer_gets_its_secret_again_now_and_then() {
     let lab = encrypted().await;
     assert_eq!(is_rewritten_after(&lab, [3600]).await, [false]);
     lab.every_node(|node| node.is_silent = node.name == "orders-default-0");
-    let rewritten = is_rewritten_after(&lab, [0, 300, 300]).await;
-    assert_eq!(rewritten, [true, false, true]);
+    let rewritten = is_rewritten_after(&lab, [0, 300, 300, 300]).await;
+    assert_eq!(rewritten, [false, true, false, true]);
 }
 
 /// Only that write brings it the authority of a new site.
@@ -352,6 +352,17 @@ async fn the_write_of_a_secret_for_a_new_pod_is_repeated_if_it_fails_or_is_undon
     lab.api.put("secrets", backup);
     lab.kubelet();
     assert_eq!(is_rewritten_after(&lab, [5, 3600]).await, [true, false]);
+}
+
+#[tokio::test]
+async fn a_pod_from_the_future_gets_its_secret_once_more_at_most() {
+    let lab = encrypted().await;
+    let mut pod = lab.api.get("pods", "orders-default-0").unwrap();
+    let later = (lab.context().now)() + jiff::SignedDuration::from_hours(1);
+    pod["metadata"]["creationTimestamp"] = json!(later);
+    lab.api.put("pods", pod);
+    let rewritten = is_rewritten_after(&lab, [300, 300, 3600, 300]).await;
+    assert_eq!(rewritten, [false, false, true, false]);
 }
 
 #[tokio::test]
