@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod listing_test;
 mod own_statuses;
+mod places;
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -37,11 +38,14 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster_controller::{ReconcileError, no_cluster, on_error, reconcile, refuse_users};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVKeyspace, KVNode, KVRing, KVUser};
-use crate::keyspace_controller::{KeyspaceContext, on_keyspace_error, reconcile_keyspace};
+use crate::keyspace_controller::{
+    KeyspaceContext, KeyspaceError, on_keyspace_error, reconcile_keyspace,
+};
 use crate::metrics::Metrics;
 use crate::names;
 use crate::node_client::{KeyspaceClient, NodeClient};
 use crate::watches::own_statuses::SeenNodes;
+use crate::watches::places::Places;
 
 /// Most clusters that are reconciled at the same time, including those that wait for their turn.
 const CONCURRENT_CLUSTERS: u16 = 16;
@@ -210,9 +214,16 @@ pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
     let (keyspaces, keyspaces_w) = reflector::store::<KVKeyspace>();
     metrics.follow(keyspaces.clone());
     let changes = scope.changed::<KVKeyspace>(keyspaces_w);
+    let waiting = Arc::new(KeyspaceRuns {
+        places: Places::new(),
+        latest: keyspaces.clone(),
+        shutdown: shutdown.clone(),
+    });
+    let run = move |keyspace, context| waiting.clone().in_place(keyspace, context);
     controller(changes, keyspaces)
+        .with_config(ControllerConfig::default()) // without a limit: `Places` has it
         .graceful_shutdown_on(shutdown.cancelled_owned())
-        .run(reconcile_keyspace, on_keyspace_error::<N>, context)
+        .run(run, on_keyspace_error::<N>, context)
         .for_each(|result| {
             match result {
                 // Failed runs are logged where the delay before the next one is known. Missing objects were deleted,
@@ -225,6 +236,34 @@ pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
             ready(())
         })
         .await;
+}
+
+/// Everything that a run of a KVKeyspace needs while it waits for its place.
+struct KeyspaceRuns {
+    places: Places,
+    latest: Store<KVKeyspace>,
+    shutdown: CancellationToken,
+}
+
+impl KeyspaceRuns {
+    /// Waits for a place, then runs the keyspace's reconcile loop. A shutdown ends the wait, without a run.
+    async fn in_place<N: KeyspaceClient>(
+        self: Arc<Self>,
+        keyspace: Arc<KVKeyspace>,
+        context: Arc<KeyspaceContext<N>>,
+    ) -> Result<Action, KeyspaceError> {
+        let namespace = keyspace.namespace().unwrap_or_default();
+        let cluster = ObjectRef::new(&keyspace.spec.cluster).within(&namespace);
+        let place = self
+            .shutdown
+            .run_until_cancelled(self.places.take(cluster))
+            .await;
+        // The keyspace may have changed while it waited, or be gone.
+        match (&place, self.latest.get(&ObjectRef::from_obj(&*keyspace))) {
+            (Some(_), Some(keyspace)) => reconcile_keyspace(keyspace, context).await,
+            _ => Ok(Action::await_change()),
+        }
+    }
 }
 
 /// Returns a controller for these objects. Each of its watches must back off by itself.

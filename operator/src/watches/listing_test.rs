@@ -1,4 +1,4 @@
-//! Tests of watches that have to list their objects again.
+//! Tests of the loop of KVKeyspaces with its watch: lists that are repeated, and runs that wait for each other.
 
 use std::convert::Infallible;
 use std::future::{pending, ready};
@@ -96,4 +96,35 @@ async fn an_object_that_was_made_while_its_watch_was_away_is_reconciled() {
     })
     .await;
     assert!(reconciled.is_cancelled());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keyspaces_of_a_slow_cluster_hold_up_no_others() {
+    let runs = Arc::new(AtomicUsize::new(0));
+    let counted = runs.clone();
+    run_with(move |uri| {
+        let is_other = uri.path().ends_with("/kvclusters/orders");
+        counted.fetch_add(is_other.into(), Ordering::Relaxed);
+        async move {
+            let keyspace = |number: usize| {
+                json!({
+                    "apiVersion": "annulus.dev/v1alpha1",
+                    "kind": "KVKeyspace",
+                    "metadata": {"name": format!("k{number}"), "namespace": "shop"},
+                    "spec": {"cluster": if number == 0 { "orders" } else { "slow" }},
+                })
+            };
+            if uri.query().is_some_and(|it| it.contains("watch=true")) {
+                pending::<()>().await;
+            } else if uri.path().ends_with("/kvkeyspaces") {
+                return (200, page(&(0..200).map(keyspace).collect::<Vec<_>>(), ""));
+            } else if !is_other {
+                sleep(Duration::from_secs(30)).await;
+            }
+            (403, json!({"code": 403, "reason": "Forbidden"}))
+        }
+    })
+    .await;
+    let runs = runs.load(Ordering::Relaxed);
+    assert!(runs >= 55, "{runs} runs in ten minutes, of one every 10 s");
 }
