@@ -17,11 +17,13 @@ mod simulated;
 mod sites;
 pub(crate) mod vouching;
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::ContextKey;
+use annulus_cluster::access::AccessStore;
 use annulus_cluster::agreement::{Agreement, AgreementSettings};
 use annulus_cluster::components::{ComponentMetrics, Components, Inputs};
 use annulus_cluster::hints::Hints;
@@ -359,9 +361,14 @@ async fn network(config: &Config) -> Result<Network, StartError> {
     if config.tls_dir.as_os_str().is_empty() {
         return Ok(Network::System(resolver));
     }
+    let unusable = |error: &dyn Display| ConfigError::field("tls_dir", error.to_string());
     let certificates = Certificates::open(&config.tls_dir).await;
-    let certificates =
-        certificates.map_err(|error| ConfigError::field("tls_dir", error.to_string()))?;
+    let certificates = certificates.map_err(|error| unusable(&error))?;
+    // A lost file or a misspelt field must not open a node that has users.
+    if AccessStore::is_in(&config.data_dir) {
+        let stated = certificates.held().check_states_clients();
+        stated.map_err(|error| unusable(&error))?;
+    }
     let shown = certificates.held().identity.clone();
     if shown.role != Role::Node(config.name.clone()) {
         tracing::warn!(certificate = %shown, node = config.name, "the certificate has another name: other nodes refuse it, \

@@ -33,6 +33,17 @@ pub struct Held {
     states_clients: bool,
 }
 
+impl Held {
+    /// Refuses terms that let every client in only because they say nothing. For nodes that had stricter ones.
+    pub fn check_states_clients(&self) -> Result<(), CertificateError> {
+        if self.states_clients {
+            return Ok(());
+        }
+        let why = r#"it no longer has "clients"; write "clients": "accept" if you want to let everybody in"#;
+        Err(unusable("terms.json", why))
+    }
+}
+
 impl InFiles for Held {
     const NAMES: &'static [&'static str] = &["tls.crt", "tls.key", "ca.crt", "terms.json"];
     const NEEDED: usize = 3;
@@ -70,9 +81,8 @@ impl InFiles for Held {
     }
 
     fn check_same(&self, before: &Self) -> Result<(), CertificateError> {
-        if before.terms.clients != Clients::Accept && !self.states_clients {
-            let why = r#"it no longer has "clients"; write "clients": "accept" if you want to let everybody in"#;
-            return Err(unusable("terms.json", why));
+        if before.terms.clients != Clients::Accept {
+            self.check_states_clients()?;
         }
         if self.identity == before.identity {
             return Ok(());

@@ -79,6 +79,11 @@ impl AccessStore {
         }))
     }
 
+    /// Returns whether a data directory has rules, readable or not: its node was told about users.
+    pub fn is_in(directory: &Path) -> bool {
+        directory.join(FILE).exists()
+    }
+
     /// Returns the rules in force; `None`: the node has not received any yet.
     pub fn rules(&self) -> Option<Arc<Rules>> {
         self.0.rules.load_full()

@@ -122,6 +122,22 @@ pub(crate) async fn with_a_user(dir: &Path) -> (Cluster, Issued, AdminClient<Cha
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_users_starts_open_only_if_its_terms_say_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ring, ..) = with_a_user(dir.path()).await;
+    ring.stop(0).await;
+    let terms = dir.path().join("terms.json");
+    std::fs::write(&terms, r#"{"nodes": "accept", "client": "known"}"#).unwrap();
+    for _ in 0..2 {
+        let refusal = ring.start_again(0).await.unwrap_err().to_string();
+        assert!(refusal.contains(r#""clients": "accept""#), "{refusal}");
+        let _ = std::fs::remove_file(&terms); // the second start has no file
+    }
+    std::fs::write(&terms, r#"{"nodes": "accept", "clients": "accept"}"#).unwrap();
+    ring.restart(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn who_is_no_user_any_more_is_told_no_more() {
     let dir = tempfile::tempdir().unwrap();
     let (ring, kept, mut operator) = with_a_user(dir.path()).await;
