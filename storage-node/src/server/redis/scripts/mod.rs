@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
-use annulus_ring::slot_of;
+use annulus_ring::{SLOTS, slot_of};
 use bytes::Bytes;
 use parking_lot::Mutex as Lock;
 use sha1::{Digest as _, Sha1};
@@ -49,16 +49,13 @@ const STACK_BYTES: usize = 512 << 20;
 /// Longest time that a script may compute, with all of its repetitions.
 const LONGEST_RUN: Duration = Duration::from_secs(5);
 
-/// Number of locks over which slots are spread: scripts of one slot run one after the other on a node, because they
-/// would make each other run again.
-const TURNS: usize = 64;
-
 /// One of [`MOST_RUNNING`] places. A script's thread holds it, too, because that may outlast its command.
 type Place = Arc<OwnedSemaphorePermit>;
 
 /// The scripts of a Redis port.
 pub(super) struct Scripts {
     known: Lock<Known>,
+    /// A lock for each slot. Scripts of one slot run one after the other, because they would make each other run again.
     turns: Vec<Mutex<()>>,
     running: Arc<Semaphore>,
 }
@@ -91,7 +88,7 @@ impl Default for Scripts {
     fn default() -> Self {
         Self {
             known: Lock::default(),
-            turns: (0..TURNS).map(|_| Mutex::default()).collect(),
+            turns: (0..SLOTS).map(|_| Mutex::default()).collect(),
             running: Arc::new(Semaphore::new(MOST_RUNNING)),
         }
     }
@@ -139,7 +136,7 @@ impl Scripts {
         key: Option<&Key>,
         until: Instant,
     ) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
-        let place = key.map(|key| usize::from(slot_of(key.as_bytes())) % TURNS);
+        let place = key.map(|key| usize::from(slot_of(key.as_bytes())));
         let Some(turn) = place.and_then(|place| self.turns.get(place)) else {
             return Ok(None);
         };
@@ -394,7 +391,21 @@ fn not_from_scripts() -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use annulus_replica::clock::{Clock as _, SystemClock};
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_scripts_of_the_same_slot_wait_for_each_other() {
+        let (scripts, now) = (Scripts::default(), SystemClock.now());
+        let key = |number: u32| Key::new(number.to_string()).unwrap();
+        let _running = scripts.turn(Some(&key(0)), now).await.unwrap();
+        for number in 0..500 {
+            let is_same = slot_of(key(number).as_bytes()) == slot_of(key(0).as_bytes());
+            let turn = tokio::task::unconstrained(scripts.turn(Some(&key(number)), now)).await;
+            assert_eq!(turn.is_err(), is_same, "{number}");
+        }
+    }
 
     #[test]
     fn the_least_used_scripts_are_forgotten_when_all_take_too_much() {
