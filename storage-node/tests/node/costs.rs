@@ -15,7 +15,7 @@ const BESIDE_BYTES: usize = 250;
 const BESIDE: u64 = 20;
 
 /// Returns the sum of a counter over all nodes and all lines with these labels.
-async fn sum(ring: &Cluster, name: &str, labels: &str) -> u64 {
+pub(crate) async fn sum(ring: &Cluster, name: &str, labels: &str) -> u64 {
     let name = format!("annulus_node_{name}");
     let mut sum = 0;
     for node in 0..ring.len() {

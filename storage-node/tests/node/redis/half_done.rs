@@ -1,10 +1,13 @@
 //! Commands of several parts, of which some fail.
 
+use std::time::Duration;
+
 use annulus_node::config::EngineKind;
 
 use super::client::command;
 use super::{client, ring};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until};
+use crate::costs::sum;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_says_that_nothing_was_changed_only_if_all_its_parts_say_so() {
@@ -56,4 +59,30 @@ async fn scores_that_are_compared_one_by_one_are_checked_together() {
     let answer = redis.read().await;
     assert!(answer.starts_with("!ERR value: has"), "{answer:.200}");
     assert_eq!(redis.ask("zcard z").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_pop_that_fails_halfway_answers_with_what_it_has_taken() {
+    const PART: usize = 10_000;
+    let mut ring = Cluster::start_with(3, EngineKind::Memory, |config| {
+        config.limits.default_request_timeout = Duration::from_secs(20);
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    let members: Vec<_> = (0..3 * PART).map(|name| format!("1 {name}")).collect();
+    for some in members.chunks(1_000) {
+        let added = redis.ask(&format!("zadd z {}", some.join(" "))).await;
+        assert_eq!(added, "1000");
+    }
+    let is_update = r#"operation="update""#;
+    let updates =
+        async |ring: &Cluster| sum(ring, "request_duration_seconds_count", is_update).await;
+    let before = updates(&ring).await;
+    redis.write(command(&["zpopmin", "z", "30000"])).await;
+    until(async || updates(&ring).await > before).await;
+    ring.stop(1).await;
+    ring.stop(2).await;
+    let answer = redis.read().await;
+    let words = answer.split(' ').count();
+    assert!(words >= 2 * PART, "{answer:.200}");
 }

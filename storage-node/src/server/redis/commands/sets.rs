@@ -312,7 +312,7 @@ async fn take_some(
     let removals = names
         .iter()
         .map(|name| MemberChange::remove(name.clone(), Only::Present));
-    let removed = store.change_members(key, Kind::Set, removals.collect());
+    let removed = store.pop_members(key, Kind::Set, removals.collect());
     let taken = names.iter().zip(removed.await?);
     let taken = taken.filter(|(_, answer)| answer.existed);
     let taken = taken.map(|(name, _)| name.clone()).collect();

@@ -16,6 +16,9 @@ use crate::server::redis::failure::Failure;
 /// More bytes than any score has as text.
 const SCORE_BYTES: usize = 64;
 
+/// The answers of the parts that were made, and the failure of the next one, if any.
+type Made<T> = (Vec<T>, Result<(), Failure>);
+
 impl Store {
     /// Refuses a command before its first part is made, if a later part would be refused whatever its key holds.
     /// Transactions and scripts are refused as a whole.
@@ -39,7 +42,8 @@ impl Store {
         }
         let updates = groups.into_values().map(|group| async move {
             let (places, steps): (Vec<_>, Vec<_>) = group.into_iter().unzip();
-            let answers = self.in_parts(&steps, <[Step]>::to_vec).await?;
+            let (answers, ended) = self.in_parts(&steps, <[Step]>::to_vec).await;
+            ended?;
             Ok(places.into_iter().zip(answers))
         });
         let answers = change_at_once(updates).await?;
@@ -55,6 +59,33 @@ impl Store {
         kind: Kind,
         changes: Vec<MemberChange>,
     ) -> Result<Vec<MemberAnswer>, Failure> {
+        let (answers, ended) = self.members_in_parts(key, kind, changes).await?;
+        ended.map(|()| answers)
+    }
+
+    /// Removes members for a pop, like [`Self::change_members`]. If a later part fails, the answers end before it:
+    /// members that were already removed belong to the client.
+    pub(in crate::server::redis) async fn pop_members(
+        &self,
+        key: &Key,
+        kind: Kind,
+        removals: Vec<MemberChange>,
+    ) -> Result<Vec<MemberAnswer>, Failure> {
+        let (answers, ended) = self.members_in_parts(key, kind, removals).await?;
+        // A script that fails has removed nothing.
+        let has_taken = !self.is_in_transaction() && answers.iter().any(|it| it.existed && it.done);
+        match ended {
+            Err(failure) if !has_taken => Err(failure),
+            _ => Ok(answers),
+        }
+    }
+
+    async fn members_in_parts(
+        &self,
+        key: &Key,
+        kind: Kind,
+        changes: Vec<MemberChange>,
+    ) -> Result<Made<MemberAnswer>, Failure> {
         let step = |changes: &[MemberChange]| {
             let changes = changes.to_vec();
             vec![Step::new(key.clone(), Change::Members { kind, changes })]
@@ -63,8 +94,9 @@ impl Store {
             let changes = changes.clone();
             self.check_ahead(&Change::Members { kind, changes })?;
         }
-        let answers = self.in_parts(&changes, step).await?.into_iter();
-        Ok(answers.flat_map(|answer| answer.members).collect())
+        let (answers, ended) = self.in_parts(&changes, step).await;
+        let members = answers.into_iter().flat_map(|answer| answer.members);
+        Ok((members.collect(), ended))
     }
 
     /// Makes one update of as many changes as fit, and so on. An update's answer carries the values that it replaces, so
@@ -73,20 +105,21 @@ impl Store {
         &self,
         mut changes: &[T],
         steps_of: impl Fn(&[T]) -> Vec<Step>,
-    ) -> Result<Vec<Answer>, Failure> {
+    ) -> Made<Answer> {
         let (mut answers, mut most) = (Vec::new(), self.most_at_once());
         while !changes.is_empty() {
             let (part, rest) = changes.split_at(changes.len().min(most));
             let may_halve = part.len() > 1 && !self.is_in_transaction();
             match self.update(steps_of(part)).await {
                 Err(failure) if failure == Failure::TOO_LARGE && may_halve => most = part.len() / 2,
-                answered => {
-                    answers.extend(answered?.into_iter().flatten().map(without_long_values));
+                Err(failure) => return (answers, Err(failure)),
+                Ok(answered) => {
+                    answers.extend(answered.into_iter().flatten().map(without_long_values));
                     changes = rest;
                 }
             }
         }
-        Ok(answers)
+        (answers, Ok(()))
     }
 }
 

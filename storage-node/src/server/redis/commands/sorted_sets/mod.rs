@@ -21,7 +21,7 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
-use crate::server::redis::store::{Change, Kind, Member, MemberChange, Only, Store};
+use crate::server::redis::store::{Change, Kind, Member, MemberAnswer, MemberChange, Only, Store};
 
 /// Returns a score in the form in which it is stored.
 fn text(score: f64) -> Bytes {
@@ -322,15 +322,17 @@ pub(crate) async fn zrevrank(call: &Call) -> Answered {
     rank(call, true).await
 }
 
-/// Removes members that were read, unless others have changed or removed them. Returns those that were removed.
-async fn remove(store: &Store, key: &Key, members: Vec<Scored>) -> Result<Vec<Scored>, Failure> {
-    let removals = members
-        .iter()
-        .map(|member| MemberChange::remove(member.name.clone(), Only::Unchanged(member.version)));
-    let answers = store.change_members(key, Kind::SortedSet, removals.collect());
-    let removed = members.into_iter().zip(answers.await?);
+/// Returns the changes that remove members which were read, unless others have changed or removed them.
+fn removals(members: &[Scored]) -> Vec<MemberChange> {
+    let removal = |it: &Scored| MemberChange::remove(it.name.clone(), Only::Unchanged(it.version));
+    members.iter().map(removal).collect()
+}
+
+/// Returns the members that their [`removals`] have removed.
+fn those_removed(members: Vec<Scored>, answers: Vec<MemberAnswer>) -> Vec<Scored> {
+    let removed = members.into_iter().zip(answers);
     let removed = removed.filter(|(_, answer)| answer.existed && answer.done);
-    Ok(removed.map(|(member, _)| member).collect())
+    removed.map(|(member, _)| member).collect()
 }
 
 /// Pops up to `most` members with the lowest scores, or the highest ones if `is_reverse`.
@@ -364,7 +366,10 @@ async fn take_alone(
         }
         set.truncate(most);
         let wanted = set.len();
-        let taken = remove(store, key, set).await?;
+        let answers = store
+            .pop_members(key, Kind::SortedSet, removals(&set))
+            .await?;
+        let taken = those_removed(set, answers);
         if wanted == 0 || !taken.is_empty() {
             let taken = taken.into_iter();
             return Ok(taken
@@ -403,9 +408,11 @@ async fn remove_range(call: &Call, by: By) -> Answered {
         let mut set = read(&call.store, &key).await?;
         let places = by.places(&set);
         let wanted = places.len();
-        let done = remove(&call.store, &key, set.drain(places).collect())
-            .await?
-            .len();
+        let members: Vec<Scored> = set.drain(places).collect();
+        let answers = call
+            .store
+            .change_members(&key, Kind::SortedSet, removals(&members));
+        let done = those_removed(members, answers.await?).len();
         removed += done;
         // A member that another client has changed meanwhile may still be in the range. Ranks have shifted by now.
         let is_over = done == wanted || matches!(by, By::Place(..));
