@@ -1,9 +1,7 @@
 //! Catalogue of the backups in a place.
 
-use uuid::Uuid;
-
 use crate::encryption::Closed;
-use crate::format::{BACKUPS, Manifest};
+use crate::format::{BACKUPS, Manifest, Origin};
 use crate::store::Store;
 
 /// Largest number of interrupted backups that are searched for reusable pages.
@@ -66,7 +64,7 @@ impl Catalogue {
 
     /// Returns the names of earlier backups whose pages may be reused: the cluster's last backup, with its manifest, and
     /// those that were begun after it.
-    pub(crate) fn before(&self, cluster: Uuid) -> Vec<(&str, Option<&Manifest>)> {
+    pub(crate) fn before(&self, cluster: &Origin) -> Vec<(&str, Option<&Manifest>)> {
         let last = self.of(cluster).next();
         let newer = |id: &&String| last.is_none_or(|last| **id > last.id);
         let unfinished = self.unfinished.iter().filter(newer).take(MOST_UNFINISHED);
@@ -77,21 +75,23 @@ impl Catalogue {
     }
 
     /// Returns when the newest of a cluster's backups with this key began that was read back, in milliseconds since 1970.
-    pub fn last_verified_ms(&self, cluster: Uuid, key: Option<&str>) -> Option<u64> {
+    pub fn last_verified_ms(&self, cluster: &Origin, key: Option<&str>) -> Option<u64> {
         let mut backups = self.of(cluster);
         let verified = backups.find(|it| it.verified && it.key.as_deref() == key)?;
         Some(verified.began_ms)
     }
 
     /// Returns a cluster's backups, the newest first.
-    pub fn of(&self, cluster: Uuid) -> impl Iterator<Item = &Manifest> {
-        let backups = self.backups.iter();
-        backups.filter(move |manifest| manifest.cluster == cluster)
+    pub fn of(&self, cluster: &Origin) -> impl Iterator<Item = &Manifest> + use<'_> {
+        let (backups, cluster) = (self.backups.iter(), cluster.clone());
+        backups.filter(move |manifest| manifest.cluster.is(&cluster))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
     fn catalogue(backups: &[(&str, u128)], unfinished: &[&str]) -> Catalogue {
@@ -109,7 +109,7 @@ mod tests {
     fn an_interrupted_backup_is_gone_on_with() {
         let there = catalogue(&[("t5", 1), ("t2", 2)], &["t9", "t7", "t3", "t1"]);
         let before = |cluster| {
-            let before = there.before(Uuid::from_u128(cluster));
+            let before = there.before(&Uuid::from_u128(cluster).into());
             before.into_iter().map(|(id, _)| id).collect::<Vec<_>>()
         };
         assert_eq!(before(1), ["t9", "t7", "t5"]);

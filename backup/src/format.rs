@@ -95,11 +95,44 @@ pub(crate) struct Page {
     pub(crate) objects: Vec<Object>,
 }
 
+/// The cluster that a backup is made of.
+///
+/// A cluster that was copied from another one's disks has the same id, and may have other values under the same dots.
+/// Only its name differs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Id of its ring.
+    #[serde(rename = "cluster")]
+    pub id: Uuid,
+    /// Its name, on Kubernetes `namespace/name`. Empty if it has none, or if an earlier program wrote the file.
+    #[serde(
+        rename = "cluster_name",
+        default,
+        skip_serializing_if = "String::is_empty"
+    )]
+    pub name: String,
+}
+
+impl Origin {
+    /// Returns whether a file with this origin belongs to a cluster. One without a name belongs to all with its id.
+    pub(crate) fn is(&self, cluster: &Self) -> bool {
+        self.id == cluster.id && (self.name.is_empty() || self.name == cluster.name)
+    }
+}
+
+impl From<Uuid> for Origin {
+    fn from(id: Uuid) -> Self {
+        let name = String::new();
+        Self { id, name }
+    }
+}
+
 /// List of a partition's pages and objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartitionList {
     pub(crate) format: u32,
-    pub(crate) cluster: Uuid,
+    #[serde(flatten)]
+    pub(crate) cluster: Origin,
     pub(crate) partition: u16,
     /// Pages in ascending order of their slices.
     pub(crate) pages: Vec<Page>,
@@ -109,7 +142,7 @@ pub(crate) struct PartitionList {
 
 impl PartitionList {
     /// Returns the list of these pages, with their seal.
-    pub(crate) fn new(cluster: Uuid, partition: u16, pages: Vec<Page>) -> Self {
+    pub(crate) fn new(cluster: Origin, partition: u16, pages: Vec<Page>) -> Self {
         Self {
             format: FORMAT,
             cluster,
@@ -156,7 +189,8 @@ pub struct Manifest {
     /// Version of the program that made the backup.
     pub(crate) program: String,
     /// The cluster that the backup is of.
-    pub cluster: Uuid,
+    #[serde(flatten)]
+    pub cluster: Origin,
     /// Start of the backup, in milliseconds since 1970, like `ended_ms`. All writes acknowledged by then are in the
     /// backup.
     pub began_ms: u64,
@@ -182,12 +216,12 @@ pub struct Manifest {
 
 impl Manifest {
     /// Returns the manifest of a backup that has nothing yet.
-    pub fn empty(id: &str, cluster: Uuid) -> Self {
+    pub fn empty(id: &str, cluster: impl Into<Origin>) -> Self {
         Self {
             format: FORMAT,
             id: id.to_owned(),
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster,
+            cluster: cluster.into(),
             ..Self::default()
         }
     }
@@ -270,7 +304,7 @@ mod tests {
             keys: [("kv".to_owned(), 1)].into(),
             objects: vec![object],
         };
-        PartitionList::new(Uuid::from_u128(9), 7, vec![page])
+        PartitionList::new(Uuid::from_u128(9).into(), 7, vec![page])
     }
 
     /// Backups are kept for years.

@@ -11,10 +11,9 @@ use std::collections::HashSet;
 
 use anyhow::bail;
 use futures::future::join_all;
-use uuid::Uuid;
 
 use crate::catalogue::Catalogue;
-use crate::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, PartitionList};
+use crate::format::{self, BACKUPS, Manifest, OBJECTS, ObjectName, Origin, PartitionList};
 use crate::mistake::Mistake;
 use crate::notices::{self, SETTLED};
 use crate::store::{Found, Store, is_unfinished};
@@ -41,7 +40,7 @@ pub struct Removed {
 /// The backup that was just `made` stays, even if one that overlapped it has a later name because clocks differ.
 pub async fn remove_older(
     store: &Store,
-    cluster: Uuid,
+    cluster: &Origin,
     keep: usize,
     made: Option<&str>,
 ) -> Removed {
@@ -54,7 +53,7 @@ pub async fn remove_older(
 /// Does the work of [`remove_older`]. Adds the names of the removed backups to `removed`.
 async fn remove(
     store: &Store,
-    cluster: Uuid,
+    cluster: &Origin,
     (keep, made): (usize, Option<&str>),
     removed: &mut Vec<String>,
 ) -> anyhow::Result<()> {
@@ -180,6 +179,7 @@ mod tests {
 
     use bytes::Bytes;
     use futures::future::LocalBoxFuture;
+    use uuid::Uuid;
 
     use super::*;
     use crate::encryption::Keys;
@@ -189,7 +189,11 @@ mod tests {
     use crate::reading::Reading;
     use crate::store::{Files, UNFINISHED};
 
-    const CLUSTER: u128 = 1;
+    /// Returns the origin with this name, and the id that all have here.
+    fn cluster(name: &str) -> Origin {
+        let (id, name) = (Uuid::from_u128(1), name.to_owned());
+        Origin { id, name }
+    }
 
     async fn put_object(store: &Store, content: &'static str) -> Object {
         let name = ObjectName::of(content.as_bytes());
@@ -209,9 +213,9 @@ mod tests {
             keys: [].into(),
             objects: objects.iter().map(|object| (*object).clone()).collect(),
         };
-        let list = PartitionList::new(Uuid::from_u128(CLUSTER), 0, vec![page]);
+        let list = PartitionList::new(cluster(""), 0, vec![page]);
         let list = Bytes::from(serde_json::to_vec(&list).unwrap());
-        let mut manifest = Manifest::empty(id, Uuid::from_u128(CLUSTER));
+        let mut manifest = Manifest::empty(id, cluster(""));
         manifest.lists = vec![ObjectName::of(&list)];
         store.put(&PartitionList::path(id, 0), list).await.unwrap();
         let manifest = serde_json::to_vec(&manifest).unwrap();
@@ -232,9 +236,37 @@ mod tests {
 
     /// Removes older backups, which must succeed. Returns their names.
     async fn removed(store: &Store, keep: usize) -> Vec<String> {
-        let removed = remove_older(store, Uuid::from_u128(CLUSTER), keep, None).await;
+        let removed = remove_older(store, &cluster(""), keep, None).await;
         assert!(removed.problem.is_none(), "{removed:?}");
         removed.ids
+    }
+
+    #[tokio::test]
+    async fn a_copy_of_a_cluster_leaves_the_backups_of_the_original() {
+        let memory = Memory::default();
+        let store = Store::at(&memory);
+        let names = [
+            "",
+            "shop/orders",
+            "test/orders",
+            "shop/orders",
+            "test/orders",
+        ];
+        for (number, name) in names.into_iter().enumerate() {
+            let manifest = Manifest::empty(&format!("t{number}"), cluster(name));
+            let path = Manifest::path(&manifest.id);
+            store.put(&path, manifest.write().unwrap()).await.unwrap();
+        }
+        let removed = remove_older(&store, &cluster("test/orders"), 2, None).await;
+        assert_eq!(removed.ids, ["t0"], "an earlier program has named none");
+        let removed = remove_older(&store, &cluster("test/orders"), 1, None).await;
+        assert_eq!(removed.ids, ["t2"]);
+        assert!(
+            remove_older(&store, &cluster(""), 0, None)
+                .await
+                .ids
+                .is_empty()
+        );
     }
 
     #[tokio::test]
@@ -302,7 +334,7 @@ mod tests {
         for id in ["t1", "t3", "t2"] {
             put_backup(&store, id, &[]).await;
         }
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, Some("t2")).await;
+        let removed = remove_older(&store, &cluster(""), 1, Some("t2")).await;
         assert_eq!(removed.ids, ["t1"]);
     }
 
@@ -396,7 +428,7 @@ mod tests {
         let of_attempt = PartitionList::path("t1", 0);
         store.put(&of_attempt, Bytes::new()).await.unwrap();
         put_backup(&store, "t2", &[]).await;
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
+        let removed = remove_older(&store, &cluster(""), 1, None).await;
         assert!(removed.problem.unwrap().to_string().contains("backup t1"));
     }
 
@@ -412,7 +444,7 @@ mod tests {
             .unwrap()
             .unwrap();
         store.put(&Manifest::path("x"), copy.content).await.unwrap();
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
+        let removed = remove_older(&store, &cluster(""), 1, None).await;
         assert_eq!(removed.ids, ["t1"]);
         let problem = removed.problem.unwrap().to_string();
         assert!(problem.contains("belongs to the backup t1"), "{problem}");
@@ -430,7 +462,7 @@ mod tests {
         let damaged = String::from_utf8_lossy(&list).replace(&String::from(used.name), &other);
         store.put(&path, damaged.into()).await.unwrap();
         memory.age(2 * SETTLED);
-        let removed = remove_older(&store, Uuid::from_u128(CLUSTER), 1, None).await;
+        let removed = remove_older(&store, &cluster(""), 1, None).await;
         assert!(removed.problem.is_some());
         assert!(store.get(&used.name.path()).await.unwrap().is_some());
     }

@@ -52,7 +52,7 @@ mod watcher;
 pub use catalogue::Catalogue;
 pub use clock::text_of_ms;
 pub use encryption::{Keys, VARIABLE};
-pub use format::{BACKUPS, Manifest};
+pub use format::{BACKUPS, Manifest, Origin};
 pub use keeping::{Removed, remove_older};
 pub use keyspaces::{Kept, RulesText};
 pub use making::{Made, Making};

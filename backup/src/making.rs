@@ -56,7 +56,7 @@ impl Making<'_> {
             keyspaces,
             verified: self.verifies,
             key: store.keys().fingerprint(),
-            ..Manifest::empty(&id, nodes.cluster_id().await)
+            ..Manifest::empty(&id, nodes.origin().await)
         };
         let (objects, found) = self.copy(&mut manifest).await?;
         self.check_source(&mut manifest).await?;
@@ -87,13 +87,13 @@ impl Making<'_> {
     /// of it, and where keyspaces come and go all the time, hardly any backup would be made.
     async fn check_source(&self, manifest: &mut Manifest) -> anyhow::Result<()> {
         let now = self.nodes.cluster.keyspaces().await?; // fails if a restore has begun
-        self.nodes.check_cluster(manifest.cluster).await?;
+        self.nodes.check_cluster(manifest.cluster.id).await?;
         for kept in std::mem::take(&mut manifest.keyspaces) {
             if kept.rules.evict.is_some() || kept.is_among(&now) {
                 manifest.keyspaces.push(kept);
                 continue;
             }
-            let (name, mut earlier) = (&kept.name, self.catalogue.of(manifest.cluster));
+            let (name, mut earlier) = (&kept.name, self.catalogue.of(&manifest.cluster));
             anyhow::ensure!(
                 !earlier.any(|it| kept.is_among(&it.keyspaces)),
                 "keyspace {name} was deleted while it was copied, so no backup was made; if it is still needed, restore \
@@ -122,11 +122,11 @@ impl Making<'_> {
             nodes: self.nodes,
             rate: self.rate,
             watcher: self.nodes.watcher,
-            cluster: manifest.cluster,
+            cluster: &manifest.cluster,
             backup: &manifest.id,
             began_ms: self.began_ms,
             strong: keyspaces::strong(&manifest.keyspaces),
-            earlier: self.catalogue.before(manifest.cluster),
+            earlier: self.catalogue.before(&manifest.cluster),
             found,
         };
         let copied = partitions.map(|partition| copying.partition(partition));

@@ -28,6 +28,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use crate::clock;
+use crate::format::Origin;
 use crate::keyspaces::Kept;
 use crate::objects::OBJECT_BYTES;
 use crate::watcher::Watcher;
@@ -130,9 +131,14 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// Returns the id of the cluster.
-    pub async fn cluster_id(&self) -> Uuid {
-        self.held().await.placement.cluster_id()
+    /// Returns the id of the cluster, and the name that its nodes report.
+    pub async fn origin(&self) -> Origin {
+        let held = self.held().await;
+        let names = held.statuses().map(|status| &status.cluster_name);
+        Origin {
+            id: held.placement.cluster_id(),
+            name: names.max().cloned().unwrap_or_default(), // nodes of earlier programs report none
+        }
     }
 
     /// Fails if a node says that the cluster is neither to be backed up nor restored into, as while it joins other sites.

@@ -11,10 +11,9 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use uuid::Uuid;
 
 use crate::collections::{Collection, Spread};
-use crate::format::{self, Manifest, Object, ObjectName, Page, PartitionList};
+use crate::format::{self, Manifest, Object, ObjectName, Origin, Page, PartitionList};
 use crate::merging::Merging;
 use crate::mistake::Mistake;
 use crate::nodes::{Held, Nodes};
@@ -30,7 +29,7 @@ pub(crate) struct Copying<'a> {
     pub(crate) nodes: &'a Nodes<'a>,
     pub(crate) rate: &'a Rate,
     pub(crate) watcher: &'a dyn Watcher,
-    pub(crate) cluster: Uuid,
+    pub(crate) cluster: &'a Origin,
     pub(crate) backup: &'a str,
     pub(crate) began_ms: u64,
     /// Internal names of the `strong` keyspaces.
@@ -67,7 +66,7 @@ impl Copying<'_> {
         copied
             .await
             .with_context(|| format!("partition {partition}"))?;
-        let list = PartitionList::new(self.cluster, partition.0, pages.into_inner());
+        let list = PartitionList::new(self.cluster.clone(), partition.0, pages.into_inner());
         let content = Bytes::from(serde_json::to_vec(&list)?);
         let name = ObjectName::of(&content);
         let path = PartitionList::path(self.backup, partition.0.into());
@@ -92,7 +91,7 @@ impl Copying<'_> {
                 Some(manifest) => manifest.has_list(partition.0.into(), &file.content),
                 None => list.is_sealed(),
             });
-            if let Some(list) = list.filter(|list| list.cluster == self.cluster) {
+            if let Some(list) = list.filter(|list| list.cluster.is(self.cluster)) {
                 return Ok(list.pages);
             }
         }

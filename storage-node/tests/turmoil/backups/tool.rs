@@ -142,7 +142,7 @@ impl Tool {
     /// Removes all backups but the newest `keep`.
     pub(super) async fn keep(self, keep: usize) {
         let cluster = self.from.placement.cluster_id();
-        annulus_backup::remove_older(&self.store, cluster, keep, None).await;
+        annulus_backup::remove_older(&self.store, &cluster.into(), keep, None).await;
     }
 
     /// Returns the backups that are complete, the newest first.

@@ -68,7 +68,7 @@ fn choose(mut catalogue: Catalogue, id: Option<&str>) -> anyhow::Result<Manifest
             .iter()
             .position(|manifest| manifest.id == id),
         (None, Some(newest)) => {
-            if catalogue.of(newest.cluster).count() < catalogue.backups.len() {
+            if catalogue.of(&newest.cluster).count() < catalogue.backups.len() {
                 let all = ids();
                 let why = format!("there are backups of several clusters: {all}; name one");
                 return Err(UsageError(format!("--backup: {why}")).into());
@@ -117,6 +117,19 @@ mod tests {
         assert!(said.contains("t5, t2"), "{said}");
         assert_eq!(choose(two(), Some("t2")).unwrap().id, "t2");
         assert!(choose(catalogue(&[], &["t9"]), None).is_err());
+    }
+
+    #[test]
+    fn the_backup_of_a_copy_is_not_taken_for_that_of_its_original() {
+        let named = |names: [&str; 2]| {
+            let mut both = catalogue(&[("t5", 1), ("t2", 1)], &[]);
+            for (manifest, name) in both.backups.iter_mut().zip(names) {
+                name.clone_into(&mut manifest.cluster.name);
+            }
+            choose(both, None)
+        };
+        assert!(named(["test/orders", "shop/orders"]).is_err());
+        assert_eq!(named(["shop/orders", ""]).unwrap().id, "t5");
     }
 
     #[test]

@@ -119,8 +119,8 @@ pub(super) async fn run(
     let reached = Reached::by(connect(connection).await?, connection).await?;
     let progress = Progress::default();
     let nodes = Nodes::of(reached, &progress).await?;
-    let (cluster, key) = (nodes.cluster_id().await, store.keys().fingerprint());
-    let last_verified_ms = catalogue.last_verified_ms(cluster, key.as_deref());
+    let (cluster, key) = (nodes.origin().await, store.keys().fingerprint());
+    let last_verified_ms = catalogue.last_verified_ms(&cluster, key.as_deref());
     let making = Making {
         store: &store,
         catalogue: &catalogue,
@@ -131,7 +131,9 @@ pub(super) async fn run(
     };
     let Made { manifest, left_out } = making.run().await?;
     let removed = match command.keep {
-        Some(keep) => remove_older(&store, cluster, keep as usize, Some(&manifest.id)).await,
+        Some(keep) => {
+            remove_older(&store, &manifest.cluster, keep as usize, Some(&manifest.id)).await
+        }
         None => Removed::default(),
     };
     tell(format, &manifest, left_out, removed);
@@ -155,7 +157,7 @@ fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Rem
     let took = Duration::from_millis(manifest.ended_ms.saturating_sub(manifest.began_ms));
     let answer = Answer {
         id: manifest.id.clone(),
-        cluster_id: manifest.cluster.to_string(),
+        cluster_id: manifest.cluster.id.to_string(),
         keys: manifest.all_keys(),
         bytes: manifest.bytes,
         new_bytes: manifest.new_bytes,

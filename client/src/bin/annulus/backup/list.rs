@@ -28,6 +28,8 @@ struct Answer {
 struct Listed {
     id: String,
     cluster_id: String,
+    /// Name of the cluster, which tells it from copies with the same id.
+    cluster_name: Option<String>,
     /// Start of the backup; all writes acknowledged by then are in it.
     began: String,
     seconds: f64,
@@ -57,7 +59,8 @@ pub(super) async fn run(format: Format, command: List) -> anyhow::Result<Exit> {
 fn listed(manifest: &Manifest) -> Listed {
     Listed {
         id: manifest.id.clone(),
-        cluster_id: manifest.cluster.to_string(),
+        cluster_id: manifest.cluster.id.to_string(),
+        cluster_name: Some(manifest.cluster.name.clone()).filter(|name| !name.is_empty()),
         began: text_of_ms(manifest.began_ms),
         seconds: manifest.ended_ms.saturating_sub(manifest.began_ms) as f64 / 1000.0,
         keys: manifest.all_keys(),
@@ -78,7 +81,10 @@ fn table(answer: &Answer) -> String {
             text::show_bytes(backup.new_bytes),
             if backup.verified { "yes" } else { "no" }.to_owned(),
             backup.key.as_deref().unwrap_or("none").to_owned(),
-            backup.cluster_id.clone(),
+            match &backup.cluster_name {
+                Some(name) => format!("{} ({name})", backup.cluster_id),
+                None => backup.cluster_id.clone(),
+            },
         ]
     });
     let unfinished = answer.unfinished.iter().map(|id| (id, "unfinished"));

@@ -79,7 +79,7 @@ pub(super) async fn run(
     let client = connect(connection).await?;
     say(format_args!(
         "restoring {}, a backup of the cluster {}",
-        manifest.id, manifest.cluster
+        manifest.id, manifest.cluster.id
     ));
     let reading = Reading {
         store: &store,
@@ -213,7 +213,7 @@ async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Resu
 /// Returns the vnodes of all nodes. Fails for the cluster that the backup is of: old states have no effect where newer
 /// ones exist.
 async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result<Vec<Vnode>> {
-    if placement.cluster_id() == manifest.cluster {
+    if placement.cluster_id() == manifest.cluster.id {
         let why = "this is the cluster that the backup is of, and knows newer versions of its keys";
         return Err(UsageError(format!("{why}: {INSTEAD}")).into());
     }
