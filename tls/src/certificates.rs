@@ -39,7 +39,7 @@ impl Held {
         if self.states_clients {
             return Ok(());
         }
-        let why = r#"it no longer has "clients"; write "clients": "accept" if you want to let everybody in"#;
+        let why = r#"it is gone, or no longer has "clients"; write "clients": "known" if they must log in, "require" if they must only encrypt, or "accept" to let everybody in"#;
         Err(unusable("terms.json", why))
     }
 }

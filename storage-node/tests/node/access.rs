@@ -130,7 +130,7 @@ async fn a_node_with_users_starts_open_only_if_its_terms_say_so() {
     std::fs::write(&terms, r#"{"nodes": "accept", "client": "known"}"#).unwrap();
     for _ in 0..2 {
         let refusal = ring.start_again(0).await.unwrap_err().to_string();
-        assert!(refusal.contains(r#""clients": "accept""#), "{refusal}");
+        assert!(refusal.contains(r#""clients": "known""#), "{refusal}");
         let _ = std::fs::remove_file(&terms); // the second start has no file
     }
     std::fs::write(&terms, r#"{"nodes": "accept", "clients": "accept"}"#).unwrap();
