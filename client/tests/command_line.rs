@@ -401,6 +401,17 @@ fn copies_that_a_rebuilding_node_does_not_list_are_not_counted_on() {
 }
 
 #[test]
+fn a_node_whose_hints_were_dropped_is_not_well_although_it_serves() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let endpoint = runtime.block_on(reporting_nodes::start_after_dropped_hints());
+    // On a machine that stalls, a node may not answer in time.
+    dev_process::eventually("the status names the node", || {
+        let said = annulus(&endpoint, &["status"]).stdout;
+        said.contains("see the problem of node-3") && said.contains("missed writes in 7 ")
+    });
+}
+
+#[test]
 fn a_site_that_is_joining_is_not_available() {
     let joining = State {
         problems: vec![Problem {

@@ -23,22 +23,43 @@ struct Reporting {
     placement: Placement,
     hung: &'static [&'static str],
     state: State,
-    unsound: u32,
+    status: pb::GetStatusResponse,
 }
 
 /// Starts the nodes, which run as long as the runtime. Returns the address of the first.
 ///
 /// `hung` names the nodes whose disks hang, and `state` is what each says of the cluster.
 pub(crate) async fn start(hung: &'static [&'static str], state: State) -> String {
-    start_with(hung, state, 0).await
+    start_with(hung, state, |_| pb::GetStatusResponse::default()).await
 }
 
 /// Starts nodes that each report copies which answer no reads, and don't list which ones these are.
 pub(crate) async fn start_rebuilding() -> String {
-    start_with(&[], State::default(), 1).await
+    let rebuilding = |_: &Placement| pb::GetStatusResponse {
+        vnodes_unsound: 1,
+        ..pb::GetStatusResponse::default()
+    };
+    start_with(&[], State::default(), rebuilding).await
 }
 
-async fn start_with(hung: &'static [&'static str], state: State, unsound: u32) -> String {
+/// Starts nodes that report dropped hints for the last of them, in seven partitions.
+pub(crate) async fn start_after_dropped_hints() -> String {
+    let marked = |placement: &Placement| pb::GetStatusResponse {
+        repairs: vec![pb::RepairsNeeded {
+            target: placement.nodes()[2].id.to_string(),
+            partitions: 7,
+        }],
+        ..pb::GetStatusResponse::default()
+    };
+    start_with(&[], State::default(), marked).await
+}
+
+/// `status` returns what each node reports beside its identity, its placement and its peers.
+async fn start_with(
+    hung: &'static [&'static str],
+    state: State,
+    status: fn(&Placement) -> pb::GetStatusResponse,
+) -> String {
     let mut listeners = Vec::new();
     for _ in 0..3 {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
@@ -54,7 +75,7 @@ async fn start_with(hung: &'static [&'static str], state: State, unsound: u32) -
             placement: placement.clone(),
             hung,
             state: state.clone(),
-            unsound,
+            status: status(&placement),
         };
         let serving = Server::builder()
             .add_service(RingServer::new(node.clone()))
@@ -131,8 +152,7 @@ impl Admin for Reporting {
             epoch: self.placement.epoch().0,
             fingerprint: self.placement.fingerprint(),
             peers: peers.collect(),
-            vnodes_unsound: self.unsound,
-            ..pb::GetStatusResponse::default()
+            ..self.status.clone()
         }))
     }
 

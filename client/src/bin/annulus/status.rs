@@ -233,6 +233,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
         if node.seen.disk_hangs && node.report.is_some() {
             node.problem = Some("disk does not answer".to_owned());
         }
+        node.problem = node.problem.take().or_else(|| node.seen.lack());
     }
     // A node may be too busy for this call, or of an earlier version. Its verdict is empty then.
     let state = client.state().await.unwrap_or_default();

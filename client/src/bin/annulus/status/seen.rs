@@ -22,6 +22,9 @@ pub(super) struct Seen {
     /// Whether it has told a node that is connected to it that its disk hangs. Its own status does not say so.
     #[serde(skip)]
     pub(super) disk_hangs: bool,
+    /// Number of partitions in which it lacks writes that nobody keeps for it, at least. It does not know that itself.
+    #[serde(skip)]
+    lacks_writes_in: u32,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,6 +49,11 @@ pub(super) fn seen<'a>(
     let said = answers
         .iter()
         .filter_map(|(observer, status)| Some((observer, status.as_ref().ok()?)));
+    for needed in said.clone().flat_map(|(_, status)| &status.repairs) {
+        // Several nodes may mean the same partitions.
+        let known = &mut all.entry(&needed.target).or_default().lacks_writes_in;
+        *known = needed.partitions.max(*known);
+    }
     let said =
         said.flat_map(|(observer, status)| status.peers.iter().map(move |it| (observer, it)));
     for (observer, peer) in said {
@@ -74,6 +82,14 @@ pub(super) fn seen<'a>(
 }
 
 impl Seen {
+    /// Returns what others know to be missing at the node, as a problem.
+    pub(super) fn lack(&self) -> Option<String> {
+        let partitions = self.lacks_writes_in;
+        (partitions > 0).then(|| {
+            format!("has missed writes in {partitions} or more partitions, until they are compared")
+        })
+    }
+
     /// Returns one word if all agree, else what the endpoint's node believes and how many nodes believe what.
     pub(super) fn text(&self) -> String {
         let said = [
