@@ -84,7 +84,7 @@ impl Catalogue {
     /// Returns a cluster's backups, the newest first.
     pub fn of(&self, cluster: &Origin) -> impl Iterator<Item = &Manifest> + use<'_> {
         let (backups, cluster) = (self.backups.iter(), cluster.clone());
-        backups.filter(move |manifest| manifest.cluster.is(&cluster))
+        backups.filter(move |manifest| manifest.cluster == cluster)
     }
 }
 

@@ -98,7 +98,7 @@ pub(crate) struct Page {
 /// The cluster that a backup is made of.
 ///
 /// A cluster that was copied from another one's disks has the same id, and may have other values under the same dots.
-/// Only its name differs.
+/// Only its name differs. So a file without a name belongs to no cluster that has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// Id of its ring.
@@ -111,13 +111,6 @@ pub struct Origin {
         skip_serializing_if = "String::is_empty"
     )]
     pub name: String,
-}
-
-impl Origin {
-    /// Returns whether a file with this origin belongs to a cluster. One without a name belongs to all with its id.
-    pub(crate) fn is(&self, cluster: &Self) -> bool {
-        self.id == cluster.id && (self.name.is_empty() || self.name == cluster.name)
-    }
 }
 
 impl From<Uuid> for Origin {

@@ -258,15 +258,11 @@ mod tests {
             store.put(&path, manifest.write().unwrap()).await.unwrap();
         }
         let removed = remove_older(&store, &cluster("test/orders"), 2, None).await;
-        assert_eq!(removed.ids, ["t0"], "an earlier program has named none");
+        assert!(removed.ids.is_empty(), "t0 may be the original's");
         let removed = remove_older(&store, &cluster("test/orders"), 1, None).await;
         assert_eq!(removed.ids, ["t2"]);
-        assert!(
-            remove_older(&store, &cluster(""), 0, None)
-                .await
-                .ids
-                .is_empty()
-        );
+        let removed = remove_older(&store, &cluster(""), 0, None).await;
+        assert_eq!(removed.ids, ["t0"]);
     }
 
     #[tokio::test]

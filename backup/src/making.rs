@@ -87,7 +87,7 @@ impl Making<'_> {
     /// of it, and where keyspaces come and go all the time, hardly any backup would be made.
     async fn check_source(&self, manifest: &mut Manifest) -> anyhow::Result<()> {
         let now = self.nodes.cluster.keyspaces().await?; // fails if a restore has begun
-        self.nodes.check_cluster(manifest.cluster.id).await?;
+        self.nodes.check_cluster(&manifest.cluster).await?;
         for kept in std::mem::take(&mut manifest.keyspaces) {
             if kept.rules.evict.is_some() || kept.is_among(&now) {
                 manifest.keyspaces.push(kept);

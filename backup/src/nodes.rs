@@ -134,10 +134,9 @@ impl<'a> Nodes<'a> {
     /// Returns the id of the cluster, and the name that its nodes report.
     pub async fn origin(&self) -> Origin {
         let held = self.held().await;
-        let names = held.statuses().map(|status| &status.cluster_name);
         Origin {
             id: held.placement.cluster_id(),
-            name: names.max().cloned().unwrap_or_default(), // nodes of earlier programs report none
+            name: held.cluster_name().unwrap_or_default().to_owned(),
         }
     }
 
@@ -156,11 +155,16 @@ impl<'a> Nodes<'a> {
     }
 
     /// Fails if nodes of another cluster than this one answer by now.
-    pub(crate) async fn check_cluster(&self, cluster: Uuid) -> anyhow::Result<()> {
-        let held = Held::ask(self.cluster.clone()).await?;
+    pub(crate) async fn check_cluster(&self, origin: &Origin) -> anyhow::Result<()> {
+        let (held, cluster) = (Held::ask(self.cluster.clone()).await?, origin.id);
         if let Some(other) = held.clusters.iter().find(|id| **id != cluster) {
             anyhow::bail!(
                 "cluster {other} has taken the place of {cluster}, so no backup was made"
+            );
+        }
+        if let Some(name) = held.cluster_name().filter(|name| *name != origin.name) {
+            anyhow::bail!(
+                "the cluster is named {name:?} now, which no node said at the start, so no backup was made; run this again"
             );
         }
         Ok(())
@@ -386,6 +390,12 @@ impl Held {
         let mut call = Request::new(message);
         self.cluster.sign(call.metadata_mut());
         call
+    }
+
+    /// Returns the cluster's name, which may be empty; `None`: no node has answered.
+    fn cluster_name(&self) -> Option<&str> {
+        let names = self.statuses().map(|status| status.cluster_name.as_str());
+        names.max() // nodes of earlier programs report none
     }
 
     fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {

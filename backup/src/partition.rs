@@ -91,7 +91,7 @@ impl Copying<'_> {
                 Some(manifest) => manifest.has_list(partition.0.into(), &file.content),
                 None => list.is_sealed(),
             });
-            if let Some(list) = list.filter(|list| list.cluster.is(self.cluster)) {
+            if let Some(list) = list.filter(|list| list.cluster == *self.cluster) {
                 return Ok(list.pages);
             }
         }

@@ -70,7 +70,9 @@ fn choose(mut catalogue: Catalogue, id: Option<&str>) -> anyhow::Result<Manifest
         (None, Some(newest)) => {
             if catalogue.of(&newest.cluster).count() < catalogue.backups.len() {
                 let all = ids();
-                let why = format!("there are backups of several clusters: {all}; name one");
+                let why = format!(
+                    "there are backups of several clusters: {all}; name one: `annulus backup list` shows whose each is"
+                );
                 return Err(UsageError(format!("--backup: {why}")).into());
             }
             if let Some(newer) = catalogue.unfinished.first().filter(|id| **id > newest.id) {
@@ -129,7 +131,8 @@ mod tests {
             choose(both, None)
         };
         assert!(named(["test/orders", "shop/orders"]).is_err());
-        assert_eq!(named(["shop/orders", ""]).unwrap().id, "t5");
+        assert!(named(["test/orders", ""]).is_err());
+        assert_eq!(named(["shop/orders"; 2]).unwrap().id, "t5");
     }
 
     #[test]

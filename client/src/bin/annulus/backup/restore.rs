@@ -214,7 +214,7 @@ async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Resu
 /// ones exist.
 async fn vnodes_of(placement: &Placement, manifest: &Manifest) -> anyhow::Result<Vec<Vnode>> {
     if placement.cluster_id() == manifest.cluster.id {
-        let why = "this is the cluster that the backup is of, and knows newer versions of its keys";
+        let why = "this is the cluster that the backup is of, or a copy of it, and knows newer versions of its keys";
         return Err(UsageError(format!("{why}: {INSTEAD}")).into());
     }
     let mut vnodes = Vec::new();
