@@ -42,18 +42,27 @@ pub(crate) struct Damaged {
 }
 
 impl Faults {
-    /// Returns whether a node may lose data now: no other has, and no existing copy was given up. Of the disk that was
-    /// mended last, the other nodes must have said whether it is an older copy. If it is, it has given up its data once
-    /// more, and must have it again.
+    /// Returns whether a node may lose data now: no other has, and no existing copy was given up.
     fn may_lose(&self) -> bool {
+        self.damaged.is_none() && self.is_sure_of_the_mended() && !self.arena.api.has_lost_moves()
+    }
+
+    /// Returns whether the other nodes have said of the disk that was mended last whether it is an older copy. If it is,
+    /// it has given up its data once more, and must have it again.
+    fn is_sure_of_the_mended(&self) -> bool {
         let ring = self.arena.api.recorded();
-        let is_sure = |at: usize| {
+        self.mended.is_none_or(|at| {
             let node = &self.nodes()[at];
             waits_outside(node, &ring) || (node.is_judged() && is_whole(node, &ring))
-        };
-        self.damaged.is_none()
-            && self.mended.is_none_or(is_sure)
-            && !self.arena.api.has_lost_moves()
+        })
+    }
+
+    /// Expects writes on the full number of disks again, unless the mended disk may yet give up what it has confirmed.
+    fn end_lack_if_sure(&self) {
+        let lacks_data = &self.arena.lacks_data;
+        if lacks_data.load(Ordering::Relaxed) && self.is_sure_of_the_mended() {
+            lacks_data.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Damages some of a node's records, which the node notices when it reads them.
@@ -219,7 +228,7 @@ impl Faults {
     /// before a record was overwritten may find the damage late, and requests may still rely on the lost data.
     pub(crate) fn look_after_the_damaged(&mut self) {
         let Some(mut damaged) = self.damaged else {
-            return;
+            return self.end_lack_if_sure();
         };
         if damaged.is_destroyed && damaged.since.elapsed() > LONGEST_REQUEST {
             // A destroyed node confirms no more writes.
@@ -241,7 +250,7 @@ impl Faults {
         self.arena.invariants.mended(node.id());
         self.damaged = None;
         self.mended = (!damaged.is_destroyed).then_some(damaged.at);
-        self.arena.lacks_data.store(false, Ordering::Relaxed);
+        self.end_lack_if_sure();
         self.arena.one_is_lost.store(false, Ordering::Relaxed);
     }
 
