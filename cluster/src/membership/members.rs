@@ -14,6 +14,9 @@ use super::view::Liveness;
 /// Index of a member in the table. Invalid once the members change.
 pub(super) type Place = usize;
 
+/// Most nodes whose last run is remembered after they have left the ring. Those that left first are forgotten.
+const MOST_FORMER: usize = 64;
+
 /// One other member.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
@@ -31,7 +34,8 @@ pub(super) struct Member {
 pub(super) struct Members {
     list: Vec<Member>,
     suspects: usize,
-    /// What this node knew about the others' runs before its own restart.
+    /// Last runs of nodes that are no members now, in the order in which they left. One of them may join again with
+    /// another database, and must then be told which restart count to outbid.
     remembered: Vec<Remembered>,
 }
 
@@ -41,10 +45,10 @@ impl Members {
         self.remembered = remembered;
     }
 
-    /// Returns what this node should still know after its next restart, in ascending order of ids.
+    /// Returns what this node should still know after its next restart: former members, and then the present ones.
     pub(super) fn to_remember(&self) -> Vec<Remembered> {
-        let run = |member: &Member| Some(Remembered::of(member.id, member.runs.latest()?));
-        self.list.iter().filter_map(run).collect()
+        let present = self.list.iter().filter_map(Member::last_run);
+        self.remembered.iter().copied().chain(present).collect()
     }
 
     /// Replaces the members. What is known about those that stay is kept.
@@ -69,9 +73,13 @@ impl Members {
             }
         };
         self.list = ids
-            .into_iter()
-            .map(|id| find(id).unwrap_or_else(|| fresh(id)))
+            .iter()
+            .map(|id| find(*id).unwrap_or_else(|| fresh(*id)))
             .collect();
+        let former = &mut self.remembered;
+        former.extend(known.iter().filter_map(Member::last_run));
+        former.retain(|run| ids.binary_search(&run.node).is_err());
+        former.drain(..former.len().saturating_sub(MOST_FORMER));
         self.suspects = self
             .list
             .iter()
@@ -173,6 +181,10 @@ impl Member {
         self.told.standing.liveness
     }
 
+    fn last_run(&self) -> Option<Remembered> {
+        Some(Remembered::of(self.id, self.runs.latest()?))
+    }
+
     fn is_suspect(&self) -> bool {
         self.liveness() == Liveness::Suspect
     }
@@ -210,6 +222,20 @@ mod tests {
         assert_eq!(members.get(0).suspect_since, Some(at(3)));
         assert_eq!(members.get(0).told.accusers.count(), 1);
         assert_eq!(members.suspects().count(), 1);
+    }
+
+    #[test]
+    fn only_the_nodes_that_left_last_are_remembered() {
+        let ids: Vec<_> = (1..=100).rev().map(Uuid::from_u128).map(NodeId).collect();
+        let mut members = Members::default();
+        let mut told = suspect(0, 1);
+        told.run = 7;
+        for id in &ids {
+            members.set(vec![*id]);
+            members.note_run(0, &told, true, (Duration::ZERO, NEVER));
+        }
+        let remembered: Vec<_> = members.to_remember().iter().map(|run| run.node).collect();
+        assert_eq!(remembered, ids[ids.len() - 1 - MOST_FORMER..]);
     }
 
     #[test]

@@ -57,8 +57,8 @@ pub enum Verdict {
     Twin,
     /// No other process runs as this node.
     Sole,
-    /// A later run than this one was known, and is over. This run takes the given restart count, which is higher, so
-    /// that others believe it.
+    /// Another run is over that could pass for a later one. This run takes the given restart count, which is higher, so
+    /// that others believe it, and so that this disk is no longer compared with that run's.
     Outbids(u64),
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Recognition {
     has_witness: bool,
     /// Epoch of this node's placement.
     held: RingEpoch,
-    /// Latest epoch among the nodes that know nothing of this one. They forget a node that is no member.
+    /// Latest epoch among the nodes that have heard no other run of this one. It may have been removed since.
     unknown_under: RingEpoch,
     is_told_forgotten: bool,
     vouched: bool,
@@ -130,7 +130,7 @@ impl Recognition {
         self.held = epoch;
     }
 
-    /// Notes the epoch of a node that answered, and knows of no other run of this one.
+    /// Notes the epoch of a node that answered, and has heard no other run of this one.
     pub(super) fn note_unknown_under(&mut self, epoch: RingEpoch) {
         self.unknown_under = self.unknown_under.max(epoch);
     }
@@ -218,8 +218,7 @@ impl Recognition {
         if self.judged {
             return (true, None);
         }
-        let has_more = other.written_in() >= self.settled && other.facts.written > self.written;
-        let is_later = other.generation >= self.generation || has_more;
+        let is_later = other.generation >= self.generation || self.lacks_writes_of(other);
         // Hearsay may be of any age, and a run that was not sure of its disk proves nothing about it.
         let is_witness = seen.silent != NEVER && other.was_sure_of_its_disk();
         if !is_later && (!is_witness || seen.silent >= OVER) {
@@ -229,9 +228,15 @@ impl Recognition {
         self.judged = true;
         if is_later {
             self.vouched = true;
+            self.settled = self.generation; // as whoever acts on the verdict notes on the disk
             return (true, Some(Verdict::OlderDisk));
         }
         (true, self.vouch(Verdict::Latest))
+    }
+
+    /// Returns whether another run wrote more than this disk held at its start, and that loss is not noted.
+    pub(super) fn lacks_writes_of(&self, other: &MemberState) -> bool {
+        other.written_in() >= self.settled && other.facts.written > self.written
     }
 
     /// Notes for how long an answering node has not heard another process of this node (`silent`; `None`: it knows of

@@ -2,7 +2,7 @@
 //!
 //! Other nodes can tell that a disk is an older copy ([`super::recognition`]). If all nodes restarted at once, that
 //! knowledge would be lost. So each node keeps on its own disk the last run that it knows of every other node, and how
-//! far that run had written. The record may be some seconds old.
+//! far that run had written, also for the nodes that left the ring last. The record may be some seconds old.
 
 use std::time::Duration;
 
@@ -204,6 +204,60 @@ mod tests {
             let expected = [Verdict::OlderDisk, Verdict::Outbids(4)];
             assert_eq!(learns, expected.map(Notice::Recognised), "run {run}");
         }
+    }
+
+    /// Returns a witness that has heard this run of the victim, which has then left the ring.
+    fn after_the_victim_has_left(last: NodeFacts) -> Gossip {
+        let mut witness = starts(WITNESS, facts(7, 0), b"");
+        let mut victim = starts(VICTIM, last, b"");
+        for _ in 0..2 {
+            ask(&mut victim, &mut witness, last);
+        }
+        witness.set_members([WITNESS]);
+        witness
+    }
+
+    #[test]
+    fn a_node_that_joins_again_with_a_new_database_outbids_its_former_runs() {
+        for restarts in [false, true] {
+            let mut witness = after_the_victim_has_left(facts(5, 900));
+            if restarts {
+                let record = witness.take_memory(Duration::ZERO).unwrap_or_default();
+                witness = starts(WITNESS, facts(8, 0), &record);
+            }
+            witness.set_members([WITNESS, VICTIM]);
+            let mut victim = starts(VICTIM, facts(1, 0), b"");
+            let learns = ask(&mut victim, &mut witness, facts(1, 0));
+            let expected = [Notice::Recognised(Verdict::Outbids(6))];
+            assert_eq!(learns, expected, "restarts: {restarts}");
+        }
+    }
+
+    #[test]
+    fn a_new_database_that_was_opened_more_often_than_the_lost_one_outbids_it_too() {
+        let mut witness = after_the_victim_has_left(facts(2, 900));
+        let mut victim = starts(VICTIM, facts(4, 10), b"");
+        let outside = ask(&mut victim, &mut witness, facts(4, 10));
+        assert_eq!(outside, [Notice::Recognised(Verdict::Unwitnessed)]);
+        witness.set_members([WITNESS, VICTIM]);
+        let learns = ask(&mut victim, &mut witness, facts(4, 10));
+        assert_eq!(learns, [Notice::Recognised(Verdict::Outbids(5))]);
+        assert_eq!(ask(&mut victim, &mut witness, facts(5, 20)), [], "once");
+    }
+
+    #[test]
+    fn a_node_that_was_added_again_does_not_serve_under_its_former_placement() {
+        let under = |epoch, facts| NodeFacts {
+            epoch: annulus_ring::RingEpoch(epoch),
+            ..facts
+        };
+        let mut witness = after_the_victim_has_left(facts(5, 900));
+        witness.set_members([WITNESS, VICTIM]);
+        witness.tick(Duration::ZERO, under(7, facts(7, 0)));
+        let mut victim = starts(VICTIM, under(3, facts(6, 900)), b"");
+        assert_eq!(ask(&mut victim, &mut witness, under(3, facts(6, 900))), []);
+        let learns = ask(&mut victim, &mut witness, under(7, facts(6, 900)));
+        assert_eq!(learns, [Notice::Recognised(Verdict::Unwitnessed)]);
     }
 
     fn run(run: u32, written: u64) -> Remembered {

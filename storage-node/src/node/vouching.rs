@@ -170,7 +170,13 @@ impl Vouching {
             }
             // This comes after the notes about an older disk: once the generation is raised, the next start would not
             // hear of the older disk again.
-            Verdict::Outbids(generation) => replica.raise_generation(generation).await?,
+            Verdict::Outbids(generation) => {
+                tracing::warn!(
+                    generation,
+                    "other nodes remember a run of this node whose data this disk may lack: it raises its restart count"
+                );
+                replica.raise_generation(generation).await?;
+            }
             Verdict::Twin if mistake::is_made(Mistake::TwinStays) => {}
             Verdict::Twin => replica.end(
                 "another process runs as this node, with a copy of its data directory, and was there first: one \

@@ -197,12 +197,6 @@ impl Faults {
     }
 
     fn note_loss(&mut self, at: usize, is_destroyed: bool) {
-        // Nobody corrects the restart count of a node outside of the ring. A snapshot that remembers its former count
-        // could later make its sound disk pass for an older one (`docs/protocol/durability.md`, known limits).
-        let ring = self.arena.api.recorded();
-        if ring.index_of(self.nodes()[at].id()).is_none() {
-            self.snapshots.clear();
-        }
         self.damaged = Some(Damaged {
             at,
             since: Instant::now(),

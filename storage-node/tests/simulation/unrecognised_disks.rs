@@ -1,19 +1,20 @@
 //! Nodes start on older disks while the only one that knows it is cut off. Their writes must not take the dots of those
-//! that they have forgotten (V1).
+//! that they have forgotten (V1). Nor may what an older disk remembers put a sound one in doubt.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use annulus_node::simulation::{Mistake, SimNode, Terms};
+use annulus_node::simulation::{Chance, Mistake, SimNode, Terms};
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use bytes::Bytes;
 use tokio::time::sleep;
 
 use crate::many_copies::cut_off;
+use crate::operator::Operators;
 use crate::plan::Plan;
-use crate::replaced::{AMPLE, terms};
+use crate::replaced::{AMPLE, terms, write_all};
 use crate::run::{arena, begin, in_simulation};
-use crate::two_losses::{HEARD, outdated_snapshot, restore, start};
+use crate::two_losses::{self, HEARD, outdated_snapshot, restore, start, wipe};
 
 fn key() -> (KeyspaceName, Key) {
     let space = KeyspaceName::new("kv").expect("a name");
@@ -114,4 +115,47 @@ fn a_node_that_has_missed_a_whole_run_does_not_make_an_older_disk_the_latest() {
         read(sound).await
     });
     assert_eq!(values, BTreeSet::from(["before", "after"].map(Bytes::from)));
+}
+
+#[test]
+fn a_snapshot_does_not_put_a_node_in_doubt_that_has_joined_again_with_a_new_database() {
+    let plan = Plan {
+        spares: 1,
+        ..two_losses::plan()
+    };
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        let nodes = arena.cluster.nodes();
+        let (older, returns) = (&nodes[0], &nodes[3]);
+        let _operators = Operators::start(&plan, &arena, 0);
+        let has_moved = async |is_member: bool| {
+            sleep(5 * AMPLE).await;
+            let place = arena.api.recorded().index_of(returns.id());
+            assert_eq!(place.is_some(), is_member);
+        };
+        arena.wishes.lock().begin(&Chance::new(plan.seed, "join"));
+        has_moved(true).await;
+        for _ in 0..3 {
+            outdated_snapshot(returns).await;
+        }
+        write_all(older).await; // also brings to its disk what it remembers
+        let snapshot = older.snapshot();
+        arena.wishes.lock().undo();
+        has_moved(false).await;
+        arena.invariants.forgot(returns.id());
+        wipe(returns).await;
+        arena.wishes.lock().undo();
+        has_moved(true).await;
+
+        cut_off(&arena, returns, &nodes[1..3]);
+        returns.crash();
+        arena.invariants.restored(older.id());
+        restore(older, snapshot).await;
+        start(returns).await;
+        sleep(HEARD).await;
+        let vnodes = returns.vnodes();
+        assert!(returns.vouches() && !vnodes.is_empty());
+        assert!(vnodes.iter().all(|it| it.rebuilding.is_none()));
+    });
 }

@@ -218,7 +218,8 @@ impl Wishes {
         Some(format!("n{number} is to be drained: {}", seat.is_drained))
     }
 
-    fn undo(&mut self) -> Option<String> {
+    /// Takes the last change back. Describes that; `None` if there is none.
+    pub(crate) fn undo(&mut self) -> Option<String> {
         let (seats, factor) = self.before.take()?;
         self.keep();
         (self.seats, self.factor) = (seats, factor);

@@ -9,6 +9,7 @@ use super::{AWAY_AFTER, Action, Gossip, Notice};
 use crate::membership::members::Place;
 use crate::membership::recognition::Verdict;
 use crate::membership::rumor::{Accuser, Accusers, MemberState, MemberStatus, Rumor};
+use crate::membership::runs::NEVER;
 use crate::membership::spreading::News;
 use crate::membership::view::Liveness;
 
@@ -98,10 +99,13 @@ impl Gossip {
         let silent = other.map(|(_, seen)| seen.silent);
         let sole = self.recognition.listened(who, silent, now);
         self.notices.extend(sole.map(Notice::Recognised));
+        // Who has not heard another run itself may remember it from before this node was removed.
+        if silent.is_none_or(|silent| silent == NEVER)
+            && let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from))
+        {
+            self.recognition.note_unknown_under(said.epoch);
+        }
         let Some((told, seen)) = other else {
-            if let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from)) {
-                self.recognition.note_unknown_under(said.epoch);
-            }
             let verdict = self.recognition.answered(from, self.members.len());
             self.notices.extend(verdict.map(Notice::Recognised));
             return;
@@ -113,8 +117,11 @@ impl Gossip {
         }
         // Later runs can tell a lost run from this one only by its restart count.
         let is_tied = verdict == Some(Verdict::OlderDisk) && told.generation == self.own.generation;
-        if is_over && !self.leaving && (is_tied || told.order() > self.own.order()) {
-            self.own.generation = told.generation.saturating_add(1);
+        // Whoever still remembers a run on a former database would take this disk for an older one at its next start.
+        let is_ahead = told.order() > self.own.order() || self.recognition.lacks_writes_of(&told);
+        if is_over && !self.leaving && (is_tied || is_ahead) {
+            self.own.generation = told.generation.max(self.own.generation).saturating_add(1);
+            self.recognition.settled(self.own.generation);
             self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;
             let outbids = Verdict::Outbids(self.own.generation);
