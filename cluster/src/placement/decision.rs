@@ -13,6 +13,10 @@ const MOST_EPOCHS_AHEAD: u64 = 1 << 20;
 /// that new placements reach.
 const EPOCHS_ON_THEIR_WAY: u64 = 8;
 
+/// The same bound for a placement with owners that the very next epoch could have. Moves wait for nodes, but each
+/// change of the wishes makes an epoch, even while the operator reaches no node.
+const EPOCHS_WITHOUT_MOVES: u64 = 256;
+
 /// What to do with a placement that is not refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
@@ -91,7 +95,7 @@ pub enum PlacementRefused {
     /// No other node reports an epoch close to it, although this node hears from most of them.
     #[error(
         "placement of epoch {offered} is refused: the other nodes hold epoch {newest} at most, and tell this node so; \
-         it is taken once one of them holds it"
+         it is taken once two of them hold it"
     )]
     UnheardOf {
         /// Epoch of the offered placement.
@@ -164,8 +168,12 @@ fn check_history(
             partition,
         });
     }
+    let lead = match held.unexplained_by(1, offered) {
+        Some(_) => EPOCHS_ON_THEIR_WAY,
+        None => EPOCHS_WITHOUT_MOVES,
+    };
     match hearsay.newest(held, offered) {
-        Some(newest) if to.0 > newest.max(from).0.saturating_add(EPOCHS_ON_THEIR_WAY) => {
+        Some(newest) if to.0 > newest.max(from).0.saturating_add(lead) => {
             Err(PlacementRefused::UnheardOf {
                 offered: to,
                 newest,
@@ -308,12 +316,31 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_were_away_together_catch_up_with_epochs_that_moved_nothing() {
+        let held = placement_of(3, 5);
+        let id = |at: usize| held.nodes()[at].id;
+        let at = |epoch| changed(&held, |document| document.epoch.0 = epoch);
+        let moved = changed(&placement_of(4, 5), |document| document.epoch.0 = 105);
+        // The operator has reached the third node, or none at all.
+        for third in [105, 5] {
+            let mut hearsay = Hearsay::default();
+            hearsay.heard(id(1), held.epoch(), Some(&held));
+            hearsay.heard(id(2), RingEpoch(third), Some(&held));
+            let decide = |offered| decide(Some(&held), None, &offered, &hearsay);
+            assert_eq!(decide(at(105)), Ok(Decision::Install));
+            for offered in [at(500), moved.clone()] {
+                let refused = decide(offered);
+                assert!(matches!(refused, Err(PlacementRefused::UnheardOf { .. })));
+            }
+        }
+    }
+
+    #[test]
     fn nodes_that_were_away_together_believe_those_that_have_joined_meanwhile() {
         let held = placement_of(3, 5);
-        // Each new node takes two epochs to join, for which no other node has to answer.
         let offered = changed(&held, |document| {
             document.nodes = placement_of(8, 5).nodes().to_vec();
-            document.epoch.0 = 15;
+            document.epoch.0 = 500;
         });
         let id = |at: usize| offered.nodes()[at].id;
         let mut hearsay = Hearsay::default();

@@ -358,16 +358,16 @@ mod tests {
     async fn reports_of_invented_nodes_do_not_displace_those_that_a_refused_placement_waits_for() {
         let store = open(None).await;
         store.install(placement_of(3, 5)).await.unwrap();
-        let mut document = document_of(3, 15);
-        document.nodes = document_of(8, 15).nodes;
+        let mut document = document_of(3, 500);
+        document.nodes = document_of(8, 500).nodes;
         let offered = Placement::try_from(document).unwrap();
         let node = |number: u128| NodeId(Uuid::from_u128(number));
         store.heard(node(2), RingEpoch(5));
-        store.heard(node(3), RingEpoch(15));
+        store.heard(node(3), RingEpoch(500));
         assert!(store.install(offered.clone()).await.is_err());
-        store.heard(node(4), RingEpoch(15));
+        store.heard(node(4), RingEpoch(500));
         for number in 100..10_000 {
-            store.heard(node(number), RingEpoch(15));
+            store.heard(node(number), RingEpoch(500));
         }
         assert!(store.install(offered).await.unwrap().changed);
     }

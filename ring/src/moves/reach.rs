@@ -20,7 +20,11 @@ impl Placement {
     /// Returns the first partition whose owners changed by more than moves can do in the epochs between this placement
     /// and `later`; `None` if there is none. Both placements must have the same number of partitions.
     pub fn unexplained_in(&self, later: &Self) -> Option<PartitionId> {
-        let epochs = later.epoch().0.saturating_sub(self.epoch().0);
+        self.unexplained_by(later.epoch().0.saturating_sub(self.epoch().0), later)
+    }
+
+    /// Does the same as [`Self::unexplained_in`] for moves that had this number of epochs.
+    pub fn unexplained_by(&self, epochs: u64, later: &Self) -> Option<PartitionId> {
         let mut partitions = self.partitions().ids();
         partitions.find(|partition| self.least_epochs_to(later, *partition) > epochs)
     }
