@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 
 use dev_process::{
     Answer, DevRing, PATIENCE, annulus, dev_command, eventually, free_base_port, is_alive, kubectl,
-    within,
+    node_program, within,
 };
 use nix::sys::signal::{Signal, kill};
 
@@ -429,6 +429,30 @@ fn a_node_is_replaced_without_a_wait_between_the_two_commands() {
         names == ["node-1", "node-3", "node-4"] && status["moves"].is_null()
     });
     assert_eq!(ring.annulus(4, &["get", "k"]).ok().stdout, "v");
+}
+
+#[test]
+fn moves_wait_for_a_killed_node_until_it_is_started_by_hand() {
+    let dir = tempfile::tempdir().unwrap();
+    let ring = DevRing::start(dir.path(), 3, &["--partitions", "16"]);
+    ring.kill_node(2);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
+    command.args(["dev", "add", "--data-dir"]).arg(dir.path());
+    let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    // It ends with this test, which holds its input.
+    let mut by_hand = Command::new(node_program())
+        .args(["--until-stdin-ends", "--config"])
+        .arg(dir.path().join("node-2/config.yaml"))
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    within(2 * PATIENCE, "node-4 has its share", || {
+        let status = ring.annulus(1, &["status", "-o", "json"]).json();
+        status["nodes"][3]["report"]["vnodes"] == 12 && status["moves"].is_null()
+    });
+    assert!(said.contains("warning: node-2 has ended"), "{said}");
+    by_hand.kill().unwrap();
+    by_hand.wait().unwrap();
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(super) struct Driver {
     /// Certificates and credentials of an encrypted ring.
     security: Option<Security>,
     processes: BTreeMap<NodeOrdinal, Process>,
-    /// Nodes without a process, as of the last check.
+    /// Nodes that have no process here and don't answer, as of the last check.
     ended: BTreeSet<NodeOrdinal>,
     /// Nodes with which a new ring is founded.
     first: BTreeSet<NodeOrdinal>,
@@ -247,6 +247,23 @@ impl Driver {
         security.is_none_or(|it| it.access().issue == report.access)
     }
 
+    /// Returns the reports of all nodes, with their moves if `of_moves`.
+    ///
+    /// A node whose process has ended is asked too, since people may have started it by hand. Then only the member's
+    /// own answer counts: any program may have taken its port.
+    async fn ask_all(&self, supervisor: &Supervisor, of_moves: bool) -> Reports {
+        let reports = join_all(supervisor.nodes().map(|node| async move {
+            let is_own = |report: &Report| {
+                let ring = self.ring.as_ref();
+                let member = ring.and_then(|ring| ring.node_by_id(report.node.id));
+                supervisor.is_running(node) || member.is_some_and(|it| it.name == node_name(node))
+            };
+            let report = report(&self.layout.addresses(node).admin, of_moves).await;
+            (node, report.filter(is_own))
+        }));
+        reports.await.into_iter().collect()
+    }
+
     /// Asks all nodes for their status, and makes the changes of the placement that follow from it.
     async fn look(
         &mut self,
@@ -264,20 +281,10 @@ impl Driver {
         if supervisor.is_stopping() || !is_turn {
             return Event::Tick;
         }
-        let has_ended = |node: &NodeOrdinal| !supervisor.is_running(*node);
+        let reports = self.ask_all(supervisor, moves).await;
+        let has_ended =
+            |node: &NodeOrdinal| !supervisor.is_running(*node) && reports[node].is_none();
         self.ended = supervisor.nodes().filter(has_ended).collect();
-        let reports = join_all(supervisor.nodes().map(|node| {
-            let address = self.layout.addresses(node).admin;
-            let is_running = supervisor.is_running(node);
-            async move {
-                if is_running {
-                    (node, report(&address, moves).await)
-                } else {
-                    (node, None)
-                }
-            }
-        }));
-        let reports: Reports = reports.await.into_iter().collect();
         let is_apart = self
             .ring
             .as_ref()

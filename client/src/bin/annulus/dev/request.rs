@@ -10,7 +10,8 @@ use anyhow::{Context, bail};
 use nix::sys::statvfs::statvfs;
 use tokio::time::sleep;
 
-use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal};
+use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal, node_name};
+use super::node_calls::report;
 use super::wanted::{self, Request, Wanted};
 use super::{check_ports, data_dir, files, lock};
 use crate::clock;
@@ -60,6 +61,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
         ));
         return Ok(Exit::Done);
     }
+    warn_of_ended(&ring, ended.iter().filter(|node| next.nodes.contains(node))).await;
     let give_up = clock::now() + BEGINS_WITHIN;
     while clock::now() < give_up {
         if has_begun(&ring_of(&layout)?, ring.epoch(), &next) {
@@ -79,6 +81,21 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
         layout.dir().display()
     ));
     Ok(Exit::NoQuorum)
+}
+
+/// Names the members that moves may wait for: those of `ended` that nobody has started by hand.
+async fn warn_of_ended(ring: &Placement, ended: impl Iterator<Item = &NodeOrdinal>) {
+    for name in ended.map(|node| node_name(*node)) {
+        let member = ring.nodes().iter().find(|member| member.name == name);
+        if let Some(member) = member
+            && report(&member.addresses.admin, false).await.is_none()
+        {
+            say(format_args!(
+                "warning: {name} has ended, and moves may wait for it: start the ring again, or give the node up with \
+                 `annulus dev remove {name}`"
+            ));
+        }
+    }
 }
 
 /// Fails if a port of a node that a running ring would start is taken: it would end at once, and never join.
