@@ -80,8 +80,8 @@ pub(crate) async fn run(
     if command.context == Some(Seen(None)) {
         // Refused here, since a node would take an empty context for none and delete all values of the key.
         say(
-            "error: the context says that nothing was seen of the key, so there is nothing to delete; \
-             keyspaces whose conflict is strong have no contexts: give --if-version",
+            "error: the context says that nothing was seen of the key, so nothing is deleted\n\
+             hint: if the keyspace's conflict is strong, reads show no context: give --if-version instead",
         );
         return Ok(Exit::NotFound);
     }

@@ -177,7 +177,7 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
                 running.end(lock, &why).await?;
                 // Printed only after the command has ended: if nobody reads the output, printing may block for ever.
                 let name = &args.name;
-                say(format_args!("error: the lock {name} was lost, and the command had to end: {why}"));
+                say(format_args!("error: the lock {name} was lost, and the command has ended: {why}"));
                 return Ok(LOST);
             }
             signal = signals.recv() => running.pass_on(signal),
