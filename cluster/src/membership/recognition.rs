@@ -22,6 +22,10 @@ const OVER: Duration = Duration::from_secs(15);
 /// Time after which a node vouches for its data if it hears others, and none of them says anything about it.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// Step by which a run outbids the restart count of another. The disk of that one may have had further starts that
+/// nobody heard, and a snapshot of it must not pass for later than this run.
+pub(super) const OUTBID_BY: u64 = 100_000;
+
 /// Most answers that a node waits for if its only witnesses have not heard it for long.
 const MOST_WITNESSES: usize = 8;
 

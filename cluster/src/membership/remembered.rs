@@ -137,7 +137,7 @@ mod tests {
     use super::*;
     use crate::membership::gossip::{Action, Gossip, Notice};
     use crate::membership::options::GossipOptions;
-    use crate::membership::recognition::Verdict;
+    use crate::membership::recognition::{OUTBID_BY, Verdict};
     use crate::membership::rumor::Rumor;
     use crate::membership::wire;
 
@@ -201,7 +201,7 @@ mod tests {
                 Gossip::new(VICTIM, facts(3, 300), GossipOptions::default(), run << 32);
             victim.set_members([WITNESS, VICTIM]);
             let learns = ask(&mut victim, &mut witness, facts(3, 0));
-            let expected = [Verdict::OlderDisk, Verdict::Outbids(4)];
+            let expected = [Verdict::OlderDisk, Verdict::Outbids(3 + OUTBID_BY)];
             assert_eq!(learns, expected.map(Notice::Recognised), "run {run}");
         }
     }
@@ -228,7 +228,7 @@ mod tests {
             witness.set_members([WITNESS, VICTIM]);
             let mut victim = starts(VICTIM, facts(1, 0), b"");
             let learns = ask(&mut victim, &mut witness, facts(1, 0));
-            let expected = [Notice::Recognised(Verdict::Outbids(6))];
+            let expected = [Notice::Recognised(Verdict::Outbids(5 + OUTBID_BY))];
             assert_eq!(learns, expected, "restarts: {restarts}");
         }
     }
@@ -241,8 +241,30 @@ mod tests {
         assert_eq!(outside, [Notice::Recognised(Verdict::Unwitnessed)]);
         witness.set_members([WITNESS, VICTIM]);
         let learns = ask(&mut victim, &mut witness, facts(4, 10));
-        assert_eq!(learns, [Notice::Recognised(Verdict::Outbids(5))]);
-        assert_eq!(ask(&mut victim, &mut witness, facts(5, 20)), [], "once");
+        assert_eq!(
+            learns,
+            [Notice::Recognised(Verdict::Outbids(4 + OUTBID_BY))]
+        );
+        assert_eq!(
+            ask(&mut victim, &mut witness, facts(4 + OUTBID_BY, 20)),
+            [],
+            "once"
+        );
+    }
+
+    #[test]
+    fn a_snapshot_of_a_lost_database_is_older_although_it_had_starts_that_nobody_heard() {
+        let mut witness = after_the_victim_has_left(facts(2, 900));
+        witness.set_members([WITNESS, VICTIM]);
+        let mut renewed = starts(VICTIM, facts(1, 0), b"");
+        let learns = ask(&mut renewed, &mut witness, facts(1, 0));
+        let [Notice::Recognised(Verdict::Outbids(raised))] = learns[..] else {
+            panic!("{learns:?}");
+        };
+        ask(&mut renewed, &mut witness, facts(raised, 20));
+        let mut restored = starts(VICTIM, facts(50, 900), b"");
+        let learns = ask(&mut restored, &mut witness, facts(50, 0));
+        assert_eq!(learns[0], Notice::Recognised(Verdict::OlderDisk));
     }
 
     #[test]

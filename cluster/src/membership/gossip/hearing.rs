@@ -7,7 +7,7 @@ use annulus_ring::NodeId;
 
 use super::{AWAY_AFTER, Action, Gossip, Notice};
 use crate::membership::members::Place;
-use crate::membership::recognition::Verdict;
+use crate::membership::recognition::{OUTBID_BY, Verdict};
 use crate::membership::rumor::{Accuser, Accusers, MemberState, MemberStatus, Rumor};
 use crate::membership::runs::NEVER;
 use crate::membership::spreading::News;
@@ -120,7 +120,10 @@ impl Gossip {
         // Whoever still remembers a run on a former database would take this disk for an older one at its next start.
         let is_ahead = told.order() > self.own.order() || self.recognition.lacks_writes_of(&told);
         if is_over && !self.leaving && (is_tied || is_ahead) {
-            self.own.generation = told.generation.max(self.own.generation).saturating_add(1);
+            self.own.generation = told
+                .generation
+                .max(self.own.generation)
+                .saturating_add(OUTBID_BY);
             self.recognition.settled(self.own.generation);
             self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;
