@@ -441,7 +441,7 @@ impl Peers {
         match Placement::try_from(newer) {
             Ok(newer) => {
                 // It is no fault if it is older than ours: another task was quicker.
-                if let Err(error) = self.inner.placement.install(newer).await {
+                if let Err(error) = self.inner.placement.install_from_peer(newer).await {
                     tracing::debug!(%error, "placement from a peer not installed");
                 }
             }

@@ -34,6 +34,9 @@ pub enum InstallError {
     /// The placement was refused.
     #[error(transparent)]
     Refused(#[from] PlacementRefused),
+    /// Another node offered it to a node that has lost its own.
+    #[error("this node has lost its placement, and takes the next one only from the operator")]
+    AwaitsOperator,
     /// The placement could not be stored durably.
     #[error(transparent)]
     File(#[from] PlacementFileError),
@@ -48,6 +51,13 @@ pub enum InstallError {
         /// The error of the replica.
         error: ReplicaError,
     },
+}
+
+/// Who offers a placement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sender {
+    Operator,
+    Peer,
 }
 
 /// The placement in use, with the fence of each partition.
@@ -181,8 +191,25 @@ impl PlacementStore {
     /// The installation goes on even if the caller stops waiting. Otherwise the vnodes might already refuse older
     /// epochs while the new placement is not in use, and the node would have none that works.
     pub async fn install(&self, offered: Placement) -> Result<Installed, InstallError> {
+        self.install_from(Sender::Operator, offered).await
+    }
+
+    /// Installs a placement that another node offers, like [`Self::install`].
+    ///
+    /// A node that has lost its placement refuses it: it can't tell whether the other node was removed long ago, or
+    /// holds the very placement that a person has just taken from this one.
+    pub async fn install_from_peer(&self, offered: Placement) -> Result<Installed, InstallError> {
+        self.install_from(Sender::Peer, offered).await
+    }
+
+    async fn install_from(
+        &self,
+        sender: Sender,
+        offered: Placement,
+    ) -> Result<Installed, InstallError> {
         let store = self.clone();
-        let installing = tokio::spawn(async move { store.install_to_the_end(offered).await });
+        let installing =
+            tokio::spawn(async move { store.install_to_the_end(sender, offered).await });
         installing
             .await
             .expect("installing does not panic and nobody aborts it")
@@ -193,10 +220,17 @@ impl PlacementStore {
         self.0.installing.lock().await
     }
 
-    async fn install_to_the_end(&self, offered: Placement) -> Result<Installed, InstallError> {
+    async fn install_to_the_end(
+        &self,
+        sender: Sender,
+        offered: Placement,
+    ) -> Result<Installed, InstallError> {
         let _one_at_a_time = self.between_installations().await;
         let held = self.current();
         let cluster = self.0.storage.cluster();
+        if sender == Sender::Peer && held.is_none() && cluster.is_some() {
+            return Err(InstallError::AwaitsOperator);
+        }
         let decided = {
             let hearsay = self.0.hearsay.lock();
             decision::decide(held.as_deref(), cluster, &offered, &hearsay)
@@ -395,6 +429,20 @@ mod tests {
         let store = open(Some(&data_dir)).await;
         assert_eq!(store.current().unwrap().epoch(), RingEpoch(7));
         assert!(store.install(placement_of(3, 6)).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_node_that_has_lost_its_placement_takes_the_next_only_from_the_operator() {
+        let directory = tempfile::tempdir().unwrap();
+        let data_dir = Arc::new(DataDir::open(directory.path(), &SystemRandomness).unwrap());
+        let new = open(Some(&data_dir)).await;
+        new.install_from_peer(placement_of(3, 7)).await.unwrap();
+        std::fs::remove_file(directory.path().join("placement.json")).unwrap();
+        let store = open(Some(&data_dir)).await;
+        let refused = store.install_from_peer(placement_of(3, 1)).await;
+        assert!(matches!(refused, Err(InstallError::AwaitsOperator)));
+        store.install(placement_of(3, 7)).await.unwrap();
+        store.install_from_peer(placement_of(3, 8)).await.unwrap();
     }
 
     #[tokio::test]

@@ -434,7 +434,7 @@ impl Responder {
             }
             _ => refused(FieldRefused::invalid("placement", error.to_string())),
         })?;
-        let epoch = match self.0.placement.install(offered).await {
+        let epoch = match self.0.placement.install_from_peer(offered).await {
             Ok(installed) => installed.epoch,
             // The caller wants this node to hold at least that epoch, and it does.
             Err(InstallError::Refused(PlacementRefused::Older { held, .. })) => held,

@@ -315,7 +315,10 @@ fn write_install_error(error: &InstallError) -> Status {
             PlacementRefused::Older { .. } | PlacementRefused::SameEpochOtherContent { .. },
         ) => ErrorCode::StaleEpoch,
         InstallError::Refused(_) => ErrorCode::InvalidArgument,
-        InstallError::File(_) | InstallError::DataDir(_) | InstallError::Vnodes { .. } => {
+        InstallError::AwaitsOperator
+        | InstallError::File(_)
+        | InstallError::DataDir(_)
+        | InstallError::Vnodes { .. } => {
             tracing::error!(%error, "install a placement");
             ErrorCode::Unavailable
         }
