@@ -12,6 +12,7 @@ use super::table::{self, Command};
 pub(super) struct Next {
     pub(super) command: &'static Command,
     pub(super) words: Arguments,
+    /// Keys on which no other command of the connection may run meanwhile. Without any, the command runs alone.
     pub(super) keys: Vec<Bytes>,
     pub(super) bytes: usize,
 }
@@ -53,8 +54,11 @@ impl Next {
             session.edge.know()?;
         }
         session.check_listening(command.name)?;
-        let keys = command.keys(&words);
+        let mut keys = command.keys(&words);
         session.door.cluster.check(&keys)?;
+        if command.name == "watch" {
+            keys.clear(); // it guards the reads behind it, also those of other keys
+        }
         let bytes = weight(&words);
         Ok(Self {
             command,

@@ -358,6 +358,13 @@ impl Store {
         Ok(found.map(|found| found.head))
     }
 
+    /// Returns the same as [`Self::head`] for a key of a listing. That may be in any slot, so a script does not see its own
+    /// changes of it, and does not depend on it.
+    pub(super) async fn listed_head(&self, key: &Key) -> Result<Option<Head>, Failure> {
+        let found = self.ask_count(key, Precision::Presence).await?;
+        Ok(found.map(|found| found.head))
+    }
+
     /// Returns whether there is such a collection; fails if the key has another type.
     pub(super) async fn has(&self, key: &Key, kind: Kind) -> Result<bool, Failure> {
         Ok(members_of(self.count(key, Precision::Presence).await?, kind)? > 0)

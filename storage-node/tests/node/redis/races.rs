@@ -200,6 +200,31 @@ async fn nothing_is_popped_for_a_client_that_has_left_behind_a_long_pipeline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_watched_key_guards_the_reads_of_other_keys_behind_it_in_a_pipeline() {
+    const INCREMENTS: usize = 4 * ROUNDS;
+    let (ring, mut one, _) = two_clients().await;
+    one.talk(&[("set {t}data 0", "OK")]).await;
+    let count_up = async |node| {
+        let (mut redis, mut done) = (client(&ring, node).await, 0);
+        while done < INCREMENTS {
+            redis
+                .write(command(&["watch", "{t}guard"]) + &command(&["get", "{t}data"]))
+                .await;
+            assert_eq!(redis.read().await, "OK");
+            let next = redis.read().await.parse::<usize>().unwrap() + 1;
+            let changes = [
+                format!("set {{t}}data {next}"),
+                "hincrby {t}guard n 1".to_owned(),
+            ];
+            let answer = transact(&mut redis, &changes.each_ref().map(String::as_str)).await;
+            done += usize::from(answer.contains("OK"));
+        }
+    };
+    join_all([0, 1, 2].map(count_up)).await;
+    assert_eq!(one.ask("get {t}data").await, (3 * INCREMENTS).to_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_scripts_finds_that_a_hash_is_absent() {
     let (_ring, mut one, mut other) = two_clients().await;
     let script = "if redis.call('exists', KEYS[1]) == 1 then return 0 end return redis.call('hset', KEYS[1], ARGV[1], 1)";

@@ -46,6 +46,30 @@ async fn a_script_sees_what_was_written_before_it() {
     }
 }
 
+/// The connection runs commands of other slots meanwhile, so such a write could replace a later one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_stays_in_the_slots_that_it_names() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let script = "return redis.call('set', KEYS[1] .. ':v', 'first')";
+    let refused = eval(&mut redis, script, &["u"], &[]).await;
+    assert!(refused.contains("CROSSSLOT"), "{refused}");
+    assert_eq!(eval(&mut redis, script, &["{u}"], &[]).await, "OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_lists_keys_of_all_slots() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    redis
+        .talk(&[("set a 1", "OK"), ("set b 1", "OK"), ("sadd c 1", "1")])
+        .await;
+    let script = "redis.call('randomkey')
+        local strings = redis.call('scan', 0, 'count', 100, 'type', 'string')[2]
+        return redis.call('incrby', KEYS[1], redis.call('echo', #strings))";
+    assert_eq!(eval(&mut redis, script, &["strings"], &[]).await, "2");
+}
+
 /// Sends the lines of its argument as commands, and returns all answers.
 const SAY_ALL: &str = "
     local answers = {}

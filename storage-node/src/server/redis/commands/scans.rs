@@ -113,7 +113,7 @@ pub(crate) async fn scan(call: &Call) -> Answered {
 }
 
 async fn of_type(store: &Store, keys: Vec<Key>, name: &[u8]) -> Result<Vec<Key>, Failure> {
-    let heads = keys.iter().map(|key| store.head(key));
+    let heads = keys.iter().map(|key| store.listed_head(key));
     let heads = at_once(heads).await?;
     let is_wanted = |kind| type_name(kind).as_bytes().eq_ignore_ascii_case(name);
     let found = keys.into_iter().zip(heads);
@@ -193,7 +193,7 @@ pub(crate) async fn randomkey(call: &Call) -> Answered {
     while store.door.clock.now() <= until {
         let listed = store.keys(Bytes::new(), after, LEAST).await?;
         for key in listed.keys {
-            if store.door.cluster.shows(&key) && store.head(&key).await?.is_some() {
+            if store.door.cluster.shows(&key) && store.listed_head(&key).await?.is_some() {
                 return Ok(Reply::Bytes(key.to_bytes()));
             }
         }

@@ -360,6 +360,7 @@ mod tests {
         }
         assert_eq!(answer("return {err = 0}"), Reply::List(Vec::new()));
         assert_eq!(answer("return redis.error_reply('-ERR no')"), error("no"));
+        assert_eq!(answer("return redis.error_reply('no')"), error("no"));
     }
 
     #[test]

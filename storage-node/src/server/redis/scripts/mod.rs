@@ -6,7 +6,7 @@
 mod json;
 mod lua;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ use super::call::Call;
 use super::failure::{Answered, Failure};
 use super::info;
 use super::reply::Reply;
-use super::store::{Draft, Written};
+use super::store::{Draft, Store, Written};
 use super::table::{self, Command, Run};
 
 /// Most scripts that a node remembers; the least used one goes first.
@@ -265,6 +265,10 @@ async fn attempt(
         Arc::new(AtomicBool::new(false)),
     );
     let (left, only_reads) = (is_left.clone(), script.only_reads);
+    let mut reach = Reach {
+        named: script.keys.iter().map(|key| slot_of(key)).collect(),
+        first: None,
+    };
     let running = on_own_thread(move || {
         let _place = place;
         let is_over = move || left.load(Ordering::Relaxed) || clock.now() >= ends_at;
@@ -277,13 +281,12 @@ async fn attempt(
         lua::run(&script, ask, Rc::new(is_over))
     })?;
     let _ends = EndsWith(is_left);
-    let mut first = None;
     while let Ok(Some((words, reply))) = timeout_at(ends_at, line.recv()).await {
         if call.store.door.clock.now() >= ends_at {
             break; // the script is told so
         }
         let words = Arguments::new(words);
-        let answered = carry_out(call, words, (draft, only_reads), &mut first);
+        let answered = carry_out(call, words, (draft, only_reads), &mut reach);
         let Ok(answered) = timeout_at(ends_at, answered).await else {
             // The draft may have a part of the command, so the script must not get to catch this.
             return Ok(Err(lua::took_too_long()));
@@ -339,12 +342,29 @@ impl Drop for EndsWith {
     }
 }
 
-/// Carries out one command of a script. `first` is the first key of all its commands; the others must be in its slot.
+/// The keys that a script may use.
+struct Reach {
+    /// Slots of the keys that it names. Its connection may run other commands in all other slots meanwhile. Empty: it
+    /// names no key, and runs alone.
+    named: BTreeSet<u16>,
+    /// The first key of all its commands; the others must be changed together with this one.
+    first: Option<Key>,
+}
+
+impl Reach {
+    /// Returns whether the script may use this key, too.
+    fn admits(&mut self, key: &Key, store: &Store) -> bool {
+        let is_named = self.named.is_empty() || self.named.contains(&slot_of(key.as_bytes()));
+        is_named && store.are_together([&*self.first.get_or_insert_with(|| key.clone()), key])
+    }
+}
+
+/// Carries out one command of a script.
 async fn carry_out(
     call: &Call,
     words: Arguments,
     (draft, only_reads): (&Arc<Draft>, bool),
-    first: &mut Option<Key>,
+    reach: &mut Reach,
 ) -> Answered {
     let unknown = "ERR Unknown Redis command called from script";
     let command = table::find(&words.bytes(0)).ok_or(Failure::known(unknown))?;
@@ -360,7 +380,7 @@ async fn carry_out(
     let Run::Data(run) = command.run else {
         return match command.name {
             "ping" if words.len() == 1 => Ok(Reply::Status("PONG")),
-            "ping" => Ok(Reply::Bytes(words.bytes(1))),
+            "ping" | "echo" => Ok(Reply::Bytes(words.bytes(1))),
             "time" => Ok(info::time_of(&call.store.door)),
             _ => Err(not_from_scripts()),
         };
@@ -371,10 +391,7 @@ async fn carry_out(
         return Err(not_from_scripts());
     }
     for key in read_keys(&keys)? {
-        if !call
-            .store
-            .are_together([&*first.get_or_insert_with(|| key.clone()), &key])
-        {
+        if !reach.admits(&key, &call.store) {
             return Err(Failure::CROSS_SLOT);
         }
     }

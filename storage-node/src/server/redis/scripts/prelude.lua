@@ -45,7 +45,8 @@ end
 
 local function errorReply(text)
   if type(text) ~= 'string' then return {err = 'ERR wrong number or type of arguments'} end
-  return {err = (text:gsub('^%-', ''))}
+  text = text:gsub('^%-', '')
+  return {err = text:find(' ', 1, true) and text or 'ERR ' .. text} -- a first word of several is the code
 end
 
 redis = {
