@@ -128,6 +128,11 @@ spec:
                 description: Bytes of data on its disk, rounded to whole 64 MiB.
                 format: int64
                 type: integer
+              diskBytes:
+                description: Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow` makes the next one as large.
+                format: int64
+                nullable: true
+                type: integer
               diskFreeBytes:
                 default: 0
                 description: Free bytes of its disk, rounded to whole GiB.
@@ -135,7 +140,7 @@ spec:
                 type: integer
               generation:
                 default: 0
-                description: How often its data directory was opened.
+                description: 'Its restart count: it rises each time that its data directory is opened, and by much after a lost or restored disk.'
                 format: int64
                 type: integer
               machineGoneSince:

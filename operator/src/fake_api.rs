@@ -39,8 +39,10 @@ struct State {
     forbidden_briefly: BTreeMap<String, usize>,
     /// Whether the owners of an existing Secret can't be changed.
     owners_are_guarded: bool,
-    /// Whether claims can't ask for another size than before.
-    disks_are_fixed: bool,
+    /// How the names of the claims begin that can't ask for another size than before.
+    fixed_disks: Option<String>,
+    /// Most GiB that all claims may ask for together; `None` for no quota.
+    disk_quota: Option<u64>,
     /// Most pods that may exist without having ended; `None` for no quota.
     pod_quota: Option<usize>,
     /// Whether the quota of Secrets is used up.
@@ -149,9 +151,14 @@ impl FakeApi {
         self.0.lock().owners_are_guarded = true;
     }
 
-    /// Refuses to change the size of claims from now on, as for a storage class whose disks can't grow.
-    pub(crate) fn fix_disks(&self) {
-        self.0.lock().disks_are_fixed = true;
+    /// Refuses to change the size of the claims whose names begin so, as for a storage class whose disks can't grow.
+    pub(crate) fn fix_disks(&self, prefix: &str) {
+        self.0.lock().fixed_disks = Some(prefix.to_owned());
+    }
+
+    /// Refuses claims from now on that would make all ask for more than this many GiB together, as a quota does.
+    pub(crate) fn limit_disks(&self, gib: u64) {
+        self.0.lock().disk_quota = Some(gib);
     }
 
     /// Refuses to create Secrets from now on, as a quota does that is used up.
@@ -266,11 +273,12 @@ impl State {
         {
             return failure(*code, "Refused");
         }
-        if *method == Method::POST && self.is_full_of(&key.0) {
+        if (*method == Method::POST && self.is_full_of(&key.0)) || self.lacks_space(&key, &body) {
             return failure(StatusCode::FORBIDDEN, "exceeded quota");
         }
         let resizes = found.as_ref().is_some_and(|old| resizes(old, &body));
-        if (self.disks_are_fixed && resizes) || self.forbids(method, &key, &body) {
+        let is_fixed = matches!(&self.fixed_disks, Some(prefix) if key.1.starts_with(prefix));
+        if (is_fixed && resizes) || self.forbids(method, &key, &body) {
             return failure(StatusCode::FORBIDDEN, "Refused");
         }
         if found.as_ref().is_some_and(|old| clashes(old, &body)) {
@@ -349,6 +357,18 @@ impl State {
         let phases = pods.map(|(_, pod)| pod["status"]["phase"].as_str());
         let counted = phases.filter(|phase| !matches!(phase, Some("Failed" | "Succeeded")));
         self.pod_quota.is_some_and(|quota| counted.count() >= quota)
+    }
+
+    /// Whether a claim asks for more than the quota has left.
+    fn lacks_space(&self, key: &(String, String), claim: &Value) -> bool {
+        let size = |it: &Value| {
+            let size = it["spec"]["resources"]["requests"]["storage"].as_str()?;
+            size.strip_suffix("Gi")?.parse::<u64>().ok()
+        };
+        let others = self.objects.iter().filter(|(other, _)| *other != key);
+        let taken = || others.filter_map(|(_, it)| size(it)).sum::<u64>();
+        let limited = self.disk_quota.zip(size(claim));
+        limited.is_some_and(|(quota, size)| taken() + size > quota)
     }
 
     /// Whether a write is forbidden for the moment, or for the owners that it names.

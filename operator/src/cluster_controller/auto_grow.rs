@@ -1,13 +1,13 @@
 //! Automatic growth: computes which size the disks of a pool are to have when they fill up. Pure.
 //!
 //! All disks of a pool have the same size: that of the manifest, or that of the largest disk if it is larger. When the
-//! fullest disk is as full as `autoGrow.at` says, all disks are to grow by one step. The claims are the only memory:
-//! the next step follows when all disks have the present size, and an operator that was stopped in between continues
-//! with the same step.
+//! fullest disk is as full as `autoGrow.at` says, all disks are to grow by one step. The claims are the only memory
+//! of a step: the next follows when all disks have the present size, and an operator that was stopped in between
+//! continues with the same step. A KVNode remembers the size of its disk, for the time when that is lost.
 //!
-//! A disk whose node is away, or whose storage driver fails to grow it, is ignored in both decisions: otherwise
-//! the other disks would fill up while waiting for it, or grow because of it without any use. The manifest is never
-//! changed, and nothing shrinks.
+//! A disk whose node is away, or that Kubernetes or the storage driver fail to grow, is ignored in both decisions:
+//! otherwise the other disks would fill up while waiting for it, or grow because of it without any use. The manifest
+//! is never changed, and nothing shrinks.
 
 use crate::cluster_controller::build::{asked_size, granted};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
@@ -19,6 +19,9 @@ use crate::status::Reason;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
+
+/// Used part of a disk in percent from which its node accepts no planned copy: it needs a fifth free.
+const TOO_FULL_FOR_MOVES: u64 = 81;
 
 /// A cluster with the sizes that its disks are to have now.
 pub(crate) struct Grown {
@@ -40,8 +43,10 @@ pub(crate) fn grown(cluster: &ValidCluster, world: &ObservedCluster) -> Grown {
             continue;
         };
         let disks = disks(cluster, name, world);
-        let present = rule.present(asked, &disks);
+        let sizes = nodes(cluster, name, world).filter_map(|(_, view)| view.disk_bytes());
+        let present = rule.present(asked, sizes);
         let step = rule.step(present, &disks);
+        let step = step.filter(|_| !lacks_claim(cluster, name, world));
         let size = step.as_ref().map_or(present, |(size, _)| *size);
         if size > asked {
             pool.storage.size = quantity(size);
@@ -83,14 +88,34 @@ struct Disk {
     full: Option<u64>,
     /// Whether the disk can grow now. Only such disks can cause a growth step, and the next step waits for them.
     can_grow: bool,
+    /// Whether a move brings it a copy.
+    receives: bool,
+}
+
+fn nodes<'a>(
+    cluster: &ValidCluster,
+    pool: &str,
+    world: &'a ObservedCluster,
+) -> impl Iterator<Item = (&'a String, &'a NodeView)> {
+    let is_here = move |node: &str| cluster.seat_of(node).is_some_and(|seat| seat.pool == pool);
+    world.nodes.iter().filter(move |(name, _)| is_here(name))
+}
+
+/// Whether a node of the pool has lost its claim, and has no new one yet. A step could take the part of a quota that
+/// this one needs.
+fn lacks_claim(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> bool {
+    nodes(cluster, pool, world).any(|(name, view)| {
+        cluster.nodes.contains_key(name) && view.claim.is_none() && view.disk_bytes().is_some()
+    })
 }
 
 fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Disk> {
-    let is_here = |node: &str| cluster.seat_of(node).is_some_and(|seat| seat.pool == pool);
-    let nodes = world
-        .nodes
-        .iter()
-        .filter(|(name, _)| is_here(name.as_str()));
+    let receives = |name: &str| {
+        world.ring.placement().is_some_and(|ring| {
+            let mut receivers = ring.moves().iter().filter_map(|it| it.add);
+            receivers.any(|index| ring.node(index).name == name)
+        })
+    };
     let disk = |(name, view): (&String, &NodeView)| {
         let claim = view.used_claim()?;
         Some(Disk {
@@ -103,9 +128,10 @@ fn disks(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> Vec<Dis
                 100_u64.checked_sub(u64::try_from(free).ok()?)
             }),
             can_grow: view.report.is_some() && !is_stuck(claim),
+            receives: receives(name),
         })
     };
-    nodes.filter_map(disk).collect()
+    nodes(cluster, pool, world).filter_map(disk).collect()
 }
 
 /// The settings of `autoGrow` as numbers.
@@ -127,16 +153,26 @@ impl Rule {
     }
 
     /// Returns the size that the pool's disks are to have if no further step is due.
-    fn present(self, asked: u64, disks: &[Disk]) -> u64 {
-        let largest = disks.iter().map(|disk| disk.has).max();
-        largest.unwrap_or_default().min(self.max_bytes).max(asked)
+    fn present(self, asked: u64, sizes: impl Iterator<Item = u64>) -> u64 {
+        let largest = sizes.max().unwrap_or_default();
+        largest.min(self.max_bytes).max(asked)
+    }
+
+    /// Whether a disk is full enough for a step. A move must not wait for room that a step would bring.
+    fn is_full(self, disk: &Disk) -> bool {
+        let holds_up_move = |full| disk.receives && full >= TOO_FULL_FOR_MOVES;
+        disk.full
+            .is_some_and(|full| full >= self.at_percent || holds_up_move(full))
     }
 
     /// Returns the next size and the reason for it, if a step is due and all disks have the present size.
     fn step(self, present: u64, disks: &[Disk]) -> Option<(u64, String)> {
-        let mut growing = disks.iter().filter(|disk| disk.can_grow);
-        let fullest = growing.clone().max_by_key(|disk| disk.full)?;
-        let full = fullest.full.filter(|full| *full >= self.at_percent)?;
+        // A claim that does not even ask for the size that another has by now was refused.
+        let grows = |disk: &&Disk| disk.can_grow && disk.asks >= present;
+        let mut growing = disks.iter().filter(grows);
+        let filled = growing.clone().filter(|disk| self.is_full(disk));
+        let fullest = filled.max_by_key(|disk| disk.full)?;
+        let full = fullest.full?;
         let more = (present / 100).saturating_mul(self.by_percent);
         let next = present.saturating_add(more).min(self.max_bytes);
         let next = next.div_ceil(MIB).saturating_mul(MIB);
@@ -168,6 +204,7 @@ mod tests {
             asks: asks * GIB,
             full: Some(full),
             can_grow: true,
+            receives: false,
         }
     }
 
@@ -183,7 +220,7 @@ mod tests {
     #[test]
     fn disks_grow_by_a_step_when_one_is_full_and_all_have_the_last_step() {
         let next = |disks: &[Disk]| {
-            let present = rule("1Ti").present(10 * GIB, disks);
+            let present = rule("1Ti").present(10 * GIB, disks.iter().map(|disk| disk.has));
             let step = rule("1Ti").step(present, disks);
             (present / GIB, step.map(|(size, _)| quantity(size)))
         };
@@ -214,6 +251,9 @@ mod tests {
         assert_eq!(rule("10Gi").step(10 * GIB, &full), None);
         assert_eq!(rule("5Gi").step(10 * GIB, &full), None);
         // A disk that somebody made larger by hand does not take the others beyond the maximum.
-        assert_eq!(rule("20Gi").present(10 * GIB, &[disk(50, 50, 1)]), 20 * GIB);
+        assert_eq!(
+            rule("20Gi").present(10 * GIB, [50 * GIB].into_iter()),
+            20 * GIB
+        );
     }
 }

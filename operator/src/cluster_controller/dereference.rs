@@ -18,7 +18,7 @@ use kube::{Resource, ResourceExt};
 use crate::certificates::Issue;
 use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::apply::described;
-use crate::cluster_controller::build::has_certificates;
+use crate::cluster_controller::build::{granted, has_certificates};
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
 use crate::cluster_controller::foreign_disks::{Foreign, find_foreign_disks};
@@ -259,6 +259,16 @@ impl NodeView {
     /// leaves.
     pub(crate) fn used_claim(&self) -> Option<&PersistentVolumeClaim> {
         self.claim.as_deref().filter(|_| self.node.is_some())
+    }
+
+    /// Returns the bytes that the node's disk certainly has, or that its last one had; `None` if it never had a disk.
+    pub(crate) fn disk_bytes(&self) -> Option<u64> {
+        let recorded = || {
+            let status = self.node.as_deref()?.status.as_ref()?;
+            u64::try_from(status.disk_bytes?).ok()
+        };
+        let granted = self.used_claim().and_then(granted);
+        granted.map(|(bytes, _)| bytes).or_else(recorded)
     }
 
     /// Whether the node's claim is being deleted. Kubernetes keeps it as long as the node's pod exists.

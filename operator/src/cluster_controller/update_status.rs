@@ -185,6 +185,7 @@ async fn update_nodes<N>(
         new.missing_since = lasts(is_missing, old.missing_since.as_ref());
         new.silent_since = lasts(view.is_silent(), old.silent_since.as_ref());
         new.machine_gone_since = machine_gone_since(view, &old, now.0);
+        new.disk_bytes = view.disk_bytes().map(int64);
         new.problem = facts.problems.get(name).cloned();
         new.certificates = view.issue().map(|issue| issue.to_string());
         new.certificates_used = went_by(view).map(|issue| issue.to_string());
@@ -300,6 +301,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         disk_free_bytes: coarse(report.disk_free_bytes, old.disk_free_bytes, GIB),
         generation: int64(report.generation),
         version: report.version.clone(),
+        disk_bytes: None,
         served_revision: None,
         machine_gone_since: None,
         missing_since: None,

@@ -113,7 +113,10 @@ pub struct KVNodeStatus {
     /// Free bytes of its disk, rounded to whole GiB.
     #[serde(default)]
     pub disk_free_bytes: i64,
-    /// How often its data directory was opened.
+    /// Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow` makes the next one as large.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<i64>,
+    /// Its restart count: it rises each time that its data directory is opened, and by much after a lost or restored disk.
     #[serde(default)]
     pub generation: i64,
     /// Version of the program that it runs.

@@ -12,6 +12,14 @@ impl Lab {
         }
     }
 
+    /// Gives each claim the size that it asks for.
+    fn grant_disks(&self) {
+        for mut claim in self.api.all::<Value>("persistentvolumeclaims") {
+            claim["status"] = json!({"capacity": claim["spec"]["resources"]["requests"]});
+            self.api.put("persistentvolumeclaims", claim);
+        }
+    }
+
     /// Creates a claim that is left from a node which was removed.
     fn keep_a_claim(&self, size: &str) {
         let plural = "persistentvolumeclaims";
@@ -108,7 +116,7 @@ async fn a_size_that_the_driver_cannot_give_is_told_and_can_be_taken_back() {
 #[tokio::test]
 async fn who_owns_a_disk_changes_though_the_disk_cannot_grow() {
     let lab = Lab::ready(3).await;
-    lab.api.fix_disks();
+    lab.api.fix_disks("orders");
     lab.edit(|cluster| {
         let storage = &mut cluster.spec.pools[0].storage;
         storage.size = "20Gi".into();
@@ -200,6 +208,68 @@ async fn a_disk_whose_growth_keeps_failing_is_told_and_holds_up_no_other() {
     assert_eq!(lab.sizes()[..2], ["13Gi"; 2]);
     assert_eq!(lab.condition("Ready").1, "GrowingDisks");
     assert!(lab.message("Ready").contains("the group is full"));
+}
+
+#[tokio::test]
+async fn a_claim_whose_growth_is_refused_holds_up_no_other() {
+    let lab = Lab::growing().await;
+    lab.api.fix_disks("orders-default-2");
+    lab.fill(85);
+    for sizes in [["12Gi", "12Gi", "10Gi"], ["13Gi", "13Gi", "10Gi"]] {
+        lab.run().await.unwrap();
+        assert_eq!(lab.sizes(), sizes);
+        assert_eq!(lab.condition("Stalled").1, "ObjectRefused");
+        lab.grant_disks();
+    }
+}
+
+#[tokio::test]
+async fn a_growth_leaves_a_lost_disk_its_part_of_the_quota() {
+    let lab = Lab::growing().await;
+    lab.api.limit_disks(30);
+    lab.fill(85);
+    lab.run().await.unwrap();
+    lab.delete_pod_and_claim("orders-default-2");
+    lab.run_times(3).await;
+    assert_eq!(lab.sizes(), ["10Gi"; 3]);
+}
+
+#[tokio::test]
+async fn new_disks_are_as_large_as_the_lost_ones_although_no_other_is_left() {
+    let lab = Lab::growing().await;
+    lab.fill(85);
+    lab.run().await.unwrap();
+    lab.grant_disks();
+    lab.fill(10);
+    lab.run().await.unwrap();
+    for name in lab.pods() {
+        lab.delete_pod_and_claim(&name);
+    }
+    for _ in 0..3 {
+        lab.run().await.unwrap();
+        assert_eq!(lab.sizes(), ["12Gi"; 3]);
+    }
+}
+
+#[tokio::test]
+async fn disks_grow_early_if_a_move_needs_the_room() {
+    let lab = Lab::growing().await;
+    lab.edit(|cluster| {
+        let pool = &mut cluster.spec.pools[0];
+        pool.storage.auto_grow.as_mut().unwrap().at = "90%".into();
+        pool.nodes = 4;
+    });
+    lab.settle().await;
+    lab.grant_disks();
+    lab.every_node(|node| node.percent_used = 83);
+    lab.run().await.unwrap();
+    assert_eq!(lab.sizes(), ["10Gi"; 4]);
+    lab.edit(|cluster| cluster.spec.pools[0].nodes = 3);
+    for _ in 0..8 {
+        lab.every_node(|node| node.idle = true);
+        lab.run().await.unwrap();
+    }
+    assert_eq!(lab.sizes()[..3], ["12Gi"; 3]);
 }
 
 #[tokio::test]

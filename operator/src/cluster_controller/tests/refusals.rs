@@ -114,7 +114,8 @@ async fn a_claim_that_has_more_keeps_it() {
     claim["status"] = json!({"phase": "Bound", "capacity": {"storage": "20Gi"}});
     lab.api.put("persistentvolumeclaims", claim);
     lab.run().await.unwrap();
-    assert_eq!(lab.api.take_log(), ["PATCH kvclusters/orders"]);
+    let statuses = ["PATCH kvnodes/orders-default-1", "PATCH kvclusters/orders"];
+    assert_eq!(lab.api.take_log(), statuses);
     let pools = lab.cluster().status.unwrap().pools;
     assert_eq!(pools[0].disk_size, "20Gi");
     lab.size("30Gi");
