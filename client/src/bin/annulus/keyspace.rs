@@ -279,7 +279,8 @@ fn cache(rules: &KeyspaceRules) -> Option<String> {
 }
 
 fn default_ttl(text: &str) -> Result<i64, String> {
-    if text == "never" {
+    // HTTP and manifests say the same by 0.
+    if text == "never" || text == "0" {
         return Ok(0);
     }
     let seconds = text::ttl(text)?.seconds();
