@@ -49,6 +49,27 @@ struct Failed {
     error: RequestError,
 }
 
+impl Failed {
+    /// Returns the error of a whole request that fails as this attempt at `address` has. `outcome` covers all attempts.
+    fn given_up(
+        self,
+        address: &Address,
+        took: Duration,
+        attempts: u32,
+        outcome: Outcome,
+    ) -> ClientError {
+        let mut error = self.error;
+        if self.failure == Failure::Silent {
+            error.message = silence(address, took, attempts, outcome);
+        } else if error.outcome == Outcome::Rejected && outcome == Outcome::Unknown {
+            // The node's message may say that nothing was written.
+            error.message += "; but an earlier attempt may have taken effect";
+        }
+        error.outcome = outcome;
+        ClientError::answered(error, attempts)
+    }
+}
+
 impl Attempts {
     /// Sends a caller's request to the nodes of `route` (not empty) until one answers, no attempt is left, or
     /// `whole_time` is over.
@@ -74,7 +95,8 @@ impl Attempts {
         let deadline = began + whole_time.min(LONGEST_TIMEOUT);
         self.budget.lock().pay_in();
         let (mut at, mut attempts) = (0, 0);
-        let mut reached = false;
+        // The last attempt that has reached a node. It tells more than a later one that has not.
+        let mut reached = None;
         // Start of the first attempt that may have had an effect.
         let mut doubtful_since = None;
         let mut unable = Vec::new();
@@ -100,7 +122,6 @@ impl Attempts {
             };
             unable.extend(failed.failure.is_unable().then_some(address));
             debug!(%address, attempts, error = %failed.error, "attempt failed");
-            reached |= failed.failure != Failure::Unreached;
             if failed.error.outcome == Outcome::Unknown {
                 doubtful_since.get_or_insert(now);
             }
@@ -110,26 +131,18 @@ impl Attempts {
                 untried_nodes: at + 1 < route.len(),
                 remaining: deadline.saturating_duration_since(clock::now()),
             };
-            match self.verdict(policy, failed.failure, standing) {
-                Verdict::GiveUp if reached => {
-                    let mut error = failed.error;
-                    let is_last_rejected = error.outcome == Outcome::Rejected;
-                    error.outcome = outcome_of::<O>(doubtful_since);
-                    if failed.failure == Failure::Silent {
-                        error.message = silence(address, began.elapsed(), attempts, error.outcome);
-                    } else if is_last_rejected && error.outcome == Outcome::Unknown {
-                        // The node's message may say that nothing was written.
-                        error.message += "; but an earlier attempt may have taken effect";
-                    }
-                    return Err(ClientError::answered(error, attempts));
-                }
-                Verdict::GiveUp => {
-                    return Err(ClientError::unreached(failed.error.message, attempts));
-                }
-                Verdict::Retry { node, pause } => {
-                    at += usize::from(node == Node::Next);
-                    sleep(pause).await;
-                }
+            let verdict = self.verdict(policy, failed.failure, standing);
+            if failed.failure != Failure::Unreached {
+                reached = Some((address, failed));
+            } else if reached.is_none() && verdict == Verdict::GiveUp {
+                return Err(ClientError::unreached(failed.error.message, attempts));
+            }
+            if let Verdict::Retry { node, pause } = verdict {
+                at += usize::from(node == Node::Next);
+                sleep(pause).await;
+            } else if let Some((address, failed)) = reached {
+                let outcome = outcome_of::<O>(doubtful_since);
+                return Err(failed.given_up(address, began.elapsed(), attempts, outcome));
             }
         }
     }

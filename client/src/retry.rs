@@ -89,7 +89,7 @@ pub(crate) enum Node {
 /// Decision after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No further attempt: the request fails with this attempt's error.
+    /// No further attempt: the request fails.
     GiveUp,
     /// Another attempt after a pause.
     Retry { node: Node, pause: Duration },

@@ -102,6 +102,15 @@ async fn an_attempt_says_how_long_ago_one_began_that_may_have_had_an_effect() {
 }
 
 #[tokio::test]
+async fn a_request_fails_with_the_answer_of_a_node_although_the_next_one_is_away() {
+    let no_quorum = || rejected(ErrorCode::QuorumUnavailable);
+    let running = Node::start([no_quorum(), no_quorum(), no_quorum()]).await;
+    let client = client(&[&running.address, "127.0.0.1:1"]).await;
+    let error = put(&client).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::QuorumUnavailable, "{error}");
+}
+
+#[tokio::test]
 async fn a_silent_node_is_left_for_another_and_then_avoided() {
     let silent = Node::start([Reply::KeepSilent]).await;
     let other = Node::start([]).await;
