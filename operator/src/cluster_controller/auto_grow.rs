@@ -3,7 +3,10 @@
 //! All disks of a pool have the same size: that of the manifest, or that of the largest disk if it is larger. When the
 //! fullest disk is as full as `autoGrow.at` says, all disks are to grow by one step. The claims are the only memory
 //! of a step: the next follows when all disks have the present size, and an operator that was stopped in between
-//! continues with the same step. A KVNode remembers the size of its disk, for the time when that is lost.
+//! continues with the same step.
+//!
+//! A lost disk is first replaced by one of its own size, which its KVNode remembers, and no disk grows until that claim
+//! is made. So it fits into a quota that is used up.
 //!
 //! A disk whose node is away, or that Kubernetes or the storage driver fail to grow, is ignored in both decisions:
 //! otherwise the other disks would fill up while waiting for it, or grow because of it without any use. The manifest
@@ -42,11 +45,22 @@ pub(crate) fn grown(cluster: &ValidCluster, world: &ObservedCluster) -> Grown {
         let (Some(rule), Some(asked)) = (rule, bytes(&pool.storage.size)) else {
             continue;
         };
+        let mut lacks_claim = false;
+        for (node, view, had) in lost_disks(cluster, name, world) {
+            let size = rule.present(asked, [had].into_iter());
+            grown
+                .cluster
+                .replacing_sizes
+                .insert(node.clone(), quantity(size));
+            lacks_claim |= view.claim.is_none();
+        }
+        if lacks_claim {
+            continue;
+        }
         let disks = disks(cluster, name, world);
         let sizes = nodes(cluster, name, world).filter_map(|(_, view)| view.disk_bytes());
         let present = rule.present(asked, sizes);
         let step = rule.step(present, &disks);
-        let step = step.filter(|_| !lacks_claim(cluster, name, world));
         let size = step.as_ref().map_or(present, |(size, _)| *size);
         if size > asked {
             pool.storage.size = quantity(size);
@@ -101,11 +115,16 @@ fn nodes<'a>(
     world.nodes.iter().filter(move |(name, _)| is_here(name))
 }
 
-/// Whether a node of the pool has lost its claim, and has no new one yet. A step could take the part of a quota that
-/// this one needs.
-fn lacks_claim(cluster: &ValidCluster, pool: &str, world: &ObservedCluster) -> bool {
-    nodes(cluster, pool, world).any(|(name, view)| {
-        cluster.nodes.contains_key(name) && view.claim.is_none() && view.disk_bytes().is_some()
+/// Returns the wanted nodes of a pool that have lost a disk and have no new one yet, with the bytes that it had.
+fn lost_disks<'a>(
+    cluster: &ValidCluster,
+    pool: &str,
+    world: &'a ObservedCluster,
+) -> impl Iterator<Item = (&'a String, &'a NodeView, u64)> {
+    nodes(cluster, pool, world).filter_map(move |(name, view)| {
+        let is_lost =
+            cluster.nodes.contains_key(name) && view.used_claim().and_then(granted).is_none();
+        Some((name, view, view.disk_bytes().filter(|_| is_lost)?))
     })
 }
 

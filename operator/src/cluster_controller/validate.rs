@@ -109,6 +109,8 @@ pub(crate) struct ValidCluster {
     pub(crate) uid: String,
     /// Uid by which certificates name the cluster. This does not follow from the spec alone: see `orphaned_pods`.
     pub(crate) certified_as: String,
+    /// Sizes of the claims that replace lost disks, by node. They take the place of their pool's size: see `auto_grow`.
+    pub(crate) replacing_sizes: BTreeMap<String, String>,
     /// Whether the status says that a ring was founded for the cluster before.
     pub(crate) founded_before: bool,
     /// Image that the user asks for; `None` if the spec names none.
@@ -232,6 +234,7 @@ pub(crate) fn validate(
         name,
         namespace,
         certified_as: uid.clone(),
+        replacing_sizes: BTreeMap::new(),
         uid,
         founded_before: cluster
             .status

@@ -29,8 +29,12 @@ pub(super) fn claim(cluster: &ValidCluster, source: &NodeSource<'_>) -> Persiste
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.extend(names::never_pruned());
     let class = storage.storage_class_name.as_deref().unwrap_or("-");
-    annotations.insert(names::ASKED.to_owned(), format!("{} {class}", storage.size));
-    let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
+    let size = cluster
+        .replacing_sizes
+        .get(source.name)
+        .unwrap_or(&storage.size);
+    annotations.insert(names::ASKED.to_owned(), format!("{size} {class}"));
+    let requests = BTreeMap::from([("storage".to_owned(), Quantity(size.clone()))]);
     PersistentVolumeClaim {
         metadata,
         spec: Some(PersistentVolumeClaimSpec {

@@ -225,13 +225,27 @@ async fn a_claim_whose_growth_is_refused_holds_up_no_other() {
 
 #[tokio::test]
 async fn a_growth_leaves_a_lost_disk_its_part_of_the_quota() {
-    let lab = Lab::growing().await;
-    lab.api.limit_disks(30);
-    lab.fill(85);
-    lab.run().await.unwrap();
-    lab.delete_pod_and_claim("orders-default-2");
-    lab.run_times(3).await;
-    assert_eq!(lab.sizes(), ["10Gi"; 3]);
+    let plural = "persistentvolumeclaims";
+    for (quota, first) in [(30, "10Gi"), (32, "12Gi")] {
+        for lost in ["orders-default-0", "orders-default-2"] {
+            let lab = Lab::growing().await;
+            lab.api.limit_disks(quota);
+            lab.fill(85);
+            for _ in 0..2 {
+                lab.run().await.unwrap();
+                lab.grant_disks();
+            }
+            lab.delete_pod_and_claim(lost);
+            lab.run().await.unwrap();
+            let mut claim = lab.api.get(plural, lost).unwrap();
+            claim["status"] = json!({"phase": "Pending"});
+            lab.api.put(plural, claim);
+            for _ in 0..3 {
+                lab.run().await.unwrap();
+                assert_eq!(lab.sizes(), [first, "10Gi", "10Gi"], "{quota} GiB, {lost}");
+            }
+        }
+    }
 }
 
 #[tokio::test]
