@@ -173,6 +173,7 @@ impl SimDisk {
         let has_hole = medium.failed_run == Some(medium.run);
         medium.run += 1;
         let mut pending = std::mem::take(&mut medium.unsynced);
+        let reported = pending.len();
         pending.append(&mut medium.being_written);
         let left = if self.0.chance.hits(ALL_LEFT_PER_MILLE) {
             pending.len()
@@ -181,7 +182,10 @@ impl SimDisk {
         };
         // A real log does not silently go on behind what a failed sync has lost: that is damage.
         let left = if has_hole { 0 } else { left };
-        for batch in &pending[..left] {
+        for (at, batch) in pending[..left].iter().enumerate() {
+            if at >= reported {
+                self.report_removals_in_crash(&mut medium, batch);
+            }
             apply(&medium.durable, batch);
         }
         if medium.forgetful
@@ -191,6 +195,21 @@ impl SimDisk {
         }
         medium.live = medium.durable.copy();
         medium.failing_syncs = false;
+    }
+
+    /// Reports the records that a batch removes, which reaches the disk although its write never returns.
+    fn report_removals_in_crash(&self, medium: &mut Medium, batch: &Batch) {
+        for change in batch.changes() {
+            if let Change::Delete(Space::Data, stored_key) = change
+                && let Ok(Some(before)) = medium.durable_state(stored_key)
+            {
+                self.0.observer.removed_in_crash(&Removed {
+                    node: self.0.node,
+                    stored_key,
+                    before: &before,
+                });
+            }
+        }
     }
 
     /// Replaces the disk by an empty one.

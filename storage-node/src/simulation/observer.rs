@@ -121,6 +121,9 @@ pub trait Observer: Send + Sync + 'static {
     /// Called when a node removes a key's record.
     fn removed(&self, removed: &Removed<'_>);
 
+    /// Called instead of [`Self::removed`] when the removal reaches the disk while its node crashes.
+    fn removed_in_crash(&self, _: &Removed<'_>) {}
+
     /// Called when a node deletes its copy of a partition.
     fn erased(&self, _: &Erased) {}
 

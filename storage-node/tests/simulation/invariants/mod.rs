@@ -295,6 +295,13 @@ impl Observer for Invariants {
         inner.look(found);
     }
 
+    fn removed_in_crash(&self, removed: &Removed<'_>) {
+        let mut inner = self.0.lock();
+        // Which owners the node knew of has ended with it, so their disks are not compared.
+        let found = inner.reaped.removed(removed, &[]);
+        inner.look(found);
+    }
+
     fn served(&self, served: &Served) {
         let mut inner = self.0.lock();
         if served.answer != Answered::Written {
