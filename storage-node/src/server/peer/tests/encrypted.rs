@@ -197,17 +197,19 @@ async fn no_request_notices_how_encryption_comes_and_authorities_change() {
     let plain = step(right(&old, &first), Stage::Accept, "0");
     let trio = Trio::start(&for_all(plain)).await;
     let is_over = AtomicBool::new(false);
+    let (rounds, mut done) = tokio::sync::watch::channel(0_u32);
     let writing = async {
-        let mut rounds = 0;
         while !is_over.load(Ordering::Relaxed) {
             let writes = trio.servers.iter().enumerate().map(|(number, server)| {
-                let (ask, value) = (Ask::key(&format!("key-{number}")), rounds.to_string());
+                let (ask, value) = (
+                    Ask::key(&format!("key-{number}")),
+                    rounds.borrow().to_string(),
+                );
                 async move { server.node.put(&ask.w("all"), &value).await.unwrap() }
             });
             join_all(writes).await;
-            rounds += 1;
+            rounds.send_modify(|rounds| *rounds += 1);
         }
-        rounds
     };
     let changing = async {
         for papers in [
@@ -218,9 +220,11 @@ async fn no_request_notices_how_encryption_comes_and_authorities_change() {
             step(right(&new, &last), Stage::Require, "5"),
         ] {
             trio.renew(papers).await;
+            // Each step meets a whole round of writes, however slow the machine is.
+            let whole = *done.borrow() + 2;
+            done.wait_for(|rounds| *rounds >= whole).await.unwrap();
         }
         is_over.store(true, Ordering::Relaxed);
     };
-    let (rounds, ()): (u32, ()) = futures::join!(writing, changing);
-    assert!(rounds > 5, "{rounds}");
+    futures::join!(writing, changing);
 }
