@@ -59,6 +59,9 @@ impl Failed {
         outcome: Outcome,
     ) -> ClientError {
         let mut error = self.error;
+        if self.failure == Failure::Unreached {
+            return ClientError::unreached(error.message, attempts);
+        }
         if self.failure == Failure::Silent {
             error.message = silence(address, took, attempts, outcome);
         } else if error.outcome == Outcome::Rejected && outcome == Outcome::Unknown {
@@ -132,18 +135,17 @@ impl Attempts {
                 remaining: deadline.saturating_duration_since(clock::now()),
             };
             let verdict = self.verdict(policy, failed.failure, standing);
-            if failed.failure != Failure::Unreached {
-                reached = Some((address, failed));
-            } else if reached.is_none() && verdict == Verdict::GiveUp {
-                return Err(ClientError::unreached(failed.error.message, attempts));
-            }
-            if let Verdict::Retry { node, pause } = verdict {
-                at += usize::from(node == Node::Next);
-                sleep(pause).await;
-            } else if let Some((address, failed)) = reached {
+            let (address, failed) = match reached.take() {
+                Some(earlier) if failed.failure == Failure::Unreached => earlier,
+                _ => (address, failed),
+            };
+            let Verdict::Retry { node, pause } = verdict else {
                 let outcome = outcome_of::<O>(doubtful_since);
                 return Err(failed.given_up(address, began.elapsed(), attempts, outcome));
-            }
+            };
+            reached = (failed.failure != Failure::Unreached).then_some((address, failed));
+            at += usize::from(node == Node::Next);
+            sleep(pause).await;
         }
     }
 

@@ -70,7 +70,7 @@ impl ProgramVersion {
 /// The latest facts that a node reported about itself and that reached this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeFacts {
-    /// Restart count: how often the node's data was opened.
+    /// Restart count: it rises with each start, and by much after a lost or restored disk.
     pub generation: u64,
     /// Number of clients' requests that the node was working on at that moment.
     pub requests_in_flight: u32,

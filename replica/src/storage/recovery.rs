@@ -1,4 +1,4 @@
-//! Records whether the last run ended cleanly, and how often the data was opened.
+//! Records whether the last run ended cleanly, and the restart count.
 //!
 //! A record in [`Space::Meta`] contains both. It is set to "open" on disk before anything else happens. It is set to
 //! "clean" in one batch with the node's last records, after everything else is on disk. So the next run detects a run
@@ -32,7 +32,7 @@ const CLEAN: u8 = 1;
 /// The findings about earlier runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovered {
-    /// Restart count: how often the data was opened, including this time.
+    /// Restart count of this run: higher than that of each earlier one with this data.
     pub generation: u64,
     /// Whether the last run, if any, ended after everything was on disk.
     pub clean: bool,

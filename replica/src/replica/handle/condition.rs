@@ -127,7 +127,7 @@ impl Replica {
         Ok(shrunk.await??)
     }
 
-    /// Returns the restart count: how often the data was opened.
+    /// Returns the restart count: it rises with each start, and by much after a lost or restored disk.
     pub fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Acquire)
     }

@@ -87,9 +87,10 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
 async fn warn_of_ended(ring: &Placement, ended: impl Iterator<Item = &NodeOrdinal>) {
     for name in ended.map(|node| node_name(*node)) {
         let member = ring.nodes().iter().find(|member| member.name == name);
-        if let Some(member) = member
-            && report(&member.addresses.admin, false).await.is_none()
-        {
+        let Some(member) = member else { continue };
+        // Any program may have taken its port.
+        let answer = report(&member.addresses.admin, false).await;
+        if answer.is_none_or(|answer| answer.node.id != member.id) {
             say(format_args!(
                 "warning: {name} has ended, and moves may wait for it: start the ring again, or give the node up with \
                  `annulus dev remove {name}`"
