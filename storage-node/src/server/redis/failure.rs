@@ -45,6 +45,13 @@ impl Failure {
         Self(Cow::Owned(format!("ERR {message}")))
     }
 
+    /// Creates the error for a key that a script can't use beside its others.
+    pub(super) fn beyond_script(key: &str) -> Self {
+        Self(Cow::Owned(format!(
+            "CROSSSLOT the script can't use '{key}': all its keys need the same {{tag}}, and a strong database allows only one key"
+        )))
+    }
+
     /// Creates the error for a transaction that changed nothing.
     pub(super) fn aborted(why: &str) -> Self {
         Self(Cow::Owned(format!("EXECABORT nothing was done: {why}")))

@@ -21,8 +21,13 @@ pub(super) fn integer(text: &[u8]) -> Option<i64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Parses a number, which may be infinite but not NaN.
+/// Parses a number, which may be `inf`, but neither NaN nor too large for 64 bits.
 pub(super) fn float(text: &[u8]) -> Option<f64> {
+    bound(text).filter(|number| number.is_finite() || !text.iter().any(u8::is_ascii_digit))
+}
+
+/// Parses the bound of a range like [`float`], but takes a number that is too large for an infinite one.
+pub(super) fn bound(text: &[u8]) -> Option<f64> {
     let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
     (!number.is_nan()).then_some(number)
 }

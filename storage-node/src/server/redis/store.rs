@@ -496,7 +496,7 @@ impl Store {
             return Ok(());
         }
         Err(Failure::known(
-            "TRYAGAIN others change this key all the time",
+            "TRYAGAIN the keys change or expire faster than this can be done",
         ))
     }
 }

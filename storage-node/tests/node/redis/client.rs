@@ -100,11 +100,16 @@ impl Redis {
         ended.is_ok() && rest.is_empty()
     }
 
+    /// Returns the next line as the protocol has it, without its end.
+    pub(super) async fn read_line(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).await.unwrap();
+        line.strip_suffix("\r\n").expect("a whole line").to_owned()
+    }
+
     fn read_one(&mut self) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut line = String::new();
-            self.0.read_line(&mut line).await.unwrap();
-            let line = line.strip_suffix("\r\n").expect("a whole line");
+            let line = self.read_line().await;
             let (sign, text) = line.split_at(1);
             match sign {
                 "_" => "nil".to_owned(),

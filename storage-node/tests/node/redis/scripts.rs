@@ -53,7 +53,10 @@ async fn a_script_stays_in_the_slots_that_it_names() {
     let mut redis = client(&ring, 0).await;
     let script = "return redis.call('set', KEYS[1] .. ':v', 'first')";
     let refused = eval(&mut redis, script, &["u"], &[]).await;
-    assert!(refused.contains("CROSSSLOT"), "{refused}");
+    assert!(
+        refused.contains("CROSSSLOT the script can't use 'u:v'"),
+        "{refused}"
+    );
     assert_eq!(eval(&mut redis, script, &["{u}"], &[]).await, "OK");
 }
 

@@ -198,3 +198,15 @@ async fn who_hangs_up_behind_the_pop_of_another_takes_nothing() {
     until(async || redis.ask("client list").await.lines().count() == 2).await;
     assert_eq!(redis.ask(&format!("zscore {key} b")).await, "2");
 }
+
+/// Clients with types expect an element of a move, and a list of a pop.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_in_a_transaction_finds_no_element_and_a_pop_no_list() {
+    let ring = ring().await;
+    let mut redis = client(&ring, 0).await;
+    let commands = "multi\r\nbrpoplpush {m}a {m}b 0\r\nblpop {m}a 0\r\nexec\r\n";
+    redis.write(commands).await;
+    for line in ["+OK", "+QUEUED", "+QUEUED", "*2", "$-1", "*-1"] {
+        assert_eq!(redis.read_line().await, line);
+    }
+}

@@ -99,7 +99,10 @@ async fn wait_for(call: &Call, wanted: Wanted, wait: Duration) -> Answered {
             return Ok(reply);
         }
         if call.store.is_in_transaction() {
-            return Ok(Reply::NullList);
+            return Ok(match wanted {
+                Wanted::Pop(_) => Reply::NullList,
+                Wanted::Move { .. } => Reply::Null,
+            });
         }
         waiting.get_or_insert_with(|| call.store.door.clients.wait());
         let left = until.saturating_duration_since(clock.now());

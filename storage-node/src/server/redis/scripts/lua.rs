@@ -85,7 +85,7 @@ fn try_run(
     let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::default())?;
     lua.set_memory_limit(MOST_MEMORY)?;
-    let (ends, ends_encoding) = (is_over.clone(), is_over.clone());
+    let (ends, ends_encoding, ends_answer) = (is_over.clone(), is_over.clone(), is_over.clone());
     let ends = lua.create_function(move |_, ()| Ok(ends()))?;
     lua.set_interrupt(move |_| {
         if is_over() {
@@ -130,7 +130,10 @@ fn try_run(
     let (is_done, result): (bool, Value) = prelude.call((
         ask, sha1hex, encode, decode, null, ends, keys, arguments, body,
     ))?;
-    let mut left = MOST_IN_ANSWER;
+    let mut left = Left {
+        bytes: MOST_IN_ANSWER,
+        is_over: &*ends_answer,
+    };
     Ok(match to_reply(&result, DEEPEST, &mut left) {
         Some(reply) if is_done => Ok(reply),
         Some(raised) => Err(raised),
@@ -219,11 +222,24 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
     }
 }
 
+/// What the conversion of an answer may still use.
+struct Left<'a> {
+    bytes: usize,
+    is_over: &'a dyn Fn() -> bool,
+}
+
+impl Left<'_> {
+    fn take(&mut self, bytes: usize) -> Option<()> {
+        self.bytes = self.bytes.checked_sub(bytes)?;
+        Some(())
+    }
+}
+
 /// Converts a script's result as Redis does: numbers lose their fraction, a table ends before its first `nil`, and what is
 /// nested too deeply becomes an error.
-/// `None` if the result is too large.
-fn to_reply(value: &Value, deepest: usize, left: &mut usize) -> Option<Reply> {
-    *left = left.checked_sub(ITEM_BYTES)?;
+/// `None` if the result is too large, or the time is over.
+fn to_reply(value: &Value, deepest: usize, left: &mut Left<'_>) -> Option<Reply> {
+    left.take(ITEM_BYTES)?;
     Some(match value {
         Value::Integer(number) => Reply::Integer(*number),
         #[expect(clippy::cast_possible_truncation, reason = "Redis does the same")]
@@ -231,36 +247,55 @@ fn to_reply(value: &Value, deepest: usize, left: &mut usize) -> Option<Reply> {
         Value::Boolean(true) => Reply::Integer(1),
         Value::String(text) => {
             let text = text.as_bytes();
-            *left = left.checked_sub(text.len())?;
+            left.take(text.len())?;
             Reply::Bytes(Bytes::copy_from_slice(&text))
         }
-        Value::Table(table) => {
-            let field = |name: &str| {
-                let value = table.raw_get::<Value>(name).ok()?;
-                Some(value.as_string()?.to_string_lossy())
-            };
-            if let Some(error) = field("err") {
-                *left = left.checked_sub(error.len())?;
-                return Some(Reply::Error(error));
-            }
-            if let Some(status) = field("ok") {
-                *left = left.checked_sub(status.len())?;
-                return Some(Reply::Word(status));
-            }
-            let Some(deepest) = deepest.checked_sub(1) else {
-                return Some(error("reached lua stack limit"));
-            };
-            let mut items = Vec::new();
-            for at in 1.. {
-                match table.raw_get::<Value>(at).ok()? {
-                    Value::Nil => break,
-                    item => items.push(to_reply(&item, deepest, left)?),
-                }
-            }
-            Reply::List(items)
-        }
+        Value::Table(table) => table_to_reply(table, deepest, left)?,
         _ => Reply::Null,
     })
+}
+
+/// Converts a table like [`to_reply`]. It is a list, unless one of its fields names another kind of answer.
+fn table_to_reply(table: &Table, deepest: usize, left: &mut Left<'_>) -> Option<Reply> {
+    let field = |name: &str| table.raw_get::<Value>(name).unwrap_or_default();
+    let text = |name: &str| field(name).as_string().map(LuaString::to_string_lossy);
+    if let Some(error) = text("err") {
+        left.take(error.len())?;
+        return Some(Reply::Error(error));
+    }
+    if let Some(status) = text("ok") {
+        left.take(status.len())?;
+        return Some(Reply::Word(status));
+    }
+    match field("double") {
+        Value::Integer(number) => return Some(Reply::Float(number as f64)),
+        Value::Number(number) => return Some(Reply::Float(number)),
+        _ => {}
+    }
+    let Some(deepest) = deepest.checked_sub(1) else {
+        return Some(error("reached lua stack limit"));
+    };
+    let (map, set) = (field("map"), field("set"));
+    // Their empty slots cost time, but no bytes.
+    if (map.is_table() || set.is_table()) && (left.is_over)() {
+        return None;
+    }
+    let mut convert = |value: &Value| to_reply(value, deepest, left);
+    if let Value::Table(map) = map {
+        let pairs = map.pairs::<Value, Value>().map(|pair| {
+            let (name, value) = pair.ok()?;
+            Some((convert(&name)?, convert(&value)?))
+        });
+        return pairs.collect::<Option<_>>().map(Reply::Map);
+    }
+    if let Value::Table(set) = set {
+        let members = set.pairs::<Value, Value>();
+        let members = members.map(|pair| convert(&pair.ok()?.0));
+        return members.collect::<Option<_>>().map(Reply::Set);
+    }
+    let items = table.sequence_values::<Value>();
+    let items = items.map(|item| convert(&item.ok()?));
+    items.collect::<Option<_>>().map(Reply::List)
 }
 
 #[cfg(test)]
@@ -310,6 +345,16 @@ mod tests {
             ),
             ("return redis.call('none') == false", Reply::Integer(1)),
             ("return nil", Reply::Null),
+            ("return {double = 1.5}", Reply::Float(1.5)),
+            ("return {double = 2}", Reply::Float(2.0)),
+            (
+                "return {map = {k = 1}}",
+                Reply::Map(vec![(Reply::word("k"), Reply::Integer(1))]),
+            ),
+            (
+                "return {set = {k = true}}",
+                Reply::Set(vec![Reply::word("k")]),
+            ),
             ("local t = {} t[1] = t return t", endless),
             ("return ARGV[2]", b),
             (
@@ -429,6 +474,14 @@ mod tests {
             ("return string.rep('x', 100000000)", "not enough memory"),
             (
                 "local t = {'x'} for i = 1, 30 do t = {t, t} end return t",
+                "too large",
+            ),
+            (
+                "return table.create(5e5, {set = table.create(1e6)})",
+                "took too long",
+            ),
+            (
+                "return table.create(50, {map = {k = ('x'):rep(1e6)}})",
                 "too large",
             ),
             (

@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, ones
 use tokio::time::{Instant, timeout_at};
 
 use self::lua::Script;
-use super::arguments::{Arguments, read_keys};
+use super::arguments::{Arguments, read_keys, shorten};
 use super::call::Call;
 use super::failure::{Answered, Failure};
 use super::info;
@@ -392,7 +392,7 @@ async fn carry_out(
     }
     for key in read_keys(&keys)? {
         if !reach.admits(&key, &call.store) {
-            return Err(Failure::CROSS_SLOT);
+            return Err(Failure::beyond_script(&shorten(key.as_bytes())));
         }
     }
     call.on_draft(draft, (command, run), words).await

@@ -106,7 +106,7 @@ fn score(text: &[u8]) -> Result<Bound<f64>, Failure> {
         [b'(', text @ ..] => (text, true),
         _ => (text, false),
     };
-    let score = numbers::float(text);
+    let score = numbers::bound(text);
     let score = score.ok_or(Failure::known("ERR min or max is not a float"))?;
     Ok(if is_excluded {
         Bound::Excluded(score)
@@ -176,7 +176,7 @@ impl Range {
                 ));
             }
             (false, true) => By::read_names(least, most)?,
-            (false, false) if limit.is_some() => {
+            (false, false) if limit.is_some_and(|(_, most)| most != -1) => {
                 return Err(Failure::known(
                     "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
                      or BYLEX",
@@ -187,7 +187,8 @@ impl Range {
         Ok(Self {
             by,
             is_reverse,
-            limit,
+            // With positions, Redis ignores a limit that returns all.
+            limit: limit.filter(|_| by_score || by_name),
             with_scores,
         })
     }
