@@ -20,23 +20,32 @@ pub struct Availability {
 
 /// Counts the partitions that lack copies when only the nodes in `serving` are available. `quorum` says how many
 /// copies a request needs of so many owners, whose number differs while the replication factor changes.
+///
+/// `wanted` is the replication factor of the spec. The ring's own falls only when all surplus copies are gone, and those
+/// that went earlier are not missing.
 pub fn availability(
     ring: &Placement,
     serving: &BTreeSet<NodeId>,
     quorum: impl Fn(usize) -> usize,
+    wanted: u8,
 ) -> Availability {
-    let absent: Vec<NodeId> = ring
-        .nodes()
-        .iter()
-        .map(|node| node.id)
-        .filter(|id| !serving.contains(id))
-        .collect();
-    let full = usize::from(ring.replication_factor().get());
+    let least = usize::from(ring.replication_factor().get().min(wanted));
     Availability {
         partitions: ring.partitions().ids().len(),
-        below_quorum: partitions_below(ring, &absent, quorum).count(),
-        below_full: partitions_below(ring, &absent, |_| full).count(),
+        below_quorum: partitions_short(ring, serving, quorum),
+        below_full: partitions_short(ring, serving, |owners| owners.max(least)),
     }
+}
+
+/// Counts the partitions that have fewer copies on the `serving` nodes than are `needed` of so many owners.
+pub fn partitions_short(
+    ring: &Placement,
+    serving: &BTreeSet<NodeId>,
+    needed: impl Fn(usize) -> usize,
+) -> usize {
+    let members = ring.nodes().iter().map(|node| node.id);
+    let absent: Vec<NodeId> = members.filter(|id| !serving.contains(id)).collect();
+    partitions_below(ring, &absent, needed).count()
 }
 
 /// Spread of copies over zones.

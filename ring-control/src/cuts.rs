@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use annulus_ring::{Node, NodeId, Placement};
 
-use crate::availability;
+use crate::partitions_short;
 
 /// Members that run, each with those among them that it does not reach.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl<'a> Cuts<'a> {
     ) -> usize {
         let best = self.members.last().filter(|(_, missed)| !missed.is_empty());
         best.map_or(0, |(_, missed)| {
-            availability(self.ring, &(serving - missed), quorum).below_quorum
+            partitions_short(self.ring, &(serving - missed), quorum)
         })
     }
 }

@@ -26,7 +26,9 @@ mod step;
 mod view;
 
 pub use adopting::strangers;
-pub use availability::{Availability, NO_ZONE, ZoneSpread, availability, zone_spread};
+pub use availability::{
+    Availability, NO_ZONE, ZoneSpread, availability, partitions_short, zone_spread,
+};
 pub use cuts::Cuts;
 pub use founding::{FoundingError, found};
 pub use machine_spread::{MachineSpread, machine_spread};

@@ -12,6 +12,7 @@
 //! | [`mod@losses`] | which members are given up or replaced, and when that has to wait |
 //! | [`mod@target`] | the members that the ring is to have, in the next epoch and in the end |
 //! | [`join_barrier`] | when a new member may be given vnodes |
+//! | [`ending_disks`] | which moves wait because their new disk is about to go |
 //! | [`mod@evidence`] | the nodes' reports in the form that the state machine of moves takes |
 //! | [`approval`] | the identifier and the summary of a plan |
 //! | [`progress`] | how much is left |
@@ -21,6 +22,7 @@
 //! decided by `annulus_ring::advance`.
 
 mod approval;
+mod ending_disks;
 mod evidence;
 mod join_barrier;
 mod losses;
@@ -31,8 +33,8 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{
-    Advance, Batch, Change, Node, NodeId, NodeState, PartitionId, Placement, PlanError, RoundError,
-    Rules, WaitReason, advance, next_batch_except, next_members,
+    Advance, Batch, Change, MoveLimits, Node, NodeId, NodeState, PartitionId, Placement, PlanError,
+    PlannedMove, RoundError, Rules, WaitReason, advance, next_batch_except, next_members,
 };
 
 pub use approval::PlanSummary;
@@ -41,6 +43,7 @@ pub use presence::{is_displaced, is_owner};
 pub use progress::Remaining;
 
 use crate::moving::approval::{plan_id, summary};
+use crate::moving::ending_disks::EndingDisks;
 use crate::moving::evidence::evidence;
 use crate::moving::losses::{destroyed_partitions, has_lost_disk};
 use crate::moving::progress::remaining;
@@ -88,8 +91,10 @@ pub struct Moving {
     pub kind: Kind,
     /// Phase that the change is in.
     pub phase: Phase,
-    /// Identifier of the plan; it stays the same as long as the desired ring does.
+    /// Identifier of the plan; it stays the same as long as the desired ring and the lost members do.
     pub plan_id: String,
+    /// Whether nothing more begins until a person approves the plan. Moves under way go on, so the phase may not tell.
+    pub awaits_approval: bool,
     /// Summary of what the plan moves; `None` while moves are under way or new nodes do not answer yet.
     pub plan: Option<PlanSummary>,
     /// Moves and bytes that are left.
@@ -110,17 +115,12 @@ pub(crate) fn plan_change(
     losses: &Losses,
 ) -> (Option<Moving>, Option<Placement>) {
     let target = target(ring, observed, desired, losses);
-    // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
     let destroyed = destroyed_partitions(ring, observed);
-    let way = target.on_the_way();
-    let planned = match next_batch_except(ring, &way, desired.limits, &destroyed) {
-        // Only members can pass the join barrier, so they become members without a plan.
-        Err(PlanError::TooFewNodes { .. }) if target.depends_on_joining() => Ok(Batch {
-            changes: next_members(ring, way.nodes).into_iter().collect(),
-            ..Batch::default()
-        }),
-        planned => planned,
-    };
+    let ending = EndingDisks::of(ring, observed);
+    let planned = next_batch(ring, &target, desired.limits, |it| {
+        // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
+        (it.add.is_some() && destroyed.contains(&it.partition)) || ending.endanger(it)
+    });
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
     let (batch, problem) = allowed(planned, approved, &target);
@@ -148,17 +148,37 @@ pub(crate) fn plan_change(
             .flatten()
             .filter(|plan| plan.moves > 0),
         plan_id,
+        awaits_approval: pending,
         remaining: remaining(ring, observed, left),
         waits: lost_data(ring, &destroyed)
             .into_iter()
             .chain(to_be_named(ring, observed, desired.rules, losses, &stages))
             .chain(away.unwrap_or_default())
+            .chain(ending.waits(ring, &target.on_the_way()))
             .chain(waits(&target, losses, &stages, observed))
             .collect(),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,
         problem,
     };
     (Some(moving), next)
+}
+
+/// Plans the next epoch on the way to the target, without the moves that are held back.
+fn next_batch(
+    ring: &Placement,
+    target: &Target,
+    limits: MoveLimits,
+    is_held: impl Fn(&PlannedMove) -> bool,
+) -> Result<Batch, PlanError> {
+    let way = target.on_the_way();
+    match next_batch_except(ring, &way, limits, is_held) {
+        // Only members can pass the join barrier, so they become members without a plan.
+        Err(PlanError::TooFewNodes { .. }) if target.depends_on_joining() => Ok(Batch {
+            changes: next_members(ring, way.nodes).into_iter().collect(),
+            ..Batch::default()
+        }),
+        planned => planned,
+    }
 }
 
 /// Returns what may begin now: nothing without a plan, and nothing that a person has still to approve. Nobody is

@@ -54,7 +54,9 @@ pub enum Blocked {
     #[error("{0}")]
     Unconfirmed(String),
     /// A ring was founded once, but neither the record nor any node has its placement any more.
-    #[error("the cluster was founded, but no node holds its placement: all disks are empty")]
+    #[error(
+        "the cluster was founded, but no node holds its placement: each disk is empty, or has lost its placement.json"
+    )]
     RingLost,
     /// Two nodes report the same identity: one disk is a copy of the other.
     #[error("{0} and {1} report the same identity")]

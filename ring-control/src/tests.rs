@@ -476,10 +476,10 @@ fn the_ring_says_what_absent_nodes_cost() {
         below_quorum: 0,
         below_full: 0,
     };
-    assert_eq!(availability(&ring, &all, |_| 2), full);
+    assert_eq!(availability(&ring, &all, |_| 2, 3), full);
     let two = all.iter().copied().take(2).collect();
     assert_eq!(
-        availability(&ring, &two, |_| 2),
+        availability(&ring, &two, |_| 2, 3),
         Availability {
             below_full: 16,
             ..full
@@ -491,7 +491,7 @@ fn the_ring_says_what_absent_nodes_cost() {
         below_quorum: 16,
         ..full
     };
-    assert_eq!(availability(&ring, &one, |_| 2), lost);
+    assert_eq!(availability(&ring, &one, |_| 2, 3), lost);
 }
 
 #[test]

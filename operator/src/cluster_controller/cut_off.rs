@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use annulus_ring::{NodeId, Placement};
-use annulus_ring_control::availability;
+use annulus_ring_control::partitions_short;
 use futures::StreamExt;
 use futures::stream;
 
@@ -108,7 +108,7 @@ fn to_tell(world: &ObservedCluster) -> Vec<(NodeAddress, u32)> {
 /// They then answer all that a node could answer alone, reads from a single copy included.
 fn are_enough(ring: &Placement, reached: &BTreeSet<NodeId>) -> bool {
     let members = ring.nodes().iter().filter(|it| reached.contains(&it.id));
-    2 * members.count() > ring.nodes().len() && availability(ring, reached, |_| 1).below_quorum == 0
+    2 * members.count() > ring.nodes().len() && partitions_short(ring, reached, |_| 1) == 0
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use annulus_ring::{NodeId, Placement};
-use annulus_ring_control::is_owner;
+use annulus_ring_control::{HeldPlacement, is_owner};
 
 use crate::cluster_controller::dereference::NodeView;
 
@@ -56,17 +56,11 @@ pub(super) fn is_empty(view: &NodeView, ring: Option<&Placement>) -> bool {
     let Some(report) = &view.report else {
         return false;
     };
-    match (report.holds, ring) {
-        (None, None) => true,
-        (None, Some(ring)) => !is_owner(report.id, ring),
-        (Some(_), None) => false,
-        (Some(held), Some(ring)) => {
-            held.cluster_id == ring.cluster_id()
-                && held.epoch <= ring.epoch()
-                && !is_owner(report.id, ring)
-                && report.vnodes == 0
-                && report.copies_aside == 0
-                && report.hints == 0
-        }
-    }
+    // A node without a placement may have data, too: people can remove its `placement.json`.
+    let has_data = report.vnodes > 0 || report.copies_aside > 0 || report.hints > 0;
+    let is_recorded = |held: HeldPlacement| {
+        ring.is_some_and(|ring| held.cluster_id == ring.cluster_id() && held.epoch <= ring.epoch())
+    };
+    let is_needed = ring.is_some_and(|ring| is_owner(report.id, ring));
+    !has_data && !is_needed && report.holds.is_none_or(is_recorded)
 }

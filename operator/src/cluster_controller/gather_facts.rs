@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{NodeId, Placement};
-use annulus_ring_control::{Blocked, Finding, Moving, Phase, Step};
+use annulus_ring_control::{Blocked, Finding, Moving, Step};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -417,7 +417,7 @@ fn waits_for_a_person(moving: &Moving) -> Option<(Reason, String)> {
     if let Some(problem) = &moving.problem {
         return Some((Reason::PlanImpossible, problem.to_string()));
     }
-    (moving.phase == Phase::AwaitingApproval).then(|| {
+    moving.awaits_approval.then(|| {
         let id = &moving.plan_id;
         let text = format!("annotate the KVCluster with {APPROVE_ANNOTATION}={id}");
         (Reason::AwaitingApproval, text)
@@ -445,12 +445,17 @@ fn lost_disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, Stri
     let findings = plan
         .map(|plan| plan.findings.as_slice())
         .unwrap_or_default();
+    let replaced = if moving(round).is_some_and(|moving| moving.awaits_approval) {
+        "it is replaced once the plan is approved"
+    } else {
+        "it is being replaced"
+    };
     let disk = |finding: &Finding| match finding {
         Finding::Replaced { node, lost, wait } => Some((
             Reason::NodeReplaced,
             format!(
                 "{node} lost its disk and runs on an empty one; {} (the lost identity is {lost})",
-                wait.as_deref().map_or("it is being replaced", when)
+                wait.as_deref().map_or(replaced, when)
             ),
         )),
         Finding::MachineGone { node, wait } => Some((

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{Node, NodeId, NodeIndex, PartitionId, Placement};
-use annulus_ring_control::{availability, is_displaced, machine_spread, zone_spread};
+use annulus_ring_control::{
+    availability, is_displaced, machine_spread, partitions_short, zone_spread,
+};
 
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::reach::reach;
@@ -30,6 +32,7 @@ pub(super) fn ring_facts(
     let [read, write] = levels.unwrap_or(["quorum"; 2]);
     let writes = |owners| copies_among(write, owners);
     let quorum = |owners| copies_among(read, owners).max(writes(owners));
+    let copies = valid.map_or(ring.replication_factor().get(), |it| it.replication_factor);
     let pending = members
         .filter(|node| {
             !world
@@ -58,8 +61,8 @@ pub(super) fn ring_facts(
             .collect(),
         unheard: unheard(ring, world),
         epoch: ring.epoch(),
-        availability: availability(ring, &serving, quorum),
-        refusing: availability(ring, &with_room, writes).below_quorum,
+        availability: availability(ring, &serving, quorum, copies),
+        refusing: partitions_short(ring, &with_room, writes),
         doubtful: doubtful(ring, world, &serving, quorum),
         reach: reach(ring, world, &serving, quorum),
         spread: zone_spread(ring),

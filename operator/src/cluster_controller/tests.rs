@@ -227,6 +227,7 @@ impl Lab {
                 id,
                 placement: None,
                 comparisons_overdue: 0,
+                copies_aside: 0,
                 mending: 0,
                 mends: BTreeSet::new(),
                 health: Health::default(),

@@ -273,6 +273,7 @@ mod tests {
             kind: Kind::ScaleOut,
             phase: Phase::Moving,
             plan_id: id.into(),
+            awaits_approval: false,
             plan: None,
             remaining: Remaining { moves, bytes },
             waits: (0..5).map(|wait| format!("wait {wait}")).collect(),

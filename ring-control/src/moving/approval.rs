@@ -24,8 +24,8 @@ pub struct PlanSummary {
     pub pairs: Vec<(String, String, usize)>,
 }
 
-/// Returns the identifier of a plan. It depends on the desired ring, not on the way there, so it stays the same while
-/// the plan is carried out, and an approval stays valid.
+/// Returns the identifier of a plan. It depends on the desired ring and its lost members, not on the way there. So an
+/// approval stays valid while the plan is carried out, until a member is lost or a lost one has left.
 pub(super) fn plan_id(observed: &Observed, desired: &Desired, goal: &RingDesired<'_>) -> String {
     let mut text = format!("{};", goal.replication_factor.get());
     for (name, seat) in &desired.nodes {

@@ -77,17 +77,17 @@ pub fn next_batch(
     desired: &Desired<'_>,
     limits: MoveLimits,
 ) -> Result<Batch, PlanError> {
-    next_batch_except(placement, desired, limits, &BTreeSet::new())
+    next_batch_except(placement, desired, limits, |_| false)
 }
 
-/// Returns what [`next_batch`] does, but begins no move that gives one of the `held` partitions a new owner.
+/// Returns what [`next_batch`] does, but begins no move that `is_held`.
 ///
 /// Such moves take no room, and count as left. Those that are under way go on.
 pub fn next_batch_except(
     placement: &Placement,
     desired: &Desired<'_>,
     limits: MoveLimits,
-    held: &BTreeSet<PartitionId>,
+    is_held: impl Fn(&PlannedMove) -> bool,
 ) -> Result<Batch, PlanError> {
     let cancel = superseded(placement, desired)?;
     let mut planned = to_begin(placement, desired, &cancel)?;
@@ -101,7 +101,7 @@ pub fn next_batch_except(
     batch
         .changes
         .extend(replicas(placement, desired.replication_factor));
-    planned.retain(|it| it.planned.add.is_none() || !held.contains(&it.planned.partition));
+    planned.retain(|it| !is_held(&it.planned));
     // Which surplus copies go is chosen anew for each plan, and a move for balance changes that choice, so the next plan
     // may undo the move. All other moves lower the number of lost, missing, leaving or surplus copies.
     if planned.iter().any(|it| it.planned.add.is_none()) {

@@ -85,6 +85,54 @@ async fn the_claim_of_a_node_that_left_empty_goes_if_that_is_wanted() {
     assert_eq!((lab.members(), claims), (names(3), 3));
 }
 
+/// So it is after a person has removed the node's `placement.json`.
+#[tokio::test]
+async fn a_claim_stays_whose_node_has_copies_but_no_placement() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|c| c.spec.pools[0].storage.when_scaled = RetentionPolicy::Delete);
+    lab.edit(|cluster| cluster.spec.approval = Approval::Manual);
+    lab.scale(4);
+    lab.run_times(4).await;
+    lab.every_node(|node| node.copies_aside = u32::from(node.placement.is_none()));
+    lab.scale(3);
+    lab.settle().await;
+    let claims = lab.api.all::<Value>("persistentvolumeclaims").len();
+    assert_eq!((lab.pods(), claims), (names(3), 4));
+}
+
+#[tokio::test]
+async fn no_copy_is_called_missing_that_was_dropped_as_the_spec_asks() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.replication_factor = 2);
+    for _ in 0..20 {
+        lab.run().await.unwrap();
+        let message = lab.message("FullyReplicated");
+        assert_eq!(lab.condition("FullyReplicated").0, "True", "{message}");
+    }
+    let ring = lab.ring().unwrap().spec;
+    assert!(ring.epoch > 8, "some copies have been dropped");
+}
+
+#[tokio::test]
+async fn a_move_that_stalls_does_not_hide_that_a_replacement_needs_approval() {
+    let lab = Lab::ready(4).await;
+    lab.every_node(|node| node.idle = true);
+    lab.scale(5);
+    lab.run().await.unwrap();
+    lab.every_node(|node| node.idle = true);
+    lab.run_times(8).await;
+    lab.edit(|cluster| cluster.spec.approval = Approval::Manual);
+    lab.delete_pod_and_claim("orders-default-2");
+    lab.run_times(3).await;
+    pass(1000);
+    lab.run_times(3).await;
+    let operation = lab.operation();
+    assert_eq!(operation.phase, "Moving");
+    assert!(lab.message("Stalled").contains(&operation.plan.unwrap().id));
+    let degraded = lab.message("Degraded");
+    assert!(degraded.contains("once the plan is approved"), "{degraded}");
+}
+
 #[tokio::test]
 async fn a_retained_disk_joins_again() {
     let lab = Lab::ready(4).await;
