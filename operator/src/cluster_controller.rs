@@ -214,8 +214,8 @@ async fn run<N: NodeClient>(
     }
     // Objects of a deleted cluster of the same name must be garbage-collected first: see `ownership`.
     if let Some(valid) = valid.as_ref().filter(|_| world.left_over.is_empty()) {
-        let founded = world.ring.placement().is_some();
         let evictions = evictions(valid, &world);
+        let founded = !evictions.members.is_empty(); // also if the KVRing is lost
         let grown = grown(valid, &world);
         let applied = Box::pin(apply(&grown.cluster, &mut world, &evictions, context)).await;
         round.applied = grown.events(&world);

@@ -12,7 +12,7 @@
 //! | [`mod@losses`] | which members are given up or replaced, and when that has to wait |
 //! | [`mod@target`] | the members that the ring is to have, in the next epoch and in the end |
 //! | [`join_barrier`] | when a new member may be given vnodes |
-//! | [`ending_disks`] | which moves wait because their new disk is about to go |
+//! | [`ending_disks`] | which moves wait for disks that are about to go |
 //! | [`mod@evidence`] | the nodes' reports in the form that the state machine of moves takes |
 //! | [`approval`] | the identifier and the summary of a plan |
 //! | [`progress`] | how much is left |
@@ -119,7 +119,7 @@ pub(crate) fn plan_change(
     let ending = EndingDisks::of(ring, observed);
     let planned = next_batch(ring, &target, desired.limits, |it| {
         // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
-        (it.add.is_some() && destroyed.contains(&it.partition)) || ending.endanger(it)
+        (it.add.is_some() && destroyed.contains(&it.partition)) || ending.awaited_by(it).is_some()
     });
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
@@ -154,7 +154,7 @@ pub(crate) fn plan_change(
             .into_iter()
             .chain(to_be_named(ring, observed, desired.rules, losses, &stages))
             .chain(away.unwrap_or_default())
-            .chain(ending.waits(ring, &target.on_the_way()))
+            .chain(ending.waits(&target.on_the_way()))
             .chain(waits(&target, losses, &stages, observed))
             .collect(),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,

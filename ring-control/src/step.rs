@@ -187,7 +187,7 @@ fn remove_surplus(observed: &Observed, surplus: &[&String]) -> Step {
 fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
     let mut findings: Vec<Finding> = other_shape(ring, desired).into_iter().collect();
     let losses = losses(ring, observed, desired);
-    let mut behind = Vec::new();
+    let (mut behind, mut contradicting) = (Vec::new(), Vec::new());
     let mut is_old = false;
     for (name, report) in reports(observed) {
         match standing(ring, name, report) {
@@ -203,18 +203,15 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
             PlacementMatch::Foreign => findings.push(Finding::ForeignDisk {
                 node: name.to_owned(),
             }),
-            PlacementMatch::Contradicts => {
-                let text = format!(
-                    "{name} holds another placement of epoch {} than the recorded one",
-                    ring.epoch()
-                );
-                return Plan {
-                    step: Step::Blocked(Blocked::RingConflict(text)),
-                    findings,
-                    moving: None,
-                };
-            }
+            PlacementMatch::Contradicts => contradicting.push(name),
         }
+    }
+    if let Some(text) = contradiction(ring, &contradicting) {
+        return Plan {
+            step: Step::Blocked(Blocked::RingConflict(text)),
+            findings,
+            moving: None,
+        };
     }
     if is_old {
         // Some node holds a newer placement. Decisions based on the old record would be wrong.
@@ -252,6 +249,16 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
         findings,
         moving,
     }
+}
+
+/// Describes the nodes that hold another placement of the recorded epoch, if any. Their number tells people whether it
+/// is rather the record that is wrong.
+fn contradiction(ring: &Placement, nodes: &[&str]) -> Option<String> {
+    let (first, count, members) = (nodes.first()?, nodes.len(), ring.nodes().len());
+    Some(format!(
+        "{first} holds another placement of epoch {} than the recorded one; {count} of {members} members do",
+        ring.epoch()
+    ))
 }
 
 /// Returns the nodes that are neither in the spec nor in the ring. It returns none unless most members confirm the

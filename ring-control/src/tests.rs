@@ -346,6 +346,18 @@ fn two_rings_or_two_truths_of_one_epoch_block() {
 }
 
 #[test]
+fn a_conflict_says_how_many_members_contradict_the_record() {
+    let mut world = World::founded(3);
+    let ring = world.record.clone().unwrap();
+    let other = found(ring.nodes(), &world.desired(), ring.cluster_id(), 6).unwrap();
+    for node in [1, 2] {
+        world.disks.get_mut(&name(node)).unwrap().placement = Some(other.clone());
+    }
+    let step = format!("{:?}", world.plan().step);
+    assert!(step.contains("; 2 of 3 members do"), "{step}");
+}
+
+#[test]
 fn a_disk_in_anothers_place_is_given_nothing() {
     let mut world = World::founded(3);
     let mut swapped = world.disks[&name(0)].clone();

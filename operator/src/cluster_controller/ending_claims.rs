@@ -1,9 +1,10 @@
 //! Claims that are being deleted while their nodes run. Pure.
 //!
 //! Kubernetes keeps such a claim as long as the node's pod exists, and no new pod can use it: the disk is lost with the
-//! pod. If the disk is empty, the pod is deleted at once, so that the node gets another claim. Otherwise the operator
-//! deletes no pod that runs, and lets nobody evict it: people decide when the copies are moved away or made anew. A pod
-//! that has ended is replaced as soon as the ring can do without the disk (see `rollout`).
+//! pod. If the disk is empty, the pod is deleted at once, so that the node gets another claim. If the ring counts on
+//! it, the operator deletes no pod that runs, and lets nobody evict it: people decide when the copies are moved away or
+//! made anew. A pod that has ended is replaced as soon as the ring can do without the disk (see `rollout`). Any other disk
+//! is neither hurried nor protected.
 
 use std::collections::BTreeMap;
 

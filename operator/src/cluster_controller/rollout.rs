@@ -44,7 +44,7 @@ pub(crate) struct Rollout {
 pub(crate) struct Rules<'a> {
     /// Revision that the spec asks for, by node.
     pub(crate) wanted: &'a BTreeMap<String, String>,
-    /// Names of the ring's members. All others must serve before one of them is restarted.
+    /// Names of the ring's members. All others must serve before one of them is restarted. None before the founding.
     pub(crate) members: &'a BTreeSet<String>,
     /// Whether the rollout is paused, so that no further node is restarted.
     pub(crate) paused: bool,
@@ -74,7 +74,7 @@ pub(crate) fn rollout(world: &ObservedCluster, rules: &Rules<'_>) -> Rollout {
         revisions[*name] != *wanted && (rules.is_kept)(wanted)
     });
     behind.sort_by_key(|name| (nodes.zone(name), *name));
-    let founded = world.ring.placement().is_some();
+    let founded = !rules.members.is_empty(); // also if the KVRing is lost
     for name in &behind {
         let is_due = nodes.is_stuck(name) && !nodes.is_held(name);
         if !founded || (is_due && nodes.may_try(name, &revisions)) {

@@ -1,4 +1,4 @@
-//! Keeps copies from moving off lasting disks onto those whose claims are being deleted.
+//! Keeps moves from giving up a copy on a lasting disk for one on a disk whose claim is being deleted.
 //!
 //! Such a disk is lost with its pod. It still gets copies that have no better place: those of lost disks, additional
 //! ones, and those of other disks that are about to go. So all disks of a ring can be emptied in turn.
@@ -9,8 +9,11 @@ use annulus_ring::{Desired as RingDesired, Node, NodeId, Placement, PlannedMove,
 
 use crate::view::Observed;
 
-/// The members whose claims are being deleted, with their names.
-pub(super) struct EndingDisks<'a>(BTreeMap<NodeId, &'a str>);
+/// The members of a ring whose claims are being deleted.
+pub(super) struct EndingDisks<'a> {
+    ring: &'a Placement,
+    names: BTreeMap<NodeId, &'a str>,
+}
 
 impl<'a> EndingDisks<'a> {
     /// Finds them among the members of the ring.
@@ -20,26 +23,36 @@ impl<'a> EndingDisks<'a> {
             node.is_some_and(|node| node.claim_ends)
         };
         let members = ring.nodes().iter().filter(ends);
-        Self(members.map(|it| (it.id, it.name.as_str())).collect())
+        let names = members.map(|it| (it.id, it.name.as_str())).collect();
+        Self { ring, names }
     }
 
-    /// Whether the move would take a copy off a lasting disk, and put it on one of these.
-    pub(super) fn endanger(&self, planned: &PlannedMove) -> bool {
-        let ends = |node: NodeId| self.0.contains_key(&node);
-        let leaves_lasting = !planned.lost && planned.remove.is_some_and(|node| !ends(node));
-        leaves_lasting && planned.add.is_some_and(ends)
+    /// Returns the one of them that a move has to wait for, if it takes a copy off a lasting disk: the new owner, or
+    /// one that stays if the copy is only dropped.
+    pub(super) fn awaited_by(&self, planned: &PlannedMove) -> Option<&'a str> {
+        let ending = |node: NodeId| self.names.get(&node).copied();
+        if planned.lost || ending(planned.remove?).is_some() {
+            return None;
+        }
+        match planned.add {
+            Some(node) => ending(node),
+            None => self.ring.owner_ids(planned.partition).find_map(ending),
+        }
     }
 
     /// Names those that moves towards `desired` wait for.
-    pub(super) fn waits(&self, ring: &Placement, desired: &RingDesired<'_>) -> Vec<String> {
-        if self.0.is_empty() {
+    pub(super) fn waits(&self, desired: &RingDesired<'_>) -> Vec<String> {
+        if self.names.is_empty() {
             return Vec::new(); // saves a plan
         }
-        let planned = outline(ring, desired).unwrap_or_default();
-        let held = planned.iter().filter(|it| self.endanger(it));
-        let names: BTreeSet<&str> = held.filter_map(|it| Some(self.0[&it.add?])).collect();
-        let wait =
-            |name| format!("{name} gets no copies of lasting disks: its claim is being deleted");
+        let planned = outline(self.ring, desired).unwrap_or_default();
+        let names: BTreeSet<&str> = planned
+            .iter()
+            .filter_map(|it| self.awaited_by(it))
+            .collect();
+        let wait = |name| {
+            format!("no lasting copy is given up for one on {name}: its claim is being deleted")
+        };
         names.into_iter().map(wait).collect()
     }
 }

@@ -101,12 +101,12 @@ pub fn next_batch_except(
     batch
         .changes
         .extend(replicas(placement, desired.replication_factor));
-    planned.retain(|it| !is_held(&it.planned));
     // Which surplus copies go is chosen anew for each plan, and a move for balance changes that choice, so the next plan
     // may undo the move. All other moves lower the number of lost, missing, leaving or surplus copies.
     if planned.iter().any(|it| it.planned.add.is_none()) {
         planned.retain(|it| it.urgency != Urgency::Balance);
     }
+    planned.retain(|it| !is_held(&it.planned));
     // The moves of a partition without any source may never end, and would keep their room for ever.
     let has_no_source = |it: &ToBegin| lacks_all_owners(placement, desired, it.planned.partition);
     let saves = |it: &ToBegin| {

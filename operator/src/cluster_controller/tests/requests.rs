@@ -71,6 +71,7 @@ async fn a_context_key_that_is_lost_is_made_anew_when_a_pod_needs_it() {
     lab.api.remove("secrets", "orders-context-key");
     lab.run().await.unwrap();
     assert!(!has_key(), "nobody would read it");
+    lab.api.remove("kvrings", "orders"); // which does not make the cluster a new one
     lab.api.remove("pods", "orders-default-1");
     lab.run().await.unwrap();
     assert!(has_key());

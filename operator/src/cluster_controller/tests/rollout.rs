@@ -389,6 +389,18 @@ async fn a_lost_record_brings_no_node_back_from_what_does_not_run() {
 }
 
 #[tokio::test]
+async fn a_lost_kvring_gives_no_further_node_what_does_not_run() {
+    let lab = Lab::halted().await;
+    lab.api.remove("kvrings", "orders");
+    lab.run_times(3).await;
+    for name in lab.pods() {
+        lab.api.remove("pods", &name);
+    }
+    lab.run_times(3).await;
+    assert_eq!(lab.images(), ["broken:1", "node:1", "node:1"]);
+}
+
+#[tokio::test]
 async fn a_restart_while_paused_changes_nothing() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.rollout.paused = true);

@@ -45,6 +45,22 @@ fn no_copy_leaves_a_lasting_disk_for_one_that_is_about_to_go() {
 }
 
 #[test]
+fn no_lasting_copy_is_dropped_beside_one_that_is_about_to_go() {
+    let mut world = World::new(3, 1);
+    world.ending.insert(name(0));
+    world.desired.replication_factor = 1;
+    world.rounds(100);
+    let ending = world.disk(0).id;
+    for partition in world.ring.partitions().ids() {
+        assert!(world.ring.owner_ids(partition).any(|id| id != ending));
+    }
+    assert!(world.moving().waits[0].contains(&name(0)));
+    world.disk(0).drain = true;
+    world.settle();
+    assert_eq!(world.ring.replication_factor().get(), 1);
+}
+
+#[test]
 fn disks_that_are_all_about_to_go_can_be_emptied_in_turn() {
     let mut world = World::new(4, 1);
     world.ending.extend((0..4).map(name));
