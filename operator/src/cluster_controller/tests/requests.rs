@@ -66,18 +66,22 @@ async fn fifty_nodes_cost_a_request_a_second_at_most() {
 
 #[tokio::test]
 async fn a_context_key_that_is_lost_is_made_anew_when_a_pod_needs_it() {
-    let lab = Lab::ready(3).await;
-    let has_key = || lab.api.get("secrets", "orders-context-key").is_some();
-    lab.api.remove("secrets", "orders-context-key");
-    lab.run().await.unwrap();
-    assert!(!has_key(), "nobody would read it");
-    lab.api.remove("kvrings", "orders"); // which does not make the cluster a new one
-    lab.api.remove("pods", "orders-default-1");
-    lab.run().await.unwrap();
-    assert!(has_key());
-    let told = lab.api.take_events();
-    let is_told = told.iter().any(|it| it.starts_with("ContextKeyReplaced"));
-    assert!(is_told, "{told:?}");
+    for loses_kvring in [false, true] {
+        let lab = Lab::ready(3).await;
+        let has_key = || lab.api.get("secrets", "orders-context-key").is_some();
+        lab.api.remove("secrets", "orders-context-key");
+        lab.run().await.unwrap();
+        assert!(!has_key(), "nobody would read it");
+        if loses_kvring {
+            lab.api.remove("kvrings", "orders"); // which does not make the cluster a new one
+        }
+        lab.api.remove("pods", "orders-default-1");
+        lab.run().await.unwrap();
+        assert!(has_key());
+        let told = lab.api.take_events();
+        let is_told = told.iter().any(|it| it.starts_with("ContextKeyReplaced"));
+        assert!(is_told, "{told:?}");
+    }
 }
 
 #[tokio::test]
