@@ -20,6 +20,7 @@ use futures::future::join;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::last_moment::{last_moment, missed_turn};
 use super::members::Wanted;
 use super::update::Placed;
 use super::update_reads::{as_read, once_each};
@@ -271,10 +272,9 @@ impl Coordinator {
         (list, end, most): (&KeyAddress, End, usize),
     ) -> Result<EndFound, RoundError> {
         let list_end = self.0.ends.of(list, end);
-        let Ok(mut known) = timeout_at(placed.deadline, list_end.known.lock()).await else {
-            // Its time is over: the read fails, and says so.
-            return self.read_end(placement, placed, (list, end, most)).await;
-        };
+        let last_moment = last_moment(self.0.clock.now(), placed.deadline);
+        let known = timeout_at(last_moment, list_end.known.lock()).await;
+        let mut known = known.map_err(|_| missed_turn())?;
         loop {
             let state = State {
                 epoch: placement.epoch(),

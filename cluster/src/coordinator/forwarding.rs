@@ -4,6 +4,7 @@
 //! |---|---|
 //! | done | the answer |
 //! | it was not asked, or refused for a reason of its own | the next owner |
+//! | it ran out of time, and the request may not be repeated | the answer |
 //! | the request is at fault (`invalid_argument`, `conflict`, …) | the answer |
 //! | it began, and too few others took part | the answer: `unknown` |
 //! | nothing (lost) | the next owner, under the same request id; if that fails too: `unknown` |
@@ -147,7 +148,7 @@ impl Coordinator {
             if self.is_self(placement, *owner) {
                 let (at, is_again) = ((placement, address), progress.may_have_happened);
                 match request.here(self, at, is_again, deadline).await {
-                    Err(RoundError::Failed(error)) if worth_trying_next_owner(&error) => {
+                    Err(RoundError::Failed(error)) if worth_trying_next_owner(request, &error) => {
                         progress.refused(error);
                     }
                     ended => return ended,
@@ -216,7 +217,7 @@ impl Coordinator {
         match request.there(self, to, is_again, deadline).await {
             Ok(answer) => Ok(Some(answer)),
             Err(PeerFailure::Stale(epoch)) => Err(RoundError::Stale(epoch)),
-            Err(PeerFailure::Refused(error)) if worth_trying_next_owner(&error) => {
+            Err(PeerFailure::Refused(error)) if worth_trying_next_owner(request, &error) => {
                 progress.refused(named(placement.node(owner), error));
                 Ok(None)
             }
@@ -263,8 +264,12 @@ fn named(owner: &Node, error: RequestError) -> RequestError {
 }
 
 /// Returns whether the request had no effect, for a reason that may not apply to another owner.
-fn worth_trying_next_owner(error: &RequestError) -> bool {
+///
+/// A request that may not be repeated gives its first owner all of its time. If that was not enough, the owner is busy with
+/// the key, and a second one would work beside it: both could pop the same element.
+fn worth_trying_next_owner(request: &impl Forwardable, error: &RequestError) -> bool {
     error.outcome == Outcome::Rejected
+        && (request.may_repeat() || error.code != ErrorCode::Timeout)
         && matches!(
             error.code,
             ErrorCode::Overloaded

@@ -11,6 +11,7 @@
 //! | [`update`], [`own_update`], [`update_reads`] | updates of typed values: finding an owner; the update at that owner; what it reads first |
 //! | `unchanged` | gives a write quorum the records that an update relies on and does not change |
 //! | [`ends`] | elements at the ends of lists, which are given to one pop each |
+//! | [`last_moment`] | how long a request waits for its turn on a busy key (pure) |
 //! | [`values`], [`members`] | reads of typed values, and of their members page by page |
 //! | [`own_write`], [`replicate`] | a write at the owner that mints its dot; its replication to the other owners |
 //! | [`sloppy`] | sloppy quorums: other nodes that stand in for owners that are away |
@@ -52,6 +53,7 @@ mod gathering;
 mod get;
 mod hot_keys;
 mod key_copies;
+mod last_moment;
 mod listing;
 mod members;
 mod merge_replies;

@@ -23,6 +23,7 @@ use super::check_levels;
 use super::text::{Ends, Held, Made, Terms, carry_out, is_possible, scalar};
 use crate::coordinator::Coordinator;
 use crate::coordinator::hot_keys::Use;
+use crate::coordinator::last_moment::{last_moment, missed_turn};
 use crate::coordinator::request::Get;
 use crate::peer::intent::Change;
 
@@ -51,10 +52,9 @@ impl Coordinator {
         let placement = self.0.placement.require()?;
         let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
         let turn = self.0.commands.of(&address);
-        let Ok(_turn) = timeout_at(update.deadline, turn.lock()).await else {
-            let message = "other commands on the key took all the time";
-            return Err(RequestError::rejected(ErrorCode::Timeout, message));
-        };
+        let last_moment = last_moment(self.0.clock.now(), update.deadline);
+        let turn = timeout_at(last_moment, turn.lock()).await;
+        let _turn = turn.map_err(|_| missed_turn())?;
         loop {
             let held = self.held(keyspace, key, update.deadline).await?;
             let terms = Terms {
@@ -77,6 +77,9 @@ impl Coordinator {
                     if error.code == ErrorCode::Conflict && error.outcome == Outcome::Rejected =>
                 {
                     sleep(PAUSE.mul_f64(self.0.randomness.fraction())).await;
+                    if self.0.clock.now() >= last_moment {
+                        return Err(missed_turn());
+                    }
                 }
                 Err(error) => return Err(error),
             }

@@ -24,6 +24,7 @@ use super::decide::{Decision, Moment, decide};
 use super::followed::Followed;
 use super::poll::{Poll, Told};
 use crate::backoff::Backoff;
+use crate::coordinator::last_moment::{last_moment, missed_turn};
 use crate::coordinator::owners::{OwnerFailure, too_few};
 use crate::coordinator::quorum::{Tally, Verdict};
 use crate::coordinator::replicate::passed_over;
@@ -159,18 +160,14 @@ impl Coordinator {
     ) -> Result<Agreed, RoundError> {
         let deadline = proposing.deadline;
         let turn = self.0.turns.of(&proposing.address);
-        // The lock would be of no use at the last moment. By giving up earlier, the request can still report in time
-        // that nothing was written.
-        let left = deadline.saturating_duration_since(self.0.clock.now());
-        let last_moment = deadline - left / 8;
+        let last_moment = last_moment(self.0.clock.now(), deadline);
         let followed = tokio::select! {
             biased; // what many wait for is not to be kept for those who have left
             () = given_up => None,
             followed = timeout_at(last_moment, turn.lock()) => followed.ok(),
         };
         let Some(mut followed) = followed else {
-            let message = "other requests about the key took all the time";
-            return Err(RequestError::rejected(ErrorCode::Timeout, message).into());
+            return Err(missed_turn().into());
         };
         let mut overtaken = 0;
         let too_late = || {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_proto::model::{Consistency, Key, KeyspaceName};
+use annulus_proto::model::{Consistency, ErrorCode, Key, KeyspaceName, Outcome};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::types::{
     Change, Content, End, Expiry, Kind, Member, MemberChange, Only, Precision, ReadValue, Refusal,
@@ -79,6 +79,32 @@ async fn many_pops_at_once_get_an_element_each_and_share_a_read() {
         }
     }
     panic!("{messages} messages");
+}
+
+/// Otherwise each pop of a long line would begin when its time is nearly over, and might lose its element.
+#[tokio::test]
+async fn a_pop_that_waits_in_vain_is_refused_early_and_goes_to_no_other_owner() {
+    let cluster = Cluster::start(3).await;
+    let (owners, _) = cluster.owners(&Ask::key("l").typed());
+    let node = &cluster.nodes[owners[0]];
+    push(node, End::Right, 0..2).await;
+    cluster.fail(owners[1], Fault::Hangs);
+    cluster.fail(owners[2], Fault::Hangs);
+    let (end, most) = (End::Left, 1);
+    let pop = |within| change_key(node, "l", Change::Pop { end, most }, within);
+    let behind = async {
+        cluster.until_stuck(1).await; // the first has its turn, and reads in vain
+        tokio::time::pause(); // from here on, only timers are waited for
+        let second = pop(Duration::from_millis(1_600));
+        tokio::time::timeout(Duration::from_millis(1_500), second).await
+    };
+    let told = tokio::select! {
+        first = pop(SOON) => panic!("its owners stand still: {first:?}"),
+        told = behind => told,
+    };
+    let error = told.expect("an early answer").unwrap_err();
+    let (code, outcome) = (error.code, error.outcome);
+    assert_eq!((code, outcome), (ErrorCode::Timeout, Outcome::Rejected));
 }
 
 #[tokio::test]

@@ -34,6 +34,25 @@ async fn promise_ahead(node: &TestNode, ask: &Ask) {
     assert!(matches!(promised, Vote::Promised { .. }), "{promised:?}");
 }
 
+/// Returns the command that takes a lock for a minute.
+fn set_if_absent(ask: &Ask, value: &'static str, within: Duration) -> Update {
+    Update {
+        keyspace: strong_keyspace(),
+        steps: vec![Step {
+            key: ask.key.clone(),
+            change: Change::Set {
+                value: Scalar::Text(value.into()),
+                only: Only::Absent,
+            },
+            expiry: Expiry::At(SystemClock.wall_ms() + 60_000),
+        }],
+        read: None,
+        write: None,
+        short_pops: false,
+        deadline: SystemClock.now() + within,
+    }
+}
+
 #[tokio::test]
 async fn what_one_node_writes_all_nodes_read() {
     let cluster = Cluster::start(5).await;
@@ -228,6 +247,30 @@ async fn who_waits_for_a_turn_in_vain_is_told_before_the_time_is_over() {
     assert_eq!((code, outcome), (ErrorCode::Timeout, Outcome::Rejected));
 }
 
+/// Otherwise each command on a busy key would begin when its time is nearly over, and end with an unknown outcome.
+#[tokio::test]
+async fn a_command_gives_up_its_turn_while_there_would_still_be_time_for_it() {
+    let cluster = Cluster::start(3).await;
+    cluster.fail(1, Fault::Hangs);
+    cluster.fail(2, Fault::Hangs);
+    let set = |within_ms| {
+        let update = set_if_absent(&Ask::key("k"), "v", Duration::from_millis(within_ms));
+        cluster.nodes[0].coordinator.update(update)
+    };
+    let behind = async {
+        cluster.until_stuck(1).await; // the first has its turn, and asks in vain
+        tokio::time::pause(); // from here on, only timers are waited for
+        timeout(Duration::from_millis(1_500), set(1_600)).await
+    };
+    let told = tokio::select! {
+        first = set(5_000) => panic!("its owners stand still: {first:?}"),
+        told = behind => told,
+    };
+    let error = told.expect("an early answer").unwrap_err();
+    let (code, outcome) = (error.code, error.outcome);
+    assert_eq!((code, outcome), (ErrorCode::Timeout, Outcome::Rejected));
+}
+
 #[tokio::test]
 async fn a_retry_whose_condition_does_not_hold_may_still_be_overtaken_by_the_first_try() {
     let cluster = Cluster::start(3).await;
@@ -300,21 +343,7 @@ async fn what_such_keyspaces_lack_is_refused() {
 async fn a_node_whose_clock_may_be_wrong_grants_no_lock_that_it_does_not_write() {
     let cluster = Cluster::start(3).await;
     let ask = Ask::key("lock").strong();
-    let take = |name: &'static str| Update {
-        keyspace: strong_keyspace(),
-        steps: vec![Step {
-            key: ask.key.clone(),
-            change: Change::Set {
-                value: Scalar::Text(name.into()),
-                only: Only::Absent,
-            },
-            expiry: Expiry::At(SystemClock.wall_ms() + 60_000),
-        }],
-        read: None,
-        write: None,
-        short_pops: false,
-        deadline: SystemClock.now() + ask.timeout,
-    };
+    let take = |name| set_if_absent(&ask, name, ask.timeout);
     let (wrong, right) = (&cluster.nodes[0], &cluster.nodes[1]);
     wrong.set_clock_ahead(Duration::from_secs(3_600));
     let error = wrong.coordinator.update(take("a")).await.unwrap_err();
