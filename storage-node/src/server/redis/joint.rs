@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::call::{Call, OnData};
 use super::failure::{Answered, Failure};
+use super::lines::Subject;
 use super::reply::Reply;
 use super::store::{
     Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused, wants_absent,
@@ -166,12 +167,18 @@ impl Part {
 pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) -> Answered {
     let until = call.store.patience();
     let mut needs_order = queued.iter().any(Queued::is_by_parts);
-    let mut turn = None;
+    let first_key = || queued.iter().flat_map(Queued::keys).flatten().next();
+    let (mut turn, mut first) = (None, None);
     loop {
         let tried = if needs_order {
             if turn.is_none() {
-                let first = queued.iter().flat_map(Queued::keys).flatten().next();
-                turn = Some(call.store.door.scripts.turn(first.as_ref(), until).await?);
+                turn = Some(
+                    call.store
+                        .door
+                        .scripts
+                        .turn(first_key().as_ref(), until)
+                        .await?,
+                );
             }
             in_order(call, queued, watched).await
         } else {
@@ -185,7 +192,16 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
         match tried.map_err(Failure::of_transaction)? {
             Tried::Done(replies) => return Ok(Reply::List(replies)),
             Tried::Watched => return Ok(Reply::NullList),
-            Tried::Again => call.store.begin_again(until)?,
+            // One that has the turn of its slot waits for nobody else.
+            Tried::Again => match first_key().filter(|_| turn.is_none()) {
+                Some(key) => {
+                    let line = (&key, Subject::Transaction);
+                    call.store
+                        .begin_again_in_turn(line, &mut first, until)
+                        .await?;
+                }
+                None => call.store.begin_again(until)?,
+            },
         }
     }
 }

@@ -19,6 +19,7 @@
 //! | `scripts` | the scripts of clients, and the Lua interpreter |
 //! | `commands` | the commands on data |
 //! | `shared_pops` | pops of members that must be read first, for many clients of one key together |
+//! | `lines` | makes commands take turns that read and change the same part of a key |
 //! | `store` | reads and writes of the data commands |
 //!
 //! Invariants: answers are sent in the order of their commands; commands that share a key run one after the other; a
@@ -42,6 +43,7 @@ mod inbox;
 mod info;
 mod inline;
 mod joint;
+mod lines;
 mod next;
 mod numbers;
 mod output;
@@ -70,6 +72,7 @@ pub(crate) use self::channels::Listeners;
 use self::clients::Clients;
 pub(crate) use self::cluster::Cluster;
 use self::failure::Failure;
+use self::lines::Lines;
 use self::scripts::Scripts;
 use self::settings::Settings;
 use self::shared_pops::SharedPops;
@@ -95,8 +98,9 @@ pub(crate) struct Door {
     settings: Settings,
     scripts: Scripts,
     pops: SharedPops,
+    lines: Lines,
     /// Held by the command that is admitted next.
-    line: tokio::sync::Mutex<()>,
+    admission: tokio::sync::Mutex<()>,
     opened: Instant,
 }
 
@@ -121,7 +125,8 @@ impl Door {
             settings: Settings::default(),
             scripts: Scripts::default(),
             pops: SharedPops::default(),
-            line: tokio::sync::Mutex::default(),
+            lines: Lines::default(),
+            admission: tokio::sync::Mutex::default(),
             edge,
             clock,
             randomness,

@@ -1,12 +1,13 @@
 //! Access of the data commands to the node: typed values, and the keys of a keyspace. All commands go through this
 //! file. `asking` has the requests to the node, `held` what differs within a transaction, and `draft` and `key_draft`
 //! what differs within a script. `pages` has reads and `parts` changes that may take several requests, `conditions` changes
-//! that rest on a read.
+//! that rest on a read, and `in_turn` the waiting of such changes for each other.
 
 mod asking;
 mod conditions;
 mod draft;
 mod held;
+mod in_turn;
 mod key_draft;
 mod pages;
 mod parts;
@@ -31,6 +32,7 @@ pub(super) use self::pages::{Pages, Start, check_size};
 use super::Door;
 use super::failure::Failure;
 use super::joint::Part;
+use super::lines::Subject;
 use super::transactions::Queue;
 use crate::server::answer_bytes::{AnswerRoom, largest_answer};
 use crate::server::client_edge::{Admitted, ClientEdge, usual_expiry};
@@ -265,7 +267,7 @@ impl Store {
         key: &Key,
         make: impl Fn(Option<&Bytes>) -> Result<(Option<Bytes>, T), Failure>,
     ) -> Result<T, Failure> {
-        let until = self.patience();
+        let (until, mut first) = (self.patience(), None);
         loop {
             let old = self.text(key).await?;
             let (new, answer) = make(old.as_ref().map(|old| &old.bytes))?;
@@ -279,7 +281,8 @@ impl Store {
             if self.change(key, set, Expiry::Keep).await?.is_some() {
                 return Ok(answer);
             }
-            self.begin_again(until)?;
+            self.begin_again_in_turn((key, Subject::Whole), &mut first, until)
+                .await?;
         }
     }
 
@@ -290,7 +293,7 @@ impl Store {
         (kind, name): (Kind, &Bytes),
         make: impl Fn(Option<&Bytes>) -> Result<(Option<Bytes>, T), Failure>,
     ) -> Result<T, Failure> {
-        let until = self.patience();
+        let (until, mut first) = (self.patience(), None);
         loop {
             let found = self.members(key, kind, vec![name.clone()]).await?;
             let old = found.into_iter().next().flatten();
@@ -308,7 +311,8 @@ impl Store {
             if answers.iter().all(|answer| answer.done) {
                 return Ok(answer);
             }
-            self.begin_again(until)?;
+            let member = (key, Subject::Member(name.clone()));
+            self.begin_again_in_turn(member, &mut first, until).await?;
         }
     }
 
@@ -460,7 +464,7 @@ impl Store {
         };
         let until = self.door.clock.now() + longest;
         // Who has waited longest is next: otherwise new requests would always be faster.
-        let turn = timeout_at(until, self.door.line.lock()).await;
+        let turn = timeout_at(until, self.door.admission.lock()).await;
         let admitted = loop {
             if turn.is_ok()
                 && let Some(admitted) = self.edge.try_admit()

@@ -9,6 +9,7 @@ use super::client;
 use super::client::{Redis, command, sorted};
 use super::transactions::transact;
 use crate::cluster::{Cluster, until};
+use crate::costs::sum;
 
 /// Number of times that each race is run. Each of them once lost data in most of its runs.
 const ROUNDS: usize = 10;
@@ -316,4 +317,64 @@ async fn getset_spares_a_set_that_has_taken_a_busy_key() {
         is_over.set(true);
     };
     tokio::join!(store, join_all((0..8).map(swap)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_work_on_a_busy_value_does_not_grow_with_the_square_of_its_clients() {
+    const CLIENTS: u64 = 64;
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
+    let requests = async || sum(&ring, "request_duration_seconds_count", "").await;
+    for (change, read) in [
+        ("incrbyfloat f 1", "get f"),
+        ("zincrby z 1 m", "zscore z m"),
+    ] {
+        let before = requests().await;
+        let answers = join_all(clients.iter_mut().map(|redis| redis.ask(change))).await;
+        let made = requests().await - before;
+        // A read and a write for each try. A command fails at its first, and for each first try of another that overtakes it.
+        assert!(made <= 2 * 3 * CLIENTS, "{change}: {made} requests");
+        let done = answers.iter().filter(|it| !it.starts_with("!TRYAGAIN"));
+        assert_eq!(clients[0].ask(read).await, done.count().to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_that_were_overtaken_try_again_one_by_one() {
+    const CLIENTS: u64 = 64;
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
+    join_all(clients.iter_mut().map(|it| transact(it, &["append s x"]))).await;
+    let made = sum(&ring, "request_duration_seconds_count", "").await;
+    assert!(made <= 3 * 3 * CLIENTS, "{made} requests");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_cap_one_list_share_their_trims() {
+    const CLIENTS: u64 = 64;
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
+    let requests = async || sum(&ring, "request_duration_seconds_count", "").await;
+    let fill = format!("rpush l{}", " x".repeat(1_000));
+    for (trim, left) in [("ltrim l 0 99", "100"), ("ltrim l -10 -1", "10")] {
+        clients[0].ask(&fill).await;
+        let before = requests().await;
+        let answers = join_all(clients.iter_mut().map(|redis| redis.ask(trim))).await;
+        assert!(answers.iter().all(|it| it == "OK"), "{answers:?}");
+        let made = requests().await - before;
+        assert!(made < CLIENTS, "{trim}: {made} requests");
+        assert_eq!(clients[0].ask("llen l").await, left);
+    }
+    // A trim that has begun before a client's push does not count for that client.
+    clients[0].ask("del l").await;
+    let own = clients.iter_mut().enumerate().map(async |(at, redis)| {
+        redis.ask(&format!("lpush l {at} newer")).await;
+        redis.ask("ltrim l 0 0").await;
+        let left = redis.ask("lrange l 0 -1").await;
+        assert!(
+            !left.split(['[', ' ', ']']).any(|it| it == at.to_string()),
+            "{at}: {left}"
+        );
+    });
+    join_all(own).await;
 }

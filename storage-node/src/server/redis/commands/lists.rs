@@ -10,6 +10,7 @@ use self::reading::{Place, Search, from_end};
 use super::strings::part;
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
+use crate::server::redis::lines::Subject;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
     Change, End, Expiry, Kind, Member, MemberChange, Only, Step, Store,
@@ -271,13 +272,20 @@ pub(crate) async fn lrem(call: &Call) -> Answered {
 pub(crate) async fn ltrim(call: &Call) -> Answered {
     let (key, store) = (call.words.key(1)?, &call.store);
     let kept = (call.words.integer(2)?, call.words.integer(3)?);
-    let outside = outside(store, &key, kept).await?;
-    let removals = outside
-        .into_iter()
-        .map(|it| MemberChange::remove(it.id, Only::Present));
-    store
-        .change_members(&key, Kind::List, removals.collect())
-        .await?;
+    let trim = async {
+        let outside = outside(store, &key, kept).await?.into_iter();
+        let removals = outside.map(|it| MemberChange::remove(it.id, Only::Present));
+        let removed = store.change_members(&key, Kind::List, removals.collect());
+        removed.await.map(drop)
+    };
+    match kept {
+        // These keep so many elements at one end. With other positions, a second trim would remove more.
+        (0, 0..) | (..0, -1) => {
+            let line = (&key, Subject::Outside(kept.0, kept.1));
+            store.once_for_all(line, trim).await?;
+        }
+        _ => trim.await?,
+    }
     Ok(Reply::OK)
 }
 
