@@ -450,6 +450,39 @@ async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_nodes_that_know_of_more_keyspaces_than_the_endpoint() {
+    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = DevRing::start(data.path(), 3, &["--partitions", "8"]);
+    let [behind, others @ ..] = [1, 2, 3].map(|node| ring.pid(node).unwrap());
+    let tell_others = |signal| others.map(|pid| kill(pid, signal).unwrap());
+    kill(behind, Signal::SIGSTOP).unwrap();
+    std::thread::sleep(Duration::from_secs(7)); // paced: a pause that outlasts its links
+    ring.annulus(2, &["keyspace", "create", "missed"]).ok();
+    ring.annulus(2, &["put", "k", "v", "--keyspace", "missed"])
+        .ok();
+    tell_others(Signal::SIGSTOP);
+    kill(behind, Signal::SIGCONT).unwrap();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
+        std::thread::sleep(Duration::from_secs(14)); // paced: longer than it waits for single nodes
+        tell_others(Signal::SIGCONT);
+        backup.join().unwrap().ok();
+    });
+    let restore = [
+        "backup",
+        "restore",
+        place,
+        "--keyspace",
+        "missed",
+        "--as",
+        "kv",
+    ];
+    ring.annulus(2, &restore).ok();
+    assert_eq!(ring.annulus(2, &["get", "k"]).ok().stdout.trim(), "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_with_more_values_than_can_be_written_is_named_and_stops_no_other() {
     let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let [first, second] = [&dirs[2], &dirs[3]].map(|dir| dir.path().to_str().unwrap());

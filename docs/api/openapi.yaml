@@ -341,6 +341,7 @@ paths:
         '200': {$ref: '#/components/responses/Keyspace'}
         '400': {$ref: '#/components/responses/Error'}
         '404': {$ref: '#/components/responses/Error'}
+        default: {$ref: '#/components/responses/Error'}
     put:
       summary: Makes a keyspace; with the same rules it can be asked for again
       parameters:

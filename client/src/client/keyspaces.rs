@@ -1,44 +1,27 @@
 //! Keyspace administration: list, create, change and delete keyspaces while the cluster runs.
 
-use std::time::Duration;
-
 use annulus_proto::kv::v1::{
     ChangeKeyspaceRequest, CreateKeyspaceRequest, DeleteKeyspaceRequest, Keyspace, KeyspaceRules,
     ListKeyspacesRequest,
 };
 use annulus_proto::model::KeyspaceName;
-use futures::future::join_all;
 
 use super::Client;
 use crate::error::ClientError;
 use crate::operation::Operation;
-use crate::route::Address;
-
-/// Longest wait for a node's keyspaces while all nodes are asked.
-const EACH_NODE_WITHIN: Duration = Duration::from_secs(3);
 
 impl Client {
     /// Returns all keyspaces, sorted by name.
     pub async fn keyspaces(&self) -> Result<Vec<Keyspace>, ClientError> {
-        let listed = self.ask_any(&ListKeyspacesRequest {}).await?;
+        let listed = self.ask_any(&ListKeyspacesRequest::default()).await?;
         Ok(listed.keyspaces)
     }
 
-    /// Returns all keyspaces as the node with the newest knowledge has them. Unlike [`Self::keyspaces`] it asks all nodes of
-    /// the ring, so it includes keyspaces that a node has missed because it was away.
+    /// Returns all keyspaces with all changes that were acknowledged so far, also those that the asked node has missed.
+    /// Unlike [`Self::keyspaces`], it fails with `unavailable` unless half of the nodes answer that node.
     pub async fn newest_keyspaces(&self) -> Result<Vec<Keyspace>, ClientError> {
-        let (request, attempts) = (ListKeyspacesRequest {}, &self.shared.attempts);
-        let (mut newest, ring) = (self.ask_any(&request).await?, self.ring().await?);
-        let asked = ring.nodes().iter().map(async |node| {
-            let route = [Address::from(node.addresses.grpc.as_str())];
-            attempts.run(&route, &request, EACH_NODE_WITHIN).await
-        });
-        for listed in join_all(asked).await.into_iter().flatten() {
-            if listed.answer.version > newest.version {
-                newest = listed.answer;
-            }
-        }
-        Ok(newest.keyspaces)
+        let request = ListKeyspacesRequest { up_to_date: true };
+        Ok(self.ask_any(&request).await?.keyspaces)
     }
 
     /// Creates a keyspace; rules that are not given get their defaults. If it exists with the same rules, this

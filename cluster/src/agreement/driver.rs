@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::sealed;
 use super::storage::{VoteStorage, VoteStorageError};
 use super::tried::Tried;
+use super::upkeep::Round;
 use super::vote::{Answer, Ballot, Record, Tally, Vote, is_quorum};
 use crate::parts::NodeParts;
 use crate::peer::PeerFailure;
@@ -64,8 +65,8 @@ struct Inner {
     changes: Semaphore,
     /// Locked by the change that is being carried out, since two at a time would only obstruct each other.
     turn: Mutex<()>,
-    /// When other nodes were last asked for a newer document.
-    asked: Mutex<Option<Instant>>,
+    /// The last time that other nodes were asked for a newer document.
+    asked: Mutex<Option<Round>>,
 }
 
 /// A keyspace as people are shown it.
@@ -212,11 +213,11 @@ impl Agreement {
                 heard = self.spread(deadline).await;
                 continue;
             }
-            let Some(next) = next.map_err(failed)? else {
-                if is_quorum(&heard, &base, &ring.members) {
-                    return Ok(());
-                }
+            if rests_on_document(&next) && !is_quorum(&heard, &base, &ring.members) {
                 return Err(failed(too_few(&base, Outcome::Rejected)));
+            }
+            let Some(next) = next.map_err(failed)? else {
+                return Ok(());
             };
             if base.is_name_reused_by(change) {
                 self.spread_deletion(&placement, deadline)
@@ -485,7 +486,7 @@ impl Agreement {
         }
     }
 
-    pub(super) fn last_asked(&self) -> &Mutex<Option<Instant>> {
+    pub(super) fn last_asked(&self) -> &Mutex<Option<Round>> {
         &self.0.asked
     }
 }
@@ -522,6 +523,14 @@ fn overtaken(tally: &Tally<'_>) -> Option<Attempt> {
     }
     let outbid = tally.outbid.filter(|_| !tally.is_enough());
     outbid.map(|ballot| Attempt::Overtaken(ballot.round))
+}
+
+/// Returns whether a change that makes no new document tells its caller which keyspaces there are, and with which rules.
+fn rests_on_document(next: &Result<Option<Document>, RequestError>) -> bool {
+    match next {
+        Ok(next) => next.is_none(),
+        Err(error) => matches!(error.code, ErrorCode::NotFound | ErrorCode::Conflict),
+    }
 }
 
 fn too_few(base: &Document, outcome: Outcome) -> RequestError {

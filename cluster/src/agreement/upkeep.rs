@@ -17,8 +17,8 @@ use annulus_ring::{NodeId, Placement, RingEpoch, partitions_below};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::driver::Agreement;
-use super::vote::{Ballot, is_quorum};
+use super::driver::{Agreement, Listed};
+use super::vote::{Ballot, is_quorum, meets_each_quorum};
 use crate::membership::Membership;
 
 /// Timeout for one node to send its document.
@@ -33,6 +33,32 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// Time between two checks whether other nodes hold a newer document, and who the voters should be.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// One time that other nodes were asked for a newer document.
+#[derive(Debug)]
+pub(super) struct Round {
+    began: Instant,
+    /// Most nodes that were to be asked.
+    most: usize,
+    /// Those that answered, and this node.
+    heard: BTreeSet<NodeId>,
+}
+
+/// Returns the error of a node that can't tell whether its document is the latest.
+fn outdated() -> RequestError {
+    let message = "this node may have missed a change of keyspaces, and too few others answer it; try again, or another node";
+    RequestError::rejected(ErrorCode::Unavailable, message)
+}
+
+/// Replaces the answer that there is no such keyspace, unless the node `is_sure`. Clients don't ask another node after it.
+fn unless_outdated(error: RequestError, is_sure: bool) -> RequestError {
+    let denies = matches!(error.code, ErrorCode::InvalidArgument | ErrorCode::NotFound);
+    if denies && !is_sure {
+        outdated()
+    } else {
+        error
+    }
+}
+
 impl Agreement {
     /// Returns the keyspace of this name. If this node does not know it, asks other nodes first, since it may have been
     /// created a moment ago.
@@ -45,28 +71,72 @@ impl Agreement {
         if known.is_ok() {
             return known;
         }
-        Box::pin(self.ask_others(deadline)).await; // on the heap, because each request passes here
-        self.keyspaces().named(name)
+        // On the heap, because each request passes here.
+        let is_sure = Box::pin(self.ask_others(deadline)).await;
+        let known = self.keyspaces().named(name);
+        known.map_err(|error| unless_outdated(error, is_sure))
     }
 
-    /// Asks other nodes for a newer document. Callers that want this at the same time share one request.
-    pub async fn ask_others(&self, deadline: Instant) {
+    /// Returns a keyspace as it is listed. Asks other nodes as [`Self::find`] does.
+    pub async fn find_listed(
+        &self,
+        name: &KeyspaceName,
+        deadline: Instant,
+    ) -> Result<Listed, RequestError> {
+        if let Ok(listed) = self.listed(name) {
+            return Ok(listed);
+        }
+        let is_sure = self.ask_others(deadline).await;
+        let listed = self.listed(name);
+        listed.map_err(|error| unless_outdated(error, is_sure))
+    }
+
+    /// Learns all changes that were acknowledged so far. Fails with `unavailable` if too few nodes answer.
+    pub async fn catch_up(&self, deadline: Instant) -> Result<(), RequestError> {
+        let heard = self.ask(usize::MAX, deadline).await;
+        let is_enough = self.knows_all_changes(&heard);
+        is_enough.then_some(()).ok_or_else(outdated)
+    }
+
+    /// Asks some other nodes for a newer document. Returns whether so many have answered that this node is not cut off.
+    pub async fn ask_others(&self, deadline: Instant) -> bool {
+        let heard = self.ask(ASKED_AT_ONCE, deadline).await;
+        heard.len() > ASKED_AT_ONCE / 2 || self.knows_all_changes(&heard)
+    }
+
+    /// Returns whether one of these nodes is in each quorum that has been told of a change.
+    fn knows_all_changes(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let known = self.document().zip(self.parts().placement.current());
+        known.is_some_and(|(document, placement)| {
+            let members = placement.nodes().iter().map(|node| node.id).collect();
+            meets_each_quorum(nodes, &document, &members)
+        })
+    }
+
+    /// Asks up to `most` other nodes for a newer document. Returns those that answered, and this node. Callers that want this
+    /// at the same time share one round.
+    async fn ask(&self, most: usize, deadline: Instant) -> BTreeSet<NodeId> {
         let parts = self.parts();
         let came = parts.clock.now();
-        let Ok(mut asked) = timeout_at(deadline, self.last_asked().lock()).await else {
-            return;
+        let Ok(mut last) = timeout_at(deadline, self.last_asked().lock()).await else {
+            return BTreeSet::new();
         };
-        if asked.is_some_and(|asked| asked >= came) {
-            return;
+        if let Some(last) = last
+            .as_ref()
+            .filter(|it| it.began >= came && it.most >= most)
+        {
+            return last.heard.clone();
         }
         let began = parts.clock.now();
         let mut others = self.others();
-        others.truncate(ASKED_AT_ONCE);
-        self.share_with_all(others, deadline).await;
+        others.truncate(most);
+        let heard = self.share_with_all(others, deadline).await;
         // A round that was dropped or cut short does not count for those who wait.
         if parts.clock.now() < deadline {
-            *asked = Some(began);
+            let heard = heard.clone();
+            *last = Some(Round { began, most, heard });
         }
+        heard
     }
 
     /// Sends the document to all nodes that can be reached. Returns those that answered, and this node.

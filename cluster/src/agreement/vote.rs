@@ -112,6 +112,16 @@ pub(super) fn is_quorum(
     all || 2 * base.voters.intersection(nodes).count() > base.voters.len()
 }
 
+/// Returns whether these nodes share one with each set that [`is_quorum`].
+pub(super) fn meets_each_quorum(
+    nodes: &BTreeSet<NodeId>,
+    base: &Document,
+    members: &BTreeSet<NodeId>,
+) -> bool {
+    is_quorum(nodes, base, members)
+        || 2 * base.voters.intersection(nodes).count() == base.voters.len()
+}
+
 /// Counts the answers to one request of a proposer.
 #[derive(Debug)]
 pub(super) struct Tally<'a> {

@@ -54,7 +54,7 @@ pub(crate) trait KeyspaceClient: Send + Sync + 'static {
 impl KeyspaceClient for GrpcNodeClient {
     async fn keyspaces(&self, address: &NodeAddress) -> Result<Vec<Keyspace>, KeyspaceFailure> {
         let mut client = connect(address).await?;
-        let listed = in_time(client.list_keyspaces(ListKeyspacesRequest {})).await?;
+        let listed = in_time(client.list_keyspaces(ListKeyspacesRequest::default())).await?;
         Ok(listed.keyspaces)
     }
 

@@ -86,9 +86,11 @@ pub(crate) fn asked<T>(message: T) -> Request<T> {
 /// Checks that users see only the keyspaces that they may read, and can't change any.
 async fn show_what_may_be_read(grpc: Channel) {
     let mut keyspaces = KeyspacesClient::new(grpc);
-    let unknown = keyspaces.list_keyspaces(pb::ListKeyspacesRequest {}).await;
+    let unknown = keyspaces
+        .list_keyspaces(pb::ListKeyspacesRequest::default())
+        .await;
     assert_eq!(unknown.unwrap_err().code(), Code::Unauthenticated);
-    let listed = asked(pb::ListKeyspacesRequest {});
+    let listed = asked(pb::ListKeyspacesRequest::default());
     let listed = keyspaces.list_keyspaces(listed).await.unwrap().into_inner();
     let names = listed.keyspaces.into_iter().map(|keyspace| keyspace.name);
     assert_eq!(names.collect::<Vec<_>>(), ["kv"]);
@@ -509,7 +511,7 @@ async fn tokens_of_the_issuer_count_also_after_a_restart() {
     drop(over_http);
     ring.stop(0).await;
     ring.restart(0).await;
-    let mut list = Request::new(pb::ListKeyspacesRequest {});
+    let mut list = Request::new(pb::ListKeyspacesRequest::default());
     list.metadata_mut()
         .insert("authorization", good.parse().unwrap());
     let grpc = believe(&kept.certificate, addresses.grpc).await.unwrap();
@@ -567,7 +569,7 @@ async fn a_users_certificate_counts_until_its_mark_is_revoked() {
     let list = async |dialer| {
         let grpc = dial(&dialer, addresses.grpc).await.ok()?;
         KeyspacesClient::new(grpc)
-            .list_keyspaces(pb::ListKeyspacesRequest {})
+            .list_keyspaces(pb::ListKeyspacesRequest::default())
             .await
             .ok()
     };

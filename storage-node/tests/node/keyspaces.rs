@@ -138,8 +138,8 @@ async fn without_most_nodes_nothing_changes() {
     let refused = ring.send(0, "PUT", ORDERS, "{}").await;
     assert_eq!(refused.code(), "quorum_unavailable", "{refused:?}");
     assert_eq!(refused.body["error"]["outcome"], "rejected");
-    assert_eq!(ring.get(0, ORDERS).await.status, 404);
     ring.restart(1).await;
+    until(async || ring.get(0, ORDERS).await.status == 404).await;
     make_at_last(&ring, 0, json!({})).await;
 }
 
@@ -238,7 +238,9 @@ async fn who_looks_after_one_changes_it_alone() {
         managed_by: "me".to_owned(),
     };
     manager.delete_keyspace(delete).await.unwrap();
-    let listed = other.list_keyspaces(pb::ListKeyspacesRequest {}).await;
+    let listed = other
+        .list_keyspaces(pb::ListKeyspacesRequest::default())
+        .await;
     let listed = listed.unwrap().into_inner().keyspaces;
     let names: Vec<_> = listed.iter().map(|keyspace| &*keyspace.name).collect();
     assert_eq!(names, ["data", "kv", "types"]);
@@ -257,7 +259,7 @@ async fn the_operator_is_told_the_levels_of_keyspaces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_does_not_say_that_the_rules_are_as_wanted() {
+async fn a_node_alone_does_not_say_which_keyspaces_and_rules_there_are() {
     let mut ring = Cluster::start(3, EngineKind::Memory).await;
     make_at_last(&ring, 0, json!({"default_ttl": 9})).await;
     let same = r#"{"default_ttl": 9}"#;
@@ -265,8 +267,17 @@ async fn a_node_alone_does_not_say_that_the_rules_are_as_wanted() {
     until(async || ring.send(0, "PATCH", ORDERS, same).await.status == 200).await;
     ring.stop(2).await;
     // For all that it knows, the others have changed them.
-    let told = ring.send(0, "PATCH", ORDERS, same).await;
-    assert_eq!(told.status, 503, "{told:?}");
+    for (method, path, body) in [
+        ("PATCH", ORDERS, same),
+        ("PUT", ORDERS, r#"{"default_ttl": 8}"#),
+        ("PATCH", "/v1/keyspaces/other", same),
+        ("DELETE", "/v1/keyspaces/other", ""),
+        ("GET", "/v1/keyspaces/other", ""),
+        ("GET", "/v1/keyspaces/other/kv/1?r=one", ""),
+    ] {
+        let told = ring.send(0, method, path, body).await;
+        assert_eq!(told.status, 503, "{method} {path}: {told:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

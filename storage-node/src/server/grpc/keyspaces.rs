@@ -51,9 +51,18 @@ impl KeyspacesService {
         self.edge.as_ref().map(|edge| edge_for(edge, call))
     }
 
-    fn list(&self, call: &Request<()>) -> Result<pb::ListKeyspacesResponse, RequestError> {
-        let edge = self.edge(call);
+    async fn list(
+        &self,
+        call: Request<pb::ListKeyspacesRequest>,
+    ) -> Result<pb::ListKeyspacesResponse, RequestError> {
+        let (call, message) = apart(call);
+        let edge = self.edge(&call);
         edge.as_ref().map_or(Ok(()), ClientEdge::know)?;
+        if message.up_to_date {
+            let _admitted = edge.as_ref().map(ClientEdge::admit).transpose()?;
+            let deadline = self.agreement.deadline(timeout(call.metadata())?);
+            self.agreement.catch_up(deadline).await?;
+        }
         let may_read = |listed: &Listed| {
             let edge = edge.as_ref();
             edge.is_none_or(|edge| edge.could(&listed.name, Right::Read))
@@ -139,7 +148,7 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
-        let listed = self.list(&call.map(drop))?;
+        let listed = self.list(call).await?;
         let room = self.edge.as_ref().map(|it| it.room(listed.encoded_len()));
         Ok(held(listed, room.transpose()?))
     }

@@ -65,7 +65,9 @@ pub(super) async fn answer(
         (Err(refused), _) => Err(refused.into()),
         (Ok(None), &Method::GET | &Method::HEAD) => list(&edge, request.uri()),
         (Ok(None), _) => return unknown_method(&method, "GET, HEAD"),
-        (Ok(Some(name)), &Method::GET | &Method::HEAD) => show(&edge, &name, request.uri()),
+        (Ok(Some(name)), &Method::GET | &Method::HEAD) => {
+            show(&edge, &name, request.uri().clone()).await
+        }
         (Ok(Some(name)), &Method::PUT | &Method::PATCH) => write(&edge, name, request).await,
         (Ok(Some(name)), &Method::DELETE) => delete(&edge, name, request).await,
         _ => return unknown_method(&method, "GET, HEAD, PUT, PATCH, DELETE"),
@@ -84,11 +86,12 @@ fn list(edge: &ClientEdge, uri: &Uri) -> Result<Response, RequestError> {
     super::counted(edge, &ListBody { version, keyspaces })
 }
 
-fn show(edge: &ClientEdge, name: &KeyspaceName, uri: &Uri) -> Result<Response, RequestError> {
+async fn show(edge: &ClientEdge, name: &KeyspaceName, uri: Uri) -> Result<Response, RequestError> {
     let _admitted = edge.admit()?;
     edge.may(name, Right::Read)?;
-    query::timeout(uri)?;
-    let listed = edge.agreement().listed(name)?;
+    let agreement = edge.agreement();
+    let deadline = agreement.deadline(query::timeout(&uri)?);
+    let listed = agreement.find_listed(name, deadline).await?;
     Ok(JsonLine(KeyspaceBody::from(listed)).into_response())
 }
 

@@ -9,13 +9,7 @@ use super::waiting::insist;
 use crate::exit::UsageError;
 use crate::output::say;
 
-/// Returns the keyspaces of a cluster, by name.
-pub(super) async fn all(client: &Client) -> anyhow::Result<Vec<Kept>> {
-    let all = insist(|| client.keyspaces()).await?.into_iter();
-    all.map(Kept::of).collect()
-}
-
-/// Returns the keyspaces as the best informed node knows them.
+/// Returns the keyspaces with all changes that were acknowledged so far.
 pub(super) async fn newest(client: &Client) -> anyhow::Result<Vec<Kept>> {
     let all = insist(|| client.newest_keyspaces()).await?.into_iter();
     all.map(Kept::of).collect()
@@ -46,7 +40,7 @@ pub(super) async fn copies(client: &Client) -> anyhow::Result<usize> {
 /// Creates the keyspaces that the cluster lacks; existing ones keep their rules. Fails before creating any if an
 /// existing one resolves concurrent writes in a different way, or has become a cache.
 pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
-    let there = all(client).await?;
+    let there = newest(client).await?;
     let copies = copies(client).await?;
     let kept: Vec<Kept> = kept.iter().map(|it| fitted(it, copies)).collect();
     let mut missing = Vec::new();

@@ -7,14 +7,12 @@
 //! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it is not backed
 //! up, and its nodes do not reap the own records of collections, nor strong keys.
 
-use annulus_backup::{Kept, PATIENCE, PAUSE};
+use annulus_backup::Kept;
 use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
 use anyhow::{Context as _, bail};
-use tokio::time::sleep;
 
 use super::keyspaces;
 use super::waiting::insist;
-use crate::clock;
 use crate::exit::UsageError;
 
 /// What users can do if a cluster does not take a whole backup.
@@ -34,26 +32,21 @@ pub(super) async fn set(
     has_keys: bool,
     goes_on: bool,
 ) -> anyhow::Result<()> {
-    if is_set(own, &keyspaces::all(client).await?, has_keys, goes_on)? {
+    if is_set(own, &keyspaces::newest(client).await?, has_keys, goes_on)? {
         return Ok(());
     }
     insist(|| client.create_keyspace(own, KeyspaceRules::default())).await?;
-    let since = clock::now();
-    // The node that lists the keyspaces may hear of this one a moment later than the node that created it.
-    while since.elapsed() < PATIENCE {
-        match is_set(own, &keyspaces::all(client).await?, has_keys, goes_on) {
-            Ok(true) => return Ok(()),
-            Ok(false) => sleep(PAUSE).await,
-            Err(refused) => {
-                remove(client, own).await?;
-                return Err(refused.into());
-            }
+    match is_set(own, &keyspaces::newest(client).await?, has_keys, goes_on) {
+        Ok(true) => Ok(()),
+        Ok(false) => bail!(
+            "the cluster does not list the keyspace {own}, which was just created: a restore needs a user who may read and \
+             write all keyspaces"
+        ),
+        Err(refused) => {
+            remove(client, own).await?;
+            Err(refused.into())
         }
     }
-    bail!(
-        "the cluster does not list the keyspace {own}, which was just created: a restore needs a user who may read and \
-         write all keyspaces"
-    )
 }
 
 /// Removes the mark, because the restore is complete, or has not brought any keys.

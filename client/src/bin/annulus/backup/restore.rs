@@ -68,7 +68,7 @@ pub(super) async fn run(
     command: Restore,
 ) -> anyhow::Result<Exit> {
     let there = if command.goes_on {
-        keyspaces::all(&connect(connection).await?).await?
+        keyspaces::newest(&connect(connection).await?).await?
     } else {
         Vec::new()
     };

@@ -173,7 +173,7 @@ fn source_of<'a>(kept: &'a [Kept], keyspace: &KeyspaceName) -> Result<&'a Kept, 
 /// Returns the rules of the keyspace that is written to. If the original keyspace no longer exists, it is created again
 /// with its old rules; a different target must exist.
 async fn rules_of(client: &Client, source: &Kept, target: &KeyspaceName) -> anyhow::Result<Kept> {
-    let there = keyspaces::all(client).await?;
+    let there = keyspaces::newest(client).await?;
     if let Some(rules) = there.into_iter().find(|it| it.name == target.as_str()) {
         if rules.has_types() {
             let why = format!("values of {target} have types, and those of the backup have none");
