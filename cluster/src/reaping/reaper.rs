@@ -35,6 +35,7 @@ use crate::coordinator::Coordinator;
 use crate::overload::{BackgroundClass, RateLimiter, ScanRate};
 use crate::parts::NodeParts;
 use crate::peer::MAX_TOMBSTONES;
+use crate::site_notes::Obstacle;
 use crate::sites::OtherSites;
 
 /// Most entries, and most of their bytes, in one page of a scan.
@@ -58,6 +59,9 @@ const SAVES: Duration = Duration::from_secs(1);
 
 /// How many times shorter the pause between two passes is while the disk is short of room, and its least length then.
 const SHORT_OF_ROOM: (u32, Duration) = (60, Duration::from_secs(1));
+
+/// Time between two looks at what is [`awaited`].
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Settings for the speed of reaping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,6 +118,29 @@ async fn needs_room(replica: Replica, interval: Duration) {
         if replica.room() > Room::Plenty {
             return;
         }
+    }
+}
+
+/// Counts what a pass needs and the node lacks, as just after its start: trust in its disk and its clock, the ring's
+/// keyspaces, and an answer of each other site.
+fn awaited(parts: &NodeParts) -> usize {
+    let own = [
+        !parts.replica.vouches(),
+        parts.clock.doubt().is_some(),
+        parts.keyspaces.version() == 0,
+    ];
+    let sites = parts.site_notes.sites().iter();
+    let sites = sites.map(|site| site.obstacle() == Some(Obstacle::Away));
+    own.into_iter().chain(sites).filter(|lacks| *lacks).count()
+}
+
+/// Waits until less is [`awaited`] than at the start of a pass. What that pass has left should not wait for an hour.
+async fn gets_ready(parts: NodeParts, before: usize) {
+    if before == 0 {
+        return std::future::pending().await;
+    }
+    while awaited(&parts) >= before {
+        sleep(LOOK_EVERY).await;
     }
 }
 
@@ -188,6 +215,7 @@ impl Reaper {
         let keyspaces = self.parts.keyspaces.clone();
         let mut seen = keyspaces.deletions();
         loop {
+            let mut gets_ready = pin!(gets_ready(self.parts.clone(), awaited(&self.parts)));
             self.pass().await;
             let next_pass = self.parts.clock.now() + self.pace.interval;
             let mut needs_room = pin!(needs_room(self.parts.replica.clone(), self.pace.interval));
@@ -209,6 +237,7 @@ impl Reaper {
                     }
                     () = sleep_until(due.unwrap_or(next_pass)) => {}
                     () = &mut needs_room, if is_finished => break,
+                    () = &mut gets_ready, if is_finished => break,
                 }
                 if due.is_none() {
                     break;

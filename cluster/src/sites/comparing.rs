@@ -115,8 +115,9 @@ impl Comparer {
     /// Compares partitions when they are due, until it is dropped.
     pub(super) async fn run(mut self) {
         loop {
-            // Until then no copy counts as held, so all that was compared would be forgotten.
-            while !self.parts.node.replica.vouches() {
+            // Until then no copy counts as held, so all that was compared would be forgotten. And keys of keyspaces that
+            // the node has not been told yet would be skipped.
+            while !self.parts.node.replica.vouches() || self.parts.node.keyspaces.version() == 0 {
                 sleep(LOOK_EVERY / 10).await;
             }
             let next = self.look_around();

@@ -265,6 +265,30 @@ async fn a_node_that_starts_alone_does_not_say_that_the_other_site_has_its_write
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_compares_nothing_with_the_other_site_before_it_knows_the_keyspaces() {
+    let two = Two::start(3, |_, config| {
+        config.storage.engine = EngineKind::Rocksdb;
+        config.gossip.down_after = 2 * config.gossip.interval;
+    });
+    let mut two = two.await;
+    two.until_even().await;
+    let ring = &mut two.clusters[0];
+    // In the first epoch it would take the keyspaces of its configuration.
+    let second = ring.next_placement(|_, _| {}).await;
+    ring.install(0, &second).await;
+    for node in 0..3 {
+        ring.stop(node).await;
+    }
+    std::fs::remove_file(ring.data_dir(0).join("keyspaces.json")).unwrap();
+    ring.start_again(0).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(8)).await; // paced: it finds itself alone, and could compare
+    assert!(figure(ring, 0, "lag_seconds").await > 0.0);
+    ring.restart(1).await;
+    ring.restart(2).await;
+    two.until_even().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_owner_gets_old_tombstones_that_are_kept_for_other_sites() {
     let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |config| {
         hurry(config);

@@ -278,6 +278,17 @@ async fn a_scan_waits_while_too_many_reads_do() {
 }
 
 #[tokio::test]
+async fn a_pass_is_repeated_as_soon_as_the_node_vouches_for_its_disk() {
+    let cluster = Cluster::start_forgetful(3).await;
+    let asks = deleted_in(&cluster, PartitionId(0), 1).await;
+    let replica = &cluster.nodes[0].replica;
+    replica.set_vouches(false);
+    one_pass(&cluster, AT_ONCE).await;
+    replica.set_vouches(true);
+    until("the key goes", async || !keeps_any(&cluster, &asks).await).await;
+}
+
+#[tokio::test]
 async fn a_member_that_is_down_holds_up_only_keyspaces_with_sloppy_writes() {
     let cluster = Cluster::start_forgetful(4).await;
     let strict = [asks_in(&cluster, PartitionId(0), Ask::lww).next().unwrap()];
