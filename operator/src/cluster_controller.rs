@@ -100,8 +100,9 @@ use crate::cluster_controller::evictions::evictions;
 use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
 use crate::cluster_controller::former_pools::with_former_pools;
 use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
-use crate::cluster_controller::kept_claims::name_until_released;
+use crate::cluster_controller::kept_claims::{name_before_owning, name_until_released};
 use crate::cluster_controller::orphaned_pods::orphaned_pod;
+pub(crate) use crate::cluster_controller::ownership::is_left_over;
 pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
 pub(crate) use crate::cluster_controller::token_keys::TokenKeys;
@@ -203,6 +204,8 @@ async fn run<N: NodeClient>(
     };
     if let Some(valid) = valid.as_mut().filter(|_| world.left_over.is_empty()) {
         confirm_named(valid, &context.client).await;
+        let named = Box::pin(name_before_owning(cluster, valid, &context.client)).await;
+        round.errors.extend(named.err());
         if let Some(orphaned) = orphaned_pod(cluster, &world) {
             valid.rollout.paused = true; // a node that restarts alone would be cut off
             round.errors.push(orphaned);

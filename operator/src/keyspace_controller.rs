@@ -22,7 +22,7 @@ use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 use thiserror::Error;
 
-use crate::cluster_controller::{Safe, node_address};
+use crate::cluster_controller::{Safe, is_left_over, node_address};
 use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
 use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
@@ -90,20 +90,42 @@ fn concerns(keyspace: &KVKeyspace, cluster: &KVCluster) -> bool {
     is_held && created.is_none_or(|created| created.0 < deleted.0)
 }
 
-/// Runs the reconcile loop of one keyspace once.
-pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
-    keyspace: Arc<KVKeyspace>,
-    context: Arc<KeyspaceContext<N>>,
-) -> Result<Action, KeyspaceError> {
+/// Returns the cluster in which the object has a say, if that has a ring. Either its status or its KVRing may be lost.
+async fn founded_cluster<N>(
+    keyspace: &KVKeyspace,
+    context: &KeyspaceContext<N>,
+) -> Result<Option<KVCluster>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
     let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
     let cluster = clusters.get_opt(&keyspace.spec.cluster).await;
     let cluster = cluster.map_err(failed("read the KVCluster"))?;
     let cluster = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
-    let founded = cluster.filter(|cluster| {
-        let status = cluster.status.as_ref();
-        status.is_some_and(|status| status.ring_epoch.is_some()) && concerns(&keyspace, cluster)
-    });
+    let Some(cluster) = cluster.filter(|cluster| concerns(keyspace, cluster)) else {
+        return Ok(None);
+    };
+    let has_epoch = cluster.status.iter().any(|it| it.ring_epoch.is_some());
+    let is_own = |ring: KVRing| !is_left_over(&ring, &cluster.uid().unwrap_or_default());
+    let is_founded = has_epoch || ring(keyspace, context).await?.is_some_and(is_own);
+    Ok(is_founded.then_some(cluster))
+}
+
+/// Reads the KVRing of the object's cluster.
+async fn ring<N>(
+    keyspace: &KVKeyspace,
+    context: &KeyspaceContext<N>,
+) -> Result<Option<KVRing>, KeyspaceError> {
+    let namespace = keyspace.namespace().unwrap_or_default();
+    let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
+    let ring = rings.get_opt(&keyspace.spec.cluster).await;
+    ring.map_err(failed("read the KVRing"))
+}
+
+/// Runs the reconcile loop of one keyspace once.
+pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
+    keyspace: Arc<KVKeyspace>,
+    context: Arc<KeyspaceContext<N>>,
+) -> Result<Action, KeyspaceError> {
+    let founded = founded_cluster(&keyspace, &context).await?;
     let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
     // A successor takes over at once: if its creation is taken back, this object must be gone to be created again.
     let waits = founded.is_some()
@@ -180,6 +202,13 @@ fn is_kept<N>(keyspace: &KVKeyspace, context: &KeyspaceContext<N>) -> bool {
     is_deleted && since.is_none_or(|since| now.duration_since(since) < KEPT_FOR)
 }
 
+/// Whether the status says that the object's present spec was carried out.
+fn is_confirmed(keyspace: &KVKeyspace) -> bool {
+    let mut conditions = keyspace.status.iter().flat_map(|it| &it.conditions);
+    conditions
+        .any(|it| it.status == "True" && it.observed_generation == keyspace.metadata.generation)
+}
+
 fn why_kept() -> String {
     format!(
         "the keys are deleted after {} s, unless another KVKeyspace asks for them or the KVCluster is deleted as well",
@@ -220,15 +249,15 @@ enum Answer {
 async fn carry_out<N: KeyspaceClient>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
-    addresses: &[NodeAddress],
+    addresses: &[Option<NodeAddress>],
     context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceFailure> {
     let mut last = KeyspaceFailure {
-        message: "no node of the cluster runs".to_owned(),
+        message: "too few nodes of the cluster run".to_owned(),
         is_final: false,
     };
     let mut without = 0;
-    for address in addresses {
+    for address in addresses.iter().flatten() {
         match carry_out_at(keyspace, cluster, address, context).await {
             Ok(Answer::Done) => return Ok(()),
             Ok(Answer::NothingToDelete) => without += 1,
@@ -276,9 +305,10 @@ async fn carry_out_at<N: KeyspaceClient>(
     }
     let wanted = wanted(keyspace, cluster, manager);
     match step(held.as_ref(), &wanted) {
-        wish::Step::None => {}
+        wish::Step::None if is_confirmed(keyspace) => {}
         wish::Step::Create => nodes.create(address, wanted).await?,
-        wish::Step::Change => nodes.change(address, wanted).await?,
+        // This node may have missed a change. Unlike its list, its answer to a change rests on a quorum.
+        wish::Step::None | wish::Step::Change => nodes.change(address, wanted).await?,
     }
     Ok(Answer::Done)
 }
@@ -311,7 +341,7 @@ async fn hand_over<N>(
     Ok(true)
 }
 
-/// Returns the addresses of the cluster's nodes that can be asked. Each run begins with another node.
+/// Returns the nodes that are to be asked, each with its address if it runs. Each run begins with another node.
 ///
 /// `None` if nodes run but none can be asked yet, because the operator has just started and has no certificate for
 /// them. That says nothing about the keyspace.
@@ -319,11 +349,9 @@ async fn addresses<N>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
     context: &KeyspaceContext<N>,
-) -> Result<Option<Vec<NodeAddress>>, KeyspaceError> {
+) -> Result<Option<Vec<Option<NodeAddress>>>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
-    let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
-    let ring = rings.get_opt(&keyspace.spec.cluster).await;
-    let ring = ring.map_err(failed("read the KVRing"))?;
+    let ring = ring(keyspace, context).await?;
     let nodes = ring.map(|ring| ring.spec.nodes).unwrap_or_default();
     let staying = nodes
         .iter()
@@ -336,14 +364,12 @@ async fn addresses<N>(
     let (mut addresses, mut lacks_certificate) = (Vec::new(), false);
     for name in from.iter().chain(before).take(MOST_ASKED) {
         let pod = pods.get_opt(name).await.map_err(failed("read a pod"))?;
-        let Some(pod) = pod.filter(|pod| admin_address(pod).is_some()) else {
-            continue;
-        };
-        let address = node_address(cluster, &pod, &context.safe);
-        lacks_certificate |= address.is_none();
-        addresses.extend(address);
+        let pod = pod.filter(|pod| admin_address(pod).is_some());
+        let address = pod.map(|pod| node_address(cluster, &pod, &context.safe));
+        lacks_certificate |= matches!(address, Some(None));
+        addresses.push(address.flatten());
     }
-    Ok(Some(addresses).filter(|all| !all.is_empty() || !lacks_certificate))
+    Ok(Some(addresses).filter(|all| all.iter().any(Option::is_some) || !lacks_certificate))
 }
 
 /// Adds the finalizer, or removes it.

@@ -3,8 +3,8 @@
 //! The claim of a node that has left is not applied any more, and would keep the owner that it got under `Delete`. It
 //! is never given an owner: a claim that was kept may hold the data of an older cluster.
 //!
-//! The status names the pools whose claims still have the owner. An admission policy in the operator's chart compares
-//! them with the spec, and refuses a deletion that comes too early.
+//! The status names a pool from before its claims get the owner until they have lost it. An admission policy in the
+//! operator's chart compares these pools with the spec, and refuses a deletion that comes too early.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,10 @@ use serde_json::json;
 use crate::cluster_controller::apply::{described, patch_params};
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::ownership::is_owned_by;
+use crate::cluster_controller::update_status::write_status;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
-use crate::crd::{KVCluster, RetentionPolicy};
+use crate::crd::{KVCluster, KVClusterStatus, RetentionPolicy};
 use crate::names::POOL_LABEL;
 
 /// Returns the pools with claims that the cluster owns, or is about to own.
@@ -34,9 +35,51 @@ pub(super) fn pools_with_owned_claims(
         .filter(|claim| is_owned_by(*claim, &uid))
         .filter_map(|claim| claim.labels().get(POOL_LABEL));
     // The watch does not show an owner yet that this run has written.
-    let pools = valid.iter().flat_map(|valid| &valid.pools);
-    let asked = pools.filter(|(_, pool)| pool.storage.when_deleted == RetentionPolicy::Delete);
-    seen.chain(asked.map(|(name, _)| name)).cloned().collect()
+    let asked = valid.into_iter().flat_map(owning_pools);
+    seen.chain(asked).cloned().collect()
+}
+
+/// Returns the pools whose claims are to be deleted with the cluster.
+fn owning_pools(cluster: &ValidCluster) -> impl Iterator<Item = &String> {
+    let pools = cluster.pools.iter();
+    let owning = pools.filter(|(_, pool)| pool.storage.when_deleted == RetentionPolicy::Delete);
+    owning.map(|(name, _)| name)
+}
+
+/// Names the pools in the status whose claims are about to get the owner: the run may end before it writes its status. If
+/// that fails, these pools count as `Retain` for this run.
+pub(super) async fn name_before_owning(
+    cluster: &KVCluster,
+    valid: &mut ValidCluster,
+    client: &Client,
+) -> Result<(), WriteError> {
+    let named = cluster
+        .status
+        .iter()
+        .flat_map(|it| &it.pools_with_owned_claims);
+    let named: BTreeSet<&String> = named.collect();
+    let lacking = owning_pools(valid).filter(|pool| !named.contains(pool));
+    let lacking: BTreeSet<String> = lacking.cloned().collect();
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let with_them = |mut status: KVClusterStatus| {
+        let named = &mut status.pools_with_owned_claims;
+        named.retain(|pool| !lacking.contains(pool));
+        named.extend(lacking.iter().cloned());
+        status
+    };
+    let Err(error) = write_status(cluster, with_them, client).await else {
+        return Ok(());
+    };
+    for (_, pool) in valid
+        .pools
+        .iter_mut()
+        .filter(|(name, _)| lacking.contains(*name))
+    {
+        pool.storage.when_deleted = RetentionPolicy::Retain;
+    }
+    Err(WriteError::new(described(cluster), &error))
 }
 
 /// Adds the pools to `named` that the status names so far, unless the API server confirms that their claims have no

@@ -10,7 +10,7 @@ use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 /// Whether garbage collection has still to delete the object, because the KVCluster that owned it is gone. `uid` is
 /// that of the present KVCluster of this name. Using such an object would be a race against its deletion, and with
 /// `whenDeleted: Delete` one for each single disk.
-pub(super) fn is_left_over<K: Resource>(object: &K, uid: &str) -> bool {
+pub(crate) fn is_left_over<K: Resource>(object: &K, uid: &str) -> bool {
     let kind = KVCluster::kind(&());
     object
         .owner_references()

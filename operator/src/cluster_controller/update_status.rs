@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::ObjectRef;
-use kube::{Resource, ResourceExt};
+use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
 use crate::cluster_controller::ReconcileError;
@@ -18,7 +18,7 @@ use crate::cluster_controller::pod_state::OUT_OF_MEMORY;
 use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, repairs_needed};
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
-use crate::crd::{KVCluster, KVNode, KVNodeStatus, NodePhase, int64};
+use crate::crd::{KVCluster, KVClusterStatus, KVNode, KVNodeStatus, NodePhase, int64};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeClient, NodeReport};
 use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
@@ -39,10 +39,9 @@ pub(crate) async fn update_status<N: NodeClient>(
     facts: &Facts,
     context: &Context<N>,
 ) -> Result<(), ReconcileError> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let old = cluster.status.as_ref();
     let now = Time((context.now)());
-    let new = report(&name, facts, old, &now);
+    let new = report(&cluster.name_any(), facts, old, &now);
     context.metrics.conditions(cluster, &new.conditions);
     let figures_are_due = context
         .figures
@@ -55,30 +54,10 @@ pub(crate) async fn update_status<N: NodeClient>(
     // A refused write of a node's status must not prevent that of the cluster.
     let nodes = update_nodes(cluster, (world, facts), figures_are_due, context).await;
     if old != Some(&new) && is_news {
-        let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
-        // A successor of the same name would take this one's ring and accepted spec for its own.
-        let now = clusters.get_opt(&name).await;
-        let now = now.map_err(ReconcileError::WriteStatus)?;
-        if now.is_none_or(|now| now.uid() != cluster.uid()) {
+        let written = write_status(cluster, |_| new.clone(), &context.client).await;
+        if !written.map_err(ReconcileError::WriteStatus)? {
             return Ok(());
         }
-        let patch = json!({
-            "apiVersion": KVCluster::api_version(&()),
-            "kind": KVCluster::kind(&()),
-            "status": new,
-        });
-        let written = clusters
-            .patch_status(
-                &name,
-                &PatchParams::apply(FIELD_MANAGER).force(),
-                &Patch::Apply(patch),
-            )
-            .await;
-        match written {
-            // The cluster was deleted in the meantime, so no status is needed.
-            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
-            written => written.map_err(ReconcileError::WriteStatus)?,
-        };
     }
     for (reason, message) in &facts.events {
         publish(cluster, *reason, message, context).await;
@@ -97,6 +76,32 @@ pub(crate) async fn update_status<N: NodeClient>(
         publish(cluster, change.reason, &change.message, context).await;
     }
     nodes
+}
+
+/// Writes the status that `new` makes of the API server's present one. Returns false if the cluster is gone.
+pub(super) async fn write_status(
+    cluster: &KVCluster,
+    new: impl FnOnce(KVClusterStatus) -> KVClusterStatus,
+    client: &Client,
+) -> kube::Result<bool> {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let clusters: Api<KVCluster> = Api::namespaced(client.clone(), &namespace);
+    let now = clusters.get_opt(&name).await?;
+    // A successor of the same name would take this one's ring and accepted spec for its own.
+    let Some(now) = now.filter(|now| now.uid() == cluster.uid()) else {
+        return Ok(false);
+    };
+    let patch = Patch::Apply(json!({
+        "apiVersion": KVCluster::api_version(&()),
+        "kind": KVCluster::kind(&()),
+        "status": new(now.status.unwrap_or_default()),
+    }));
+    let params = PatchParams::apply(FIELD_MANAGER).force();
+    match clusters.patch_status(&name, &params, &patch).await {
+        Ok(_) => Ok(true),
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Publishes an event for each node that was killed for memory, unless its status says so already.

@@ -180,6 +180,22 @@ async fn a_keyspace_follows_its_object_and_is_left_alone_when_it_is_as_wanted() 
 }
 
 #[tokio::test]
+async fn a_new_spec_is_not_ready_on_the_word_of_a_node_without_a_quorum() {
+    let lab = Lab::new();
+    lab.run().await;
+    *lab.node.refuses.lock() = Some(KeyspaceFailure {
+        message: "too few nodes".to_owned(),
+        is_final: false,
+    });
+    assert_eq!(lab.run().await.1["status"], "True");
+    // The spec was changed and set back. For all that the node knows, the change is in force at the others.
+    let mut object = lab.api.get("kvkeyspaces", "sessions").unwrap();
+    object["metadata"]["generation"] = json!(3);
+    lab.api.put("kvkeyspaces", object);
+    assert_eq!(lab.run().await.1["reason"], "Retrying");
+}
+
+#[tokio::test]
 async fn an_operator_that_has_no_certificate_yet_leaves_the_condition_as_it_is() {
     let lab = Lab::new();
     assert_eq!(lab.run().await.1["status"], "True");
@@ -287,6 +303,29 @@ async fn an_object_of_a_deleted_cluster_keeps_nobody_waiting() {
     let (finalizers, _) = lab.run().await;
     assert_eq!(finalizers, json!([]));
     assert_eq!(lab.node.keyspaces.lock().len(), 1, "nobody was asked");
+}
+
+#[tokio::test]
+async fn a_deletion_goes_on_while_the_cluster_has_lost_its_status() {
+    let lab = Lab::new();
+    lab.run().await;
+    let without_status = serde_json::to_value(fixtures::cluster(3)).unwrap();
+    lab.api.put("kvclusters", without_status);
+    lab.delete_fully("sessions").await;
+    assert_eq!(lab.node.keyspaces.lock().len(), 0);
+}
+
+#[tokio::test]
+async fn the_ring_of_a_deleted_cluster_does_not_serve_its_successor() {
+    let lab = Lab::new();
+    let successor = serde_json::to_value(fixtures::cluster(3)).unwrap();
+    lab.api.put("kvclusters", successor);
+    let mut ring = lab.api.get("kvrings", "orders").unwrap();
+    ring["metadata"]["ownerReferences"] = json!([{
+        "apiVersion": "annulus.dev/v1alpha1", "kind": "KVCluster", "name": "orders", "uid": "former",
+    }]);
+    lab.api.put("kvrings", ring);
+    assert_eq!(lab.run().await.1["reason"], "ClusterNotReady");
 }
 
 #[tokio::test]
@@ -408,6 +447,10 @@ async fn a_node_that_has_missed_the_creation_does_not_end_a_deletion() {
         lab.delete();
         lab.run().await;
         pass(seconds);
+        let informed = lab.api.get("pods", "orders-default-0").unwrap();
+        lab.api.remove("pods", "orders-default-0");
+        assert_eq!(lab.run().await.0, json!([FINALIZER]), "it runs alone");
+        lab.api.put("pods", informed);
         let (finalizers, _) = lab.run().await;
         assert_eq!(finalizers, json!([]));
         assert_eq!(*lab.node.keyspaces.lock(), [], "{seconds}");

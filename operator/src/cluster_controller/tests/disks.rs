@@ -447,6 +447,35 @@ async fn the_status_names_a_pool_for_as_long_as_its_claims_would_go_with_the_clu
 }
 
 #[tokio::test]
+async fn no_claim_gets_an_owner_before_the_status_names_its_pool() {
+    for writes in 0..6 {
+        let lab = Lab::ready(3).await;
+        lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+        lab.api.limit_writes(Some(writes));
+        lab.run().await.ok();
+        let claims = lab.api.all::<Value>("persistentvolumeclaims");
+        let is_owned = |claim: &Value| claim["metadata"]["ownerReferences"][0].is_object();
+        let status = lab.cluster().status.unwrap();
+        let is_named = status.pools_with_owned_claims == ["default"];
+        assert!(is_named || !claims.iter().any(is_owned), "{writes} writes");
+        assert_eq!(status.ring_epoch, Some(1), "the rest of the status stays");
+    }
+}
+
+#[tokio::test]
+async fn while_the_status_is_refused_claims_get_no_owner_and_all_else_goes_on() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.api.remove("pods", "orders-default-0");
+    lab.api.refuse("kvclusters/status", 403);
+    lab.run().await.unwrap_err();
+    assert_eq!(lab.pods().len(), 3);
+    for claim in lab.api.all::<Value>("persistentvolumeclaims") {
+        assert!(claim["metadata"]["ownerReferences"][0].is_null(), "{claim}");
+    }
+}
+
+#[tokio::test]
 async fn a_pool_stays_named_although_the_watch_has_not_shown_the_owner_of_its_claims_yet() {
     let lab = Lab::ready(3).await;
     let lagging = Arc::new(lab.context());
