@@ -57,7 +57,7 @@ crds:
 serviceAccount:
   # -- Create the service account.
   create: true
-  # -- Its name; made from the release's name when empty.
+  # -- Its name; made from the release's name when empty. Required if create is false.
   name: ""
   # -- Annotations of it.
   annotations: {}

@@ -144,9 +144,11 @@ fn crds_are_kept_and_can_be_left_out() {
     let crds = of_kind(&objects, "CustomResourceDefinition");
     assert_eq!(crds.len(), 5);
     for crd in crds {
+        let annotations = &crd["metadata"]["annotations"];
+        assert_eq!(annotations["helm.sh/resource-policy"], "keep");
         assert_eq!(
-            crd["metadata"]["annotations"]["helm.sh/resource-policy"],
-            "keep"
+            annotations["argocd.argoproj.io/sync-options"],
+            "Prune=false,Delete=false"
         );
         assert!(!crd["spec"]["versions"][0]["schema"].is_null());
     }
@@ -306,6 +308,10 @@ fn a_level_may_be_a_number() {
 fn mistaken_values_are_refused() {
     assert!(refused("annulus-operator", &["--set", "replicas=2"]).contains("replicas"));
     assert!(refused("annulus-operator", &["--set", "log.format=xml"]).contains("format"));
+    let unnamed = ["--set", "serviceAccount.create=false"];
+    assert!(refused("annulus-operator", &unnamed).contains("serviceAccount.name"));
+    let unelected = ["--set", "replicaCount=2,leaderElection.enabled=false"];
+    assert!(refused("annulus-operator", &unelected).contains("replicaCount=1"));
     assert!(refused("annulus-cluster", &["--set", "pools[0].nodes=-1"]).contains("nodes"));
     assert!(refused("annulus-cluster", &["--set", "consistency.read=most"]).contains("read"));
 }

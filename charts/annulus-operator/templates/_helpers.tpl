@@ -37,7 +37,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if .Values.serviceAccount.create -}}
 {{- default (include "annulus-operator.fullname" .) .Values.serviceAccount.name }}
 {{- else -}}
-{{- default "default" .Values.serviceAccount.name }}
+{{- required "serviceAccount.create=false needs serviceAccount.name. Name an account that only the operator uses: all pods that run as it get the operator's rights" .Values.serviceAccount.name }}
 {{- end }}
 {{- end }}
 
