@@ -289,7 +289,7 @@ impl Copying<'_> {
         };
         let answer = held.states(copy, asked).await?;
         let bytes = answer.records.iter();
-        let bytes = bytes.map(|record| record.key.len() + record.state.len());
+        let bytes = bytes.map(|record| record.key.len() + record.member.len() + record.state.len());
         self.passed(bytes.sum()).await;
         Ok(answer)
     }

@@ -20,7 +20,6 @@ use futures::stream::{self, Stream};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use crate::answer::{Cursor, KeyPage, Reading, Removal, Writing};
@@ -57,13 +56,11 @@ struct Shared {
     /// Counter that spreads requests evenly over equivalent nodes.
     turn: AtomicUsize,
     refreshing: AtomicBool,
-    tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.tasks.close();
         self.stop.cancel();
     }
 }
@@ -101,7 +98,6 @@ impl Client {
             sequence: AtomicU64::new(0),
             turn: AtomicUsize::new(0),
             refreshing: AtomicBool::new(false),
-            tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             options,
         };
@@ -303,7 +299,7 @@ impl Client {
                 shared.refreshing.store(false, Ordering::Release);
             }
         };
-        self.shared.tasks.spawn(async move {
+        tokio::spawn(async move {
             stop.run_until_cancelled(refresh).await;
         });
     }

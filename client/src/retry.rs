@@ -3,8 +3,8 @@
 //! Reads may always be repeated. So may writes, because all attempts of a write carry the same request id. Changes of
 //! typed values (counters, sets, maps, lists) are repeated only if doing them twice does no harm. A write is retried
 //! on the same node, which may already have minted its dot and knows the request id best, unless that node is silent,
-//! has run out of time or lacks a quorum: it may be cut off from the other owners. A broken connection leads to the
-//! same node only after the first attempt.
+//! unavailable, overloaded or full, or has run out of time or lacks a quorum: it may be cut off from the other owners.
+//! A broken connection leads to the same node only after the first attempt.
 
 use std::time::Duration;
 

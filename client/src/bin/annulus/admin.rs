@@ -6,8 +6,8 @@ use std::time::Duration;
 use annulus_client::{Login, Tls};
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::{
-    GetMovesRequest, GetMovesResponse, GetStatusRequest, GetStatusResponse, HotKey,
-    ListHotKeysRequest, ListVnodesRequest, NodePhase, Vnode,
+    GetMovesRequest, GetMovesResponse, GetPlacementRequest, GetStatusRequest, GetStatusResponse,
+    HotKey, ListHotKeysRequest, ListVnodesRequest, NodePhase, Vnode,
 };
 use annulus_ring::{Node, PartitionId, Placement};
 use annulus_tls::{Dialer, Target};
@@ -101,7 +101,7 @@ pub(crate) async fn status(address: &str, within: Duration) -> Result<GetStatusR
 }
 
 /// Waits for a node's answer, or says why there is none.
-async fn answer_to<T>(
+pub(crate) async fn answer_to<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     within: Duration,
 ) -> Result<T, String> {
@@ -111,6 +111,13 @@ async fn answer_to<T>(
         Ok(Err(status)) => Err(status.message().to_owned()),
         Err(_) => Err(format!("no answer within {within:?}")),
     }
+}
+
+/// Returns the placement that a node holds; `None` if it has none, or does not answer.
+pub(crate) async fn placement(address: &str, within: Duration) -> Option<Placement> {
+    let mut client = client(address).ok()?;
+    let answer = answer_to(client.get_placement(GetPlacementRequest {}), within).await;
+    answer.ok()?.placement?.try_into().ok()
 }
 
 /// Returns a node's report on its moves, or why there is none.

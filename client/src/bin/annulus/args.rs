@@ -117,9 +117,6 @@ pub(crate) struct Connection {
     timeout: Option<Duration>,
 }
 
-/// Default of `--timeout` for requests to the cluster.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-
 impl Connection {
     /// Returns how long a single node may take to report on itself.
     pub(crate) fn node_timeout(&self) -> Duration {
@@ -196,7 +193,7 @@ impl Connection {
     /// The client's options.
     pub(crate) fn options(&self, routing: Routing) -> Result<ClientOptions, UsageError> {
         let defaults = ClientOptions::default();
-        let timeout = self.timeout.unwrap_or(REQUEST_TIMEOUT);
+        let timeout = self.timeout.unwrap_or(defaults.timeout);
         let attempt_timeout = match routing {
             Routing::Owner => defaults.attempt_timeout,
             // No other node could take over, and a large value may need all of the time.

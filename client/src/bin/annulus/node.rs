@@ -1,7 +1,7 @@
 //! `annulus node`: shows one node in detail.
 
 use annulus_proto::admin::v1::GetStatusResponse;
-use annulus_ring::Placement;
+use annulus_ring::{NodeAddresses, Placement};
 use serde::Serialize;
 
 use crate::admin;
@@ -31,18 +31,10 @@ pub(crate) struct NodeArgs {
 struct Answer {
     #[serde(flatten)]
     node: NodeStatus,
-    addresses: Addresses,
+    addresses: NodeAddresses,
     /// Numbers of the partitions that the node owns.
     partitions: Vec<u16>,
     peers: Vec<Peer>,
-}
-
-#[derive(Serialize)]
-struct Addresses {
-    grpc: String,
-    http: String,
-    peer: String,
-    admin: String,
 }
 
 #[derive(Serialize)]
@@ -87,12 +79,7 @@ pub(crate) async fn run(
         ));
     }
     let answer = Answer {
-        addresses: Addresses {
-            grpc: node.addresses.grpc.clone(),
-            http: node.addresses.http.clone(),
-            peer: node.addresses.peer.clone(),
-            admin: node.addresses.admin.clone(),
-        },
+        addresses: node.addresses.clone(),
         partitions: placement
             .partitions_of(index)
             .map(|partition| partition.0)

@@ -40,10 +40,13 @@ pub(crate) async fn explain(connection: &Connection, error: anyhow::Error) -> an
         ];
         error.attempts > 0 && odd.contains(&code)
     });
+    if !is_odd {
+        return error;
+    }
     let (Ok(address), Ok(None)) = (connection.endpoint().await, connection.tls()) else {
         return error; // what is wrong with an encrypted connection is said already
     };
-    if !is_odd || !endpoint::is_listening(&address).await || is_for_clients(&address).await {
+    if !endpoint::is_listening(&address).await || is_for_clients(&address).await {
         return error;
     }
     match purpose(&address).await {
@@ -99,11 +102,7 @@ async fn purpose(address: &str) -> Option<(Purpose, Option<String>)> {
 }
 
 async fn clients_port(admin_port: &str, node: &str) -> Option<String> {
-    let mut client = admin::client(admin_port).ok()?;
-    let asked = client.get_placement(GetPlacementRequest {});
-    let answer = timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
-    let placement = answer.into_inner().placement?;
-    let placement = annulus_ring::Placement::try_from(placement).ok()?;
+    let placement = admin::placement(admin_port, ANSWER_TIMEOUT).await?;
     let node = placement.node_by_id(node.parse().ok()?)?;
     Some(node.addresses.grpc.clone())
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use annulus_causality::{Actor, Context as Clock};
 use annulus_client::{Context, FieldRefused, Key, TimeToLive};
-use annulus_proto::model::{MAX_DURATION, parse_duration};
+use annulus_proto::model::{MAX_DURATION, MAX_TTL_SECONDS, parse_duration};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
 /// Longest time to live, and the length of `10y` when leap years are counted, which is accepted as the same. Both in
 /// seconds.
-const LONGEST_TTL_SECONDS: i64 = 315_360_000;
+const LONGEST_TTL_SECONDS: i64 = MAX_TTL_SECONDS.cast_signed();
 const TEN_YEARS_SECONDS: i64 = 315_576_000;
 
 /// Parses a key.
@@ -130,7 +130,7 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
         .ok_or_else(|| "is too large".to_owned())
 }
 
-/// Formats a number of bytes with three digits and a binary unit.
+/// Formats a number of bytes with a binary unit, and one decimal below 10.
 pub(crate) fn show_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {

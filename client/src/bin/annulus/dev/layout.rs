@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use annulus_ring::{NodeAddresses, Placement, Zone};
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// Largest number of nodes of a local ring.
 pub(crate) const MAX_NODES: u16 = 64;
@@ -37,10 +37,11 @@ pub(crate) struct NodeConfig {
     context_key_file: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_dir: Option<PathBuf>,
-    listen: Listen,
-    storage: Storage,
+    listen: Value,
+    storage: Value,
     redis: Redis,
-    keyspaces: Keyspaces,
+    /// Keyspaces of a new ring besides the built-in ones.
+    keyspaces: Value,
     #[serde(flatten)]
     more: Map<String, Value>,
 }
@@ -51,54 +52,8 @@ struct Redis {
     allow_flush: bool,
 }
 
-/// Keyspaces of a new ring besides the built-in ones: one for locks and similar uses.
-#[derive(Debug, Serialize)]
-struct Keyspaces {
-    locks: Keyspace,
-}
-
-#[derive(Debug, Serialize)]
-struct Keyspace {
-    conflict: &'static str,
-}
-
-#[derive(Debug, Serialize)]
-struct Storage {
-    free_space: FreeSpace,
-}
-
-/// Thresholds of free disk space. A developer's disk is shared with everything else and often nearly full, and the data
-/// is small. So nodes react later than nodes of a cluster, which do so at 20, 10, 5 and 3 % free space, and the reserve
-/// is less than a gigabyte.
-#[derive(Debug, Serialize)]
-struct FreeSpace {
-    warn_percent: u64,
-    background_percent: u64,
-    values_percent: u64,
-    reserve_percent: u64,
-    reserve_bytes: u64,
-}
-
 /// Share of free disk space below which a node of a local ring accepts no more vnodes, in percent.
 pub(crate) const ENOUGH_SPACE_PERCENT: u64 = 4;
-
-const FREE_SPACE: FreeSpace = FreeSpace {
-    warn_percent: ENOUGH_SPACE_PERCENT,
-    background_percent: 3,
-    values_percent: 2,
-    reserve_percent: 1,
-    reserve_bytes: 16 << 20,
-};
-
-#[derive(Debug, Serialize)]
-struct Listen {
-    grpc: String,
-    http: String,
-    peer: String,
-    admin: String,
-    redis: String,
-    redis_cluster: String,
-}
 
 impl Layout {
     /// Creates a layout. Fails if `nodes` nodes would need ports that don't exist.
@@ -229,24 +184,21 @@ impl Layout {
             data_dir: self.data_dir(node),
             context_key_file: self.context_key_file(),
             tls_dir: self.is_encrypted.then(|| self.tls_dir(node)),
-            listen: Listen {
-                grpc,
-                http,
-                peer,
-                admin,
-                redis,
-                redis_cluster,
-            },
-            storage: Storage {
-                free_space: FREE_SPACE,
-            },
+            listen: json!({
+                "grpc": grpc, "http": http, "peer": peer, "admin": admin,
+                "redis": redis, "redis_cluster": redis_cluster,
+            }),
+            // A developer's disk is shared with everything else and often nearly full, and the data is small. So nodes react
+            // later than nodes of a cluster, which do so at 20, 10, 5 and 3 % free space.
+            storage: json!({"free_space": {
+                "warn_percent": ENOUGH_SPACE_PERCENT, "background_percent": 3, "values_percent": 2,
+                "reserve_percent": 1, "reserve_bytes": 16 << 20,
+            }}),
             redis: Redis {
                 databases: BTreeMap::from([(0, "types"), (1, "locks")]),
                 allow_flush: true,
             },
-            keyspaces: Keyspaces {
-                locks: Keyspace { conflict: "strong" },
-            },
+            keyspaces: json!({"locks": {"conflict": "strong"}}),
         }
     }
 

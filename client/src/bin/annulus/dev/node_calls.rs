@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use annulus_proto::admin::v1::{
-    GetPlacementRequest, GetStatusResponse, InstallAccessRequest, InstallPlacementRequest,
-    Liveness, NodePhase,
+    GetStatusResponse, InstallAccessRequest, InstallPlacementRequest, Liveness, NodePhase,
 };
 use annulus_ring::{MoveReport, NodeId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport, NodeReport};
 use annulus_tls::Dialer;
-use anyhow::Context;
-use tokio::time::timeout;
 
 use super::local_ring::Report;
 use super::security::Security;
@@ -77,10 +74,7 @@ async fn moves(address: &str) -> Option<MovesReport> {
 
 /// Returns the placement that a node holds.
 pub(super) async fn fetch_placement(address: &str) -> Option<Placement> {
-    let mut client = admin::client(address).ok()?;
-    let asked = client.get_placement(GetPlacementRequest {});
-    let response = timeout(INSTALL_TIMEOUT, asked).await.ok()?.ok()?;
-    response.into_inner().placement?.try_into().ok()
+    admin::placement(address, INSTALL_TIMEOUT).await
 }
 
 /// Sends a placement to a node. A node of an encrypted ring accepts it only from the `operator`.
@@ -96,11 +90,8 @@ pub(super) async fn install(
         Some(operator) => admin::client_by(operator, address)?,
         None => admin::client(address)?,
     };
-    timeout(INSTALL_TIMEOUT, client.install_placement(request))
-        .await
-        .context("no answer in time")?
-        .map_err(|status| anyhow::anyhow!("{}", status.message()))?;
-    Ok(())
+    let answer = admin::answer_to(client.install_placement(request), INSTALL_TIMEOUT).await;
+    answer.map(drop).map_err(anyhow::Error::msg)
 }
 
 /// Sends the access rules (users and their rights) to a node of an encrypted ring.
@@ -109,9 +100,6 @@ pub(super) async fn install_access(address: &str, security: &Security) -> anyhow
         access: Some(security.access().clone()),
     };
     let mut client = admin::client_by(security.operator(), address)?;
-    timeout(INSTALL_TIMEOUT, client.install_access(request))
-        .await
-        .context("no answer in time")?
-        .map_err(|status| anyhow::anyhow!("{}", status.message()))?;
-    Ok(())
+    let answer = admin::answer_to(client.install_access(request), INSTALL_TIMEOUT).await;
+    answer.map(drop).map_err(anyhow::Error::msg)
 }

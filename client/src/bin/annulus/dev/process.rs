@@ -17,9 +17,12 @@ use super::layout::{Layout, NodeOrdinal};
 use super::supervisor::Event;
 
 /// Environment variables that would override the node's configuration file.
-const NODE_VARIABLES: [&str; 12] = [
+const NODE_VARIABLES: [&str; 15] = [
     "ANNULUS_NODE_CONFIG",
     "ANNULUS_NODE_NAME",
+    "ANNULUS_NODE_CLUSTER_NAME",
+    "ANNULUS_NODE_CLUSTER_ID",
+    "ANNULUS_NODE_OPEN",
     "ANNULUS_NODE_DATA_DIR",
     "ANNULUS_NODE_CONTEXT_KEY_FILE",
     "ANNULUS_NODE_TLS_DIR",

@@ -1,5 +1,5 @@
 //! Supervises the processes of `annulus dev`: a state machine that turns events into actions. Pure; the driver is
-//! `dev.rs`.
+//! `driver.rs`.
 //!
 //! Invariants: `ready` is printed once, when all nodes serve. A node that dies stays down unless respawning was
 //! requested. If a node dies before the first `ready`, everything ends. After a request to stop nothing is started any
