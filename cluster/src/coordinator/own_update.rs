@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::ends::may_leave_given;
-use super::last_moment::last_moment;
+use super::last_moment::missed_turn;
 use super::members::Wanted;
 use super::own_write::verdict_in_time;
 use super::owners::OwnerFailure;
@@ -41,10 +41,11 @@ impl Coordinator {
         let (sender, verdict) = oneshot::channel();
         let (coordinator, placement, job) = (self.clone(), placement.clone(), placed.clone());
         self.0.tasks.spawn(async move {
-            let last_moment = last_moment(coordinator.0.clock.now(), job.deadline);
             let updated = coordinator.make(&placement, &job).await;
             // Pops that time out in a long line must not make all others read again.
-            let is_in_time = coordinator.0.clock.now() < last_moment;
+            let has_missed =
+                matches!(&updated, Err(RoundError::Failed(it)) if *it == missed_turn());
+            let is_in_time = !has_missed && coordinator.0.clock.now() < job.deadline;
             if is_in_time && !matches!(updated, Ok(Updated::Done(_))) {
                 coordinator.0.ends.take_back(&job.steps);
             }
