@@ -377,6 +377,10 @@ fn keyspaces() -> Vec<Case> {
             ..with("{}", case("PUT", KEYSPACE, "default"))
         },
         Case {
+            keyspace: "others",
+            ..case("GET", KEYSPACE, "default")
+        },
+        Case {
             suffix: "?r=most",
             ..case("GET", KEYSPACES, "400")
         },
@@ -412,7 +416,7 @@ impl Document {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_documented_answer_is_given_in_its_form() {
     let (mut ring, document) = (
-        Cluster::start(2, EngineKind::Memory).await,
+        Cluster::start(3, EngineKind::Memory).await,
         Document::read(),
     );
     let cases = PATHS.into_iter().flat_map(|(kv, data)| cases(kv, data));
@@ -423,6 +427,7 @@ async fn every_documented_answer_is_given_in_its_form() {
         document.examine(&ring, case).await;
     }
     ring.stop(1).await;
+    ring.stop(2).await;
     for case in &failing {
         document.examine(&ring, case).await;
     }
