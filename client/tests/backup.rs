@@ -415,60 +415,20 @@ async fn a_deleted_keyspace_is_made_again_and_what_another_can_t_keep_is_told() 
     assert_eq!(restore(&["cart"]).code, 2, "there was none of that name");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
-    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let place = backups.path().to_str().unwrap();
-    let ring = DevRing::start(data.path(), 3, &["--partitions", "8"]);
-    let behind = ring.pid(1).unwrap();
-    kill(behind, Signal::SIGSTOP).unwrap();
+/// Starts three nodes, pauses the first, and creates the keyspace `missed` with one key at the others.
+fn ring_whose_first_node_misses_a_keyspace(data: &std::path::Path) -> DevRing {
+    let ring = DevRing::start(data, 3, &["--partitions", "8"]);
+    kill(ring.pid(1).unwrap(), Signal::SIGSTOP).unwrap();
     // No message about the keyspace may wait for it in a socket.
     std::thread::sleep(Duration::from_secs(7)); // paced: a pause that outlasts its links
     ring.annulus(2, &["keyspace", "create", "missed"]).ok();
     ring.annulus(2, &["put", "k", "v", "--keyspace", "missed"])
         .ok();
-    std::thread::scope(|scope| {
-        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
-        std::thread::sleep(Duration::from_millis(300)); // paced: the backup asks before gossip does
-        kill(behind, Signal::SIGCONT).unwrap();
-        backup.join().unwrap().ok();
-    });
-    ring.annulus(
-        2,
-        &[
-            "backup",
-            "restore",
-            place,
-            "--keyspace",
-            "missed",
-            "--as",
-            "kv",
-        ],
-    )
-    .ok();
-    assert_eq!(ring.annulus(2, &["get", "k"]).ok().stdout.trim(), "v");
+    ring
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_waits_for_nodes_that_know_of_more_keyspaces_than_the_endpoint() {
-    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let place = backups.path().to_str().unwrap();
-    let ring = DevRing::start(data.path(), 3, &["--partitions", "8"]);
-    let [behind, others @ ..] = [1, 2, 3].map(|node| ring.pid(node).unwrap());
-    let tell_others = |signal| others.map(|pid| kill(pid, signal).unwrap());
-    kill(behind, Signal::SIGSTOP).unwrap();
-    std::thread::sleep(Duration::from_secs(7)); // paced: a pause that outlasts its links
-    ring.annulus(2, &["keyspace", "create", "missed"]).ok();
-    ring.annulus(2, &["put", "k", "v", "--keyspace", "missed"])
-        .ok();
-    tell_others(Signal::SIGSTOP);
-    kill(behind, Signal::SIGCONT).unwrap();
-    std::thread::scope(|scope| {
-        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
-        std::thread::sleep(Duration::from_secs(14)); // paced: longer than it waits for single nodes
-        tell_others(Signal::SIGCONT);
-        backup.join().unwrap().ok();
-    });
+/// Checks that the backup in this place has the key of the keyspace `missed`.
+fn assert_has_the_missed_keyspace(ring: &DevRing, place: &str) {
     let restore = [
         "backup",
         "restore",
@@ -480,6 +440,39 @@ async fn a_backup_waits_for_nodes_that_know_of_more_keyspaces_than_the_endpoint(
     ];
     ring.annulus(2, &restore).ok();
     assert_eq!(ring.annulus(2, &["get", "k"]).ok().stdout.trim(), "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_that_the_endpoint_has_missed_is_in_the_backup() {
+    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = ring_whose_first_node_misses_a_keyspace(data.path());
+    let behind = ring.pid(1).unwrap();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
+        std::thread::sleep(Duration::from_millis(300)); // paced: the backup asks before gossip does
+        kill(behind, Signal::SIGCONT).unwrap();
+        backup.join().unwrap().ok();
+    });
+    assert_has_the_missed_keyspace(&ring, place);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_nodes_that_know_of_more_keyspaces_than_the_endpoint() {
+    let [data, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let place = backups.path().to_str().unwrap();
+    let ring = ring_whose_first_node_misses_a_keyspace(data.path());
+    let [behind, others @ ..] = [1, 2, 3].map(|node| ring.pid(node).unwrap());
+    let tell_others = |signal| others.map(|pid| kill(pid, signal).unwrap());
+    tell_others(Signal::SIGSTOP);
+    kill(behind, Signal::SIGCONT).unwrap();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| ring.annulus(1, &["backup", "create", place]));
+        std::thread::sleep(Duration::from_secs(14)); // paced: longer than it waits for single nodes
+        tell_others(Signal::SIGCONT);
+        backup.join().unwrap().ok();
+    });
+    assert_has_the_missed_keyspace(&ring, place);
 }
 
 #[tokio::test(flavor = "multi_thread")]

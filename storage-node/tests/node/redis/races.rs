@@ -319,19 +319,31 @@ async fn getset_spares_a_set_that_has_taken_a_busy_key() {
     tokio::join!(store, join_all((0..8).map(swap)));
 }
 
+/// Number of clients in a [`crowd`].
+const CLIENTS: u64 = 64;
+
+/// Starts a ring, and connects many clients to its first node.
+async fn crowd() -> (Cluster, Vec<Redis>) {
+    let ring = Cluster::start(3, EngineKind::Memory).await;
+    let clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
+    (ring, clients)
+}
+
+/// Returns the number of requests that the ring has answered.
+async fn requests(ring: &Cluster) -> u64 {
+    sum(ring, "request_duration_seconds_count", "").await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_work_on_a_busy_value_does_not_grow_with_the_square_of_its_clients() {
-    const CLIENTS: u64 = 64;
-    let ring = Cluster::start(3, EngineKind::Memory).await;
-    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
-    let requests = async || sum(&ring, "request_duration_seconds_count", "").await;
+    let (ring, mut clients) = crowd().await;
     for (change, read) in [
         ("incrbyfloat f 1", "get f"),
         ("zincrby z 1 m", "zscore z m"),
     ] {
-        let before = requests().await;
+        let before = requests(&ring).await;
         let answers = join_all(clients.iter_mut().map(|redis| redis.ask(change))).await;
-        let made = requests().await - before;
+        let made = requests(&ring).await - before;
         // A read and a write for each try. A command fails at its first, and for each first try of another that overtakes it.
         assert!(made <= 2 * 3 * CLIENTS, "{change}: {made} requests");
         let done = answers.iter().filter(|it| !it.starts_with("!TRYAGAIN"));
@@ -341,28 +353,23 @@ async fn the_work_on_a_busy_value_does_not_grow_with_the_square_of_its_clients()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_were_overtaken_try_again_one_by_one() {
-    const CLIENTS: u64 = 64;
-    let ring = Cluster::start(3, EngineKind::Memory).await;
-    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
+    let (ring, mut clients) = crowd().await;
     join_all(clients.iter_mut().map(|it| transact(it, &["append s x"]))).await;
-    let made = sum(&ring, "request_duration_seconds_count", "").await;
+    let made = requests(&ring).await;
     assert!(made <= 3 * 3 * CLIENTS, "{made} requests");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_cap_one_list_share_their_trims() {
-    const CLIENTS: u64 = 64;
-    let ring = Cluster::start(3, EngineKind::Memory).await;
-    let mut clients = join_all((0..CLIENTS).map(|_| client(&ring, 0))).await;
-    let requests = async || sum(&ring, "request_duration_seconds_count", "").await;
+    let (ring, mut clients) = crowd().await;
     let fill = format!("rpush l{}", " x".repeat(1_000));
     for (trim, left) in [("ltrim l 0 99", "100"), ("ltrim l -10 -1", "10")] {
         clients[0].ask(&fill).await;
-        let before = requests().await;
+        let before = requests(&ring).await;
         let answers = join_all(clients.iter_mut().map(|redis| redis.ask(trim))).await;
         let is_known = |it: &String| it == "OK" || it.starts_with("!TRYAGAIN");
         assert!(answers.iter().all(is_known), "{answers:?}");
-        let made = requests().await - before;
+        let made = requests(&ring).await - before;
         assert!(made < CLIENTS, "{trim}: {made} requests");
         assert_eq!(clients[0].ask("llen l").await, left);
     }
