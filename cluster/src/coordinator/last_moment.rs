@@ -5,8 +5,8 @@ use tokio::time::Instant;
 
 /// Returns the time at which a request stops waiting for its turn: when an eighth of its time is left.
 ///
-/// It can then still report that nothing was written. And on a busy key, where all wait until this moment, those that
-/// get their turn have the time to use it.
+/// A request that gives up then can still report that nothing was written. On a busy key all requests wait until this
+/// moment, and those that get their turn have the time to use it.
 pub(super) fn last_moment(now: Instant, deadline: Instant) -> Instant {
     deadline - deadline.saturating_duration_since(now) / 8
 }

@@ -1,7 +1,7 @@
 //! Lines in which the commands of one port take turns that read something, and then change it.
 //!
-//! Of all that try at the same time, one succeeds, or all remove the same elements. Without turns, the work on a busy key
-//! would grow with the square of its clients, until none of them gets through.
+//! Commands that try at the same time overtake each other, or all remove the same elements. Without turns, the work on a busy
+//! key would grow with the square of its clients, until none of them gets through.
 
 use std::collections::HashMap;
 use std::sync::Arc;

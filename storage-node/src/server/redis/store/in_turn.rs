@@ -11,7 +11,7 @@ use crate::server::redis::lines::{First, Subject};
 
 impl Store {
     /// Prepares another try as [`Self::begin_again`] does, and waits until the command is the first of those that try again.
-    /// It then stays the first.
+    /// The command keeps that place in `first` for its further tries.
     pub(in crate::server::redis) async fn begin_again_in_turn<'store>(
         &'store self,
         line: (&Key, Subject),
@@ -27,8 +27,8 @@ impl Store {
 
     /// Makes a change that has no effect when it is repeated, once for all clients that ask for it at the same time.
     ///
-    /// It is left out if the same change has begun after this command, and is done. The command then counts as made right
-    /// behind that one.
+    /// A command skips its change if the same one has begun after the command came, and is done. The command then counts as
+    /// made right behind that one.
     pub(in crate::server::redis) async fn once_for_all(
         &self,
         line: (&Key, Subject),
