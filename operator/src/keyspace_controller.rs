@@ -235,38 +235,22 @@ pub(crate) fn on_keyspace_error<N: KeyspaceClient>(
     Action::requeue(RETRY_INTERVAL)
 }
 
-/// What has come of asking one node.
-enum Answer {
-    /// The keyspace is as wanted, or was deleted or handed over.
-    Done,
-    /// The node knows no keyspace that this object could delete. It may have missed the creation.
-    NothingToDelete,
-}
-
 /// Asks the nodes one after the other, until one gives a definite answer.
-///
-/// A node lists only the keyspaces that it has heard of. So there is nothing to delete only if most nodes say so.
 async fn carry_out<N: KeyspaceClient>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
-    addresses: &[Option<NodeAddress>],
+    addresses: &[NodeAddress],
     context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceFailure> {
     let mut last = KeyspaceFailure {
         message: "too few nodes of the cluster run".to_owned(),
         is_final: false,
     };
-    let mut without = 0;
-    for address in addresses.iter().flatten() {
+    for address in addresses {
         match carry_out_at(keyspace, cluster, address, context).await {
-            Ok(Answer::Done) => return Ok(()),
-            Ok(Answer::NothingToDelete) => without += 1,
-            Err(failure) if failure.is_final => return Err(failure),
-            Err(failure) => last = failure,
+            Err(failure) if !failure.is_final => last = failure,
+            definite => return definite,
         }
-    }
-    if without > addresses.len() / 2 {
-        return Ok(());
     }
     Err(last)
 }
@@ -276,15 +260,18 @@ async fn carry_out_at<N: KeyspaceClient>(
     cluster: &KVCluster,
     address: &NodeAddress,
     context: &KeyspaceContext<N>,
-) -> Result<Answer, KeyspaceFailure> {
+) -> Result<(), KeyspaceFailure> {
     let (name, nodes) = (name(keyspace), &context.nodes);
-    let all = nodes.keyspaces(address).await?;
+    let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
+    // A node that has missed the creation would otherwise say that there is nothing to delete.
+    let up_to_date = is_to_go;
+    let all = nodes.keyspaces(address, up_to_date).await?;
     let held = all.into_iter().find(|held| held.name == name);
     let manager = manager(keyspace, held.as_ref());
-    if keyspace.metadata.deletion_timestamp.is_some() {
+    if is_to_go {
         // A keyspace that somebody else manages does not belong to this object, and is left alone.
         if held.is_none_or(|held| held.managed_by != manager) {
-            return Ok(Answer::NothingToDelete);
+            return Ok(());
         }
         let handed_over = hand_over(keyspace, &manager, context).await;
         let is_handed_over = handed_over.map_err(|error| KeyspaceFailure {
@@ -301,7 +288,7 @@ async fn carry_out_at<N: KeyspaceClient>(
             }
             nodes.delete(address, &name, &manager).await?;
         }
-        return Ok(Answer::Done);
+        return Ok(());
     }
     let wanted = wanted(keyspace, cluster, manager);
     match step(held.as_ref(), &wanted) {
@@ -310,7 +297,7 @@ async fn carry_out_at<N: KeyspaceClient>(
         // This node may have missed a change. Unlike its list, its answer to a change rests on a quorum.
         wish::Step::None | wish::Step::Change => nodes.change(address, wanted).await?,
     }
-    Ok(Answer::Done)
+    Ok(())
 }
 
 /// Returns the name of the object that is to take over the keyspace of a deleted one.
@@ -341,7 +328,7 @@ async fn hand_over<N>(
     Ok(true)
 }
 
-/// Returns the nodes that are to be asked, each with its address if it runs. Each run begins with another node.
+/// Returns the addresses of the running nodes that are to be asked. Each run begins with another node.
 ///
 /// `None` if nodes run but none can be asked yet, because the operator has just started and has no certificate for
 /// them. That says nothing about the keyspace.
@@ -349,7 +336,7 @@ async fn addresses<N>(
     keyspace: &KVKeyspace,
     cluster: &KVCluster,
     context: &KeyspaceContext<N>,
-) -> Result<Option<Vec<Option<NodeAddress>>>, KeyspaceError> {
+) -> Result<Option<Vec<NodeAddress>>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
     let ring = ring(keyspace, context).await?;
     let nodes = ring.map(|ring| ring.spec.nodes).unwrap_or_default();
@@ -367,9 +354,9 @@ async fn addresses<N>(
         let pod = pod.filter(|pod| admin_address(pod).is_some());
         let address = pod.map(|pod| node_address(cluster, &pod, &context.safe));
         lacks_certificate |= matches!(address, Some(None));
-        addresses.push(address.flatten());
+        addresses.extend(address.flatten());
     }
-    Ok(Some(addresses).filter(|all| all.iter().any(Option::is_some) || !lacks_certificate))
+    Ok(Some(addresses).filter(|all| !all.is_empty() || !lacks_certificate))
 }
 
 /// Adds the finalizer, or removes it.

@@ -32,11 +32,22 @@ impl FakeNode {
     }
 }
 
+fn too_few_nodes() -> KeyspaceFailure {
+    KeyspaceFailure {
+        message: "too few nodes".to_owned(),
+        is_final: false,
+    }
+}
+
 impl KeyspaceClient for FakeNode {
-    async fn keyspaces(&self, address: &NodeAddress) -> Result<Vec<Keyspace>, KeyspaceFailure> {
+    async fn keyspaces(
+        &self,
+        address: &NodeAddress,
+        up_to_date: bool,
+    ) -> Result<Vec<Keyspace>, KeyspaceFailure> {
         // This node is cut off from the others, and has heard of no keyspace.
         if address.at == "10.0.0.8:9603" {
-            return Ok(Vec::new());
+            return (!up_to_date).then(Vec::new).ok_or_else(too_few_nodes);
         }
         assert_eq!(address.at, "10.0.0.7:9603");
         Ok(self.keyspaces.lock().clone())
@@ -183,10 +194,7 @@ async fn a_keyspace_follows_its_object_and_is_left_alone_when_it_is_as_wanted() 
 async fn a_new_spec_is_not_ready_on_the_word_of_a_node_without_a_quorum() {
     let lab = Lab::new();
     lab.run().await;
-    *lab.node.refuses.lock() = Some(KeyspaceFailure {
-        message: "too few nodes".to_owned(),
-        is_final: false,
-    });
+    *lab.node.refuses.lock() = Some(too_few_nodes());
     assert_eq!(lab.run().await.1["status"], "True");
     // The spec was changed and set back. For all that the node knows, the change is in force at the others.
     let mut object = lab.api.get("kvkeyspaces", "sessions").unwrap();
@@ -251,11 +259,7 @@ async fn a_deleted_object_goes_when_its_keyspace_is_gone() {
     lab.delete();
     lab.run().await;
     pass(30);
-    let failure = KeyspaceFailure {
-        message: "too few nodes".to_owned(),
-        is_final: false,
-    };
-    *lab.node.refuses.lock() = Some(failure);
+    *lab.node.refuses.lock() = Some(too_few_nodes());
     let (finalizers, condition) = lab.run().await;
     assert_eq!(finalizers, json!([FINALIZER]), "not yet");
     assert_eq!(condition["message"], "too few nodes");
@@ -333,11 +337,7 @@ async fn what_is_deleted_together_with_its_cluster_keeps_its_keys() {
     let lab = Lab::new();
     lab.run().await;
     // For a minute before, it is not as wanted.
-    let failure = KeyspaceFailure {
-        message: "too few nodes".to_owned(),
-        is_final: false,
-    };
-    *lab.node.refuses.lock() = Some(failure);
+    *lab.node.refuses.lock() = Some(too_few_nodes());
     let spec = json!({"cluster": "orders", "defaultTtlSeconds": 60});
     lab.put(&spec, &Value::Null);
     assert_eq!(lab.run().await.1["reason"], "Retrying");
@@ -427,29 +427,32 @@ async fn a_metric_says_whether_it_is_ready_for_as_long_as_it_exists() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_missed_the_creation_does_not_end_a_deletion() {
+async fn nodes_that_have_missed_the_creation_do_not_end_a_deletion() {
     // The time decides which node is asked first.
-    for seconds in [30, 31] {
+    for seconds in [30, 31, 32] {
         let lab = Lab::new();
         lab.run().await;
         let mut ring = lab.api.get("kvrings", "orders").unwrap();
-        let mut node = ring["spec"]["nodes"][0].clone();
-        node["name"] = json!("orders-default-1");
-        ring["spec"]["nodes"].as_array_mut().unwrap().push(node);
+        let nodes = ring["spec"]["nodes"].as_array_mut().unwrap();
+        for name in ["orders-default-1", "orders-default-2"] {
+            let mut node = nodes[0].clone();
+            node["name"] = json!(name);
+            nodes.push(node);
+            lab.api.put(
+                "pods",
+                json!({
+                    "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+                    "status": {"phase": "Running", "podIP": "10.0.0.8"},
+                }),
+            );
+        }
         lab.api.put("kvrings", ring);
-        lab.api.put(
-            "pods",
-            json!({
-                "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "orders-default-1"},
-                "status": {"phase": "Running", "podIP": "10.0.0.8"},
-            }),
-        );
         lab.delete();
         lab.run().await;
         pass(seconds);
         let informed = lab.api.get("pods", "orders-default-0").unwrap();
         lab.api.remove("pods", "orders-default-0");
-        assert_eq!(lab.run().await.0, json!([FINALIZER]), "it runs alone");
+        assert_eq!(lab.run().await.0, json!([FINALIZER]), "they run alone");
         lab.api.put("pods", informed);
         let (finalizers, _) = lab.run().await;
         assert_eq!(finalizers, json!([]));

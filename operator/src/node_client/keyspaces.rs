@@ -25,10 +25,11 @@ pub(crate) struct KeyspaceFailure {
 
 /// Client of the nodes' requests about keyspaces.
 pub(crate) trait KeyspaceClient: Send + Sync + 'static {
-    /// Returns all keyspaces of the node's cluster.
+    /// Returns all keyspaces of the node's cluster. With `up_to_date`, the node asks a quorum first, and fails without one.
     fn keyspaces(
         &self,
         address: &NodeAddress,
+        up_to_date: bool,
     ) -> impl Future<Output = Result<Vec<Keyspace>, KeyspaceFailure>> + Send;
     /// Creates a keyspace.
     fn create(
@@ -52,9 +53,13 @@ pub(crate) trait KeyspaceClient: Send + Sync + 'static {
 }
 
 impl KeyspaceClient for GrpcNodeClient {
-    async fn keyspaces(&self, address: &NodeAddress) -> Result<Vec<Keyspace>, KeyspaceFailure> {
+    async fn keyspaces(
+        &self,
+        address: &NodeAddress,
+        up_to_date: bool,
+    ) -> Result<Vec<Keyspace>, KeyspaceFailure> {
         let mut client = connect(address).await?;
-        let listed = in_time(client.list_keyspaces(ListKeyspacesRequest::default())).await?;
+        let listed = in_time(client.list_keyspaces(ListKeyspacesRequest { up_to_date })).await?;
         Ok(listed.keyspaces)
     }
 
