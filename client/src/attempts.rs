@@ -19,7 +19,7 @@ use crate::error::ClientError;
 use crate::login::Login;
 use crate::operation::Operation;
 use crate::pool::{Connection, Pool};
-use crate::retry::{AttemptState, Failure, Node, RetryPolicy, Verdict, decide};
+use crate::retry::{AttemptState, Failure, Node, RetryPolicy, Verdict, decide, last_start};
 use crate::ring_view::epoch_in;
 use crate::route::Address;
 
@@ -96,6 +96,7 @@ impl Attempts {
     ) -> Result<Answered<O::Answer>, ClientError> {
         let began = clock::now();
         let deadline = began + whole_time.min(LONGEST_TIMEOUT);
+        let last_start = last_start(began, deadline, operation.may_repeat());
         self.budget.lock().pay_in();
         let (mut at, mut attempts) = (0, 0);
         // The last attempt that has reached a node. It tells more than a later one that has not.
@@ -132,7 +133,7 @@ impl Attempts {
                 may_repeat: doubtful_since.is_none() || operation.may_repeat(),
                 attempts,
                 untried_nodes: at + 1 < route.len(),
-                remaining: deadline.saturating_duration_since(clock::now()),
+                remaining: last_start.saturating_duration_since(clock::now()),
             };
             let verdict = self.verdict(policy, failed.failure, standing);
             let (address, failed) = match reached.take() {

@@ -51,20 +51,14 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) batching: Batching,
     not_connected: NotConnected,
-    /// Time of the last answer; `None` before the first.
-    answered: Mutex<Option<Instant>>,
+    /// Time from which it counts as silent: a while after its last answer, or else when it must have been made.
+    silent_from: Mutex<Instant>,
 }
 
 impl Connection {
     /// Notes that the node has answered a request, even if with an error.
     pub(crate) fn note_answer(&self, now: Instant) {
-        *self.answered.lock() = Some(now);
-    }
-
-    /// Returns whether the answers have ceased. A connection that never had one may still be being made.
-    fn has_gone_silent(&self, now: Instant) -> bool {
-        let answered = *self.answered.lock();
-        answered.is_some_and(|at| now >= at + REPLACE_AFTER)
+        *self.silent_from.lock() = now + REPLACE_AFTER;
     }
 }
 
@@ -95,7 +89,7 @@ impl Pool {
         let mut nodes = self.nodes.lock();
         if !nodes.contains_key(address) {
             make_room(&mut nodes);
-            let connections = (0..self.connections_per_node).map(|_| self.open(address));
+            let connections = (0..self.connections_per_node).map(|_| self.open(address, now));
             let node = Pooled {
                 connections: connections.collect::<Result<_, _>>()?,
                 turn: 0,
@@ -113,7 +107,7 @@ impl Pool {
         node.turn = (node.turn + 1) % node.connections.len();
         let connection = &mut node.connections[node.turn];
         if connection.not_connected.get().is_some() {
-            *connection = self.open(address)?;
+            *connection = self.open(address, now)?;
         }
         Ok(connection.clone())
     }
@@ -123,10 +117,10 @@ impl Pool {
     /// Its other end may be gone, while the address leads to another node or machine by now. Probes take longer to find
     /// that out than a request or a lock has. Requests that are under way keep the old connection.
     pub(crate) fn replace_if_silent(&self, address: &Address, old: &Arc<Connection>, now: Instant) {
-        if old.has_gone_silent(now)
+        if now >= *old.silent_from.lock()
             && let Some(node) = self.nodes.lock().get_mut(address)
             && let Some(place) = node.connections.iter_mut().find(|it| Arc::ptr_eq(it, old))
-            && let Ok(new) = self.open(address)
+            && let Ok(new) = self.open(address, now)
         {
             *place = new;
         }
@@ -160,7 +154,7 @@ impl Pool {
             .is_some_and(|until| now < until)
     }
 
-    fn open(&self, address: &Address) -> Result<Arc<Connection>, ClientError> {
+    fn open(&self, address: &Address, now: Instant) -> Result<Arc<Connection>, ClientError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| {
                 ClientError::invalid(format!(
@@ -177,7 +171,7 @@ impl Pool {
             channel,
             batching: Batching::default(),
             not_connected,
-            answered: Mutex::new(None),
+            silent_from: Mutex::new(now + time.min(KEEP_ALIVE_INTERVAL)),
         }))
     }
 }
@@ -239,14 +233,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_connection_whose_answers_have_ceased_is_replaced() {
+    async fn only_a_connection_that_brings_no_answers_is_replaced() {
         let (pool, node, now) = (pool(), Address::from("host:1"), clock::now());
         let first = pool.connection(&node, now).unwrap();
         let stays = |now| {
             pool.replace_if_silent(&node, &first, now);
             Arc::ptr_eq(&first, &pool.connection(&node, now).unwrap())
         };
-        let later = now + REPLACE_AFTER;
+        let later = now + pool.connect_timeout / 2;
         assert!(stays(later), "it may still be being made");
         first.note_answer(later);
         assert!(stays(later), "other requests are answered");

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use annulus_proto::model::ErrorCode;
+use tokio::time::Instant;
 
 use crate::budget::Budget;
 
@@ -73,8 +74,19 @@ pub(crate) struct AttemptState {
     pub(crate) attempts: u32,
     /// Whether some candidate node has not been tried yet.
     pub(crate) untried_nodes: bool,
-    /// Time left until the deadline.
+    /// Time left until the [`last_start`].
     pub(crate) remaining: Duration,
+}
+
+/// Returns the time after which no retry begins.
+///
+/// A request that must not be repeated leaves the last quarter of its time unused. An attempt that is cut short would turn
+/// a refusal into an unknown outcome, which the caller can't mend: a popped element may be lost.
+pub(crate) fn last_start(began: Instant, deadline: Instant, may_repeat: bool) -> Instant {
+    if may_repeat {
+        return deadline;
+    }
+    deadline - (deadline - began) / 4
 }
 
 /// Choice of the node for the next attempt.
@@ -110,7 +122,7 @@ pub(crate) fn decide(
     let pause = pause(policy, state.attempts, jitter);
     let (node, pause) = match failure {
         // Trying the next node at once costs nothing: the unreachable node never got the request.
-        Failure::Unreached if state.untried_nodes => {
+        Failure::Unreached if state.untried_nodes && !state.remaining.is_zero() => {
             return Verdict::Retry {
                 node: Node::Next,
                 pause: Duration::ZERO,
@@ -218,6 +230,17 @@ mod tests {
                 pause: Duration::ZERO
             }
         );
+    }
+
+    #[test]
+    fn no_node_is_tried_after_the_last_start() {
+        let state = AttemptState {
+            remaining: Duration::ZERO,
+            ..FRESH
+        };
+        let (policy, mut budget) = (RetryPolicy::default(), Budget::default());
+        let verdict = decide(&policy, Failure::Unreached, state, &mut budget, 0.0);
+        assert_eq!(verdict, Verdict::GiveUp);
     }
 
     #[test]

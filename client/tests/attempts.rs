@@ -21,7 +21,7 @@ use futures::future::join;
 use futures::{FutureExt as _, TryStreamExt as _};
 
 use self::forgetful_path::ForgetfulPath;
-use self::scripted_node::{ELEMENT_BYTES, Node, Reply, Running};
+use self::scripted_node::{ELEMENT_BYTES, LATE, Node, Reply, Running};
 
 /// Returns a client that soon leaves a silent node.
 async fn hasty_client(endpoints: &[&str]) -> Client {
@@ -138,6 +138,15 @@ async fn an_attempt_after_a_silent_one_does_not_go_into_the_dead_connection() {
 }
 
 #[tokio::test]
+async fn a_connection_that_never_answers_is_replaced() {
+    let running = Node::start([]).await;
+    let path = ForgetfulPath::to(running.address.clone()).await;
+    path.forget_next();
+    let client = client_with(&[&path.address], Duration::from_millis(1500)).await;
+    put(&client).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_node_that_is_gone_costs_one_connection_attempt() {
     let other = Node::start([]).await;
     let client = client(&["127.0.0.1:1", &other.address]).await;
@@ -236,6 +245,19 @@ async fn a_change_that_can_t_be_repeated_is_waited_for_as_long_as_there_is_time(
         .await
         .types(TypesOptions::default());
     assert_eq!(types.add(&key(), 7).await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn a_change_that_can_t_be_repeated_is_not_begun_again_in_its_last_moments() {
+    let too_busy = RequestError::rejected(ErrorCode::Timeout, "as told");
+    let refusal = Reply::FailAfter(Duration::from_secs(3), too_busy);
+    let running = Node::start([refusal, Reply::KeepSilent]).await;
+    let types = client(&[&running.address]).await.types(TypesOptions {
+        timeout: Some(Duration::from_secs(4)),
+        ..TypesOptions::default()
+    });
+    let error = types.pop(&key(), End::Left, 1).await.unwrap_err();
+    assert_eq!((error.outcome, error.attempts), (Outcome::Rejected, 1));
 }
 
 #[tokio::test]
@@ -504,7 +526,7 @@ async fn a_session_forgets_a_context_that_the_cluster_refuses() {
 #[tokio::test]
 async fn a_late_refusal_does_not_make_a_session_forget_a_newer_write() {
     let refused = RequestError::rejected(ErrorCode::InvalidArgument, "min_context: not given out");
-    let running = Node::start([Reply::Succeed, Reply::FailLate(refused)]).await;
+    let running = Node::start([Reply::Succeed, Reply::FailAfter(LATE, refused)]).await;
     let (session, key) = (client(&[&running.address]).await.session(), key());
     let get = GetOptions::default();
     session.get(&key, &get).await.unwrap();

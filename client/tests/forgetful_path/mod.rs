@@ -34,6 +34,12 @@ impl ForgetfulPath {
     pub(crate) fn forget(&self) {
         self.forgets.notify_waiters();
     }
+
+    /// Lets nothing pass on the first connection, which is yet to be made.
+    #[allow(dead_code, reason = "not all tests that share this module need it")]
+    pub(crate) fn forget_next(&self) {
+        self.forgets.notify_one();
+    }
 }
 
 async fn carry(mut near: TcpStream, mut far: TcpStream, forgotten: Arc<Notify>) {

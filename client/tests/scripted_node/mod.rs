@@ -28,14 +28,14 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) const ELEMENT_BYTES: usize = 1 << 20;
 
 /// Time that a late answer takes: longer than an attempt of the tests' clients.
-const LATE: Duration = Duration::from_millis(600);
+pub(crate) const LATE: Duration = Duration::from_millis(600);
 
 /// A node's answer to its next request.
 pub(crate) enum Reply {
     Succeed,
     SucceedLate,
     Fail(RequestError),
-    FailLate(RequestError),
+    FailAfter(Duration, RequestError),
     KeepSilent,
     /// Ends the batch in good order, without reading the request.
     EndBatch,
@@ -93,8 +93,8 @@ impl Node {
                 Ok(())
             }
             Some(Reply::Fail(error)) => Err(write_status(&error)),
-            Some(Reply::FailLate(error)) => {
-                sleep(LATE).await;
+            Some(Reply::FailAfter(time, error)) => {
+                sleep(time).await;
                 Err(write_status(&error))
             }
             Some(Reply::KeepSilent) => pending().await,
