@@ -224,6 +224,10 @@ impl Agreement {
                     .await
                     .map_err(failed)?;
             }
+            if let Some(name) = base.deleted_by(change) {
+                let checked = self.check_deletion(&name, &placement, deadline).await;
+                checked.map_err(failed)?;
+            }
             let attempt = self.attempt(round, (base.as_ref(), &next), &ring.members, deadline);
             let (end, has_proposed) = attempt.await.map_err(failed)?;
             let is_done = matches!(&end, Attempt::Decided(decided) if *decided == next);

@@ -49,16 +49,6 @@ fn outdated() -> RequestError {
     RequestError::rejected(ErrorCode::Unavailable, message)
 }
 
-/// Replaces the answer that there is no such keyspace, unless the node `is_sure`. Clients don't ask another node after it.
-fn unless_outdated(error: RequestError, is_sure: bool) -> RequestError {
-    let denies = matches!(error.code, ErrorCode::InvalidArgument | ErrorCode::NotFound);
-    if denies && !is_sure {
-        outdated()
-    } else {
-        error
-    }
-}
-
 impl Agreement {
     /// Returns the keyspace of this name. If this node does not know it, asks other nodes first, since it may have been
     /// created a moment ago.
@@ -67,14 +57,8 @@ impl Agreement {
         name: &KeyspaceName,
         deadline: Instant,
     ) -> Result<Arc<Keyspace>, RequestError> {
-        let known = self.keyspaces().named(name);
-        if known.is_ok() {
-            return known;
-        }
-        // On the heap, because each request passes here.
-        let is_sure = Box::pin(self.ask_others(deadline)).await;
-        let known = self.keyspaces().named(name);
-        known.map_err(|error| unless_outdated(error, is_sure))
+        self.look_up(|| self.keyspaces().named(name), deadline)
+            .await
     }
 
     /// Returns a keyspace as it is listed. Asks other nodes as [`Self::find`] does.
@@ -83,12 +67,25 @@ impl Agreement {
         name: &KeyspaceName,
         deadline: Instant,
     ) -> Result<Listed, RequestError> {
-        if let Ok(listed) = self.listed(name) {
-            return Ok(listed);
+        self.look_up(|| self.listed(name), deadline).await
+    }
+
+    /// Returns what `look` finds, if need be after asking other nodes. Says that there is no such keyspace only if enough of
+    /// them have answered, because clients don't ask another node after that.
+    async fn look_up<T>(
+        &self,
+        look: impl Fn() -> Result<T, RequestError>,
+        deadline: Instant,
+    ) -> Result<T, RequestError> {
+        if let Ok(found) = look() {
+            return Ok(found);
         }
-        let is_sure = self.ask_others(deadline).await;
-        let listed = self.listed(name);
-        listed.map_err(|error| unless_outdated(error, is_sure))
+        // On the heap, because each request passes here.
+        let is_sure = Box::pin(self.ask_others(deadline)).await;
+        look().map_err(|error| match error.code {
+            ErrorCode::InvalidArgument | ErrorCode::NotFound if !is_sure => outdated(),
+            _ => error,
+        })
     }
 
     /// Learns all changes that were acknowledged so far. Fails with `unavailable` if too few nodes answer.
@@ -165,6 +162,46 @@ impl Agreement {
         Ok(())
     }
 
+    /// Sends the document to all nodes. Returns the ids of those that did not answer, and a list of their names for people.
+    async fn silent_nodes(
+        &self,
+        placement: &Placement,
+        deadline: Instant,
+    ) -> (Vec<NodeId>, String) {
+        let told = self.spread(deadline).await;
+        let silent = placement.nodes().iter().filter(|it| !told.contains(&it.id));
+        let (ids, names): (Vec<_>, Vec<_>) = silent.map(|it| (it.id, &*it.name)).unzip();
+        (ids, names.join(", "))
+    }
+
+    /// Fails if a keyspace is shared with other sites, and a node would miss its deletion.
+    ///
+    /// Sites know keyspaces only by their given names. That node would send the deleted keys into a new keyspace of this
+    /// name there, and from there they would come back here.
+    pub(super) async fn check_deletion(
+        &self,
+        name: &KeyspaceName,
+        placement: &Placement,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        let keyspace = self.keyspaces().get(name);
+        if !keyspace.is_ok_and(|keyspace| self.parts().site_notes.ships(&keyspace)) {
+            return Ok(());
+        }
+        let (ids, names) = self.silent_nodes(placement, deadline).await;
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "nodes that do not answer would go on sending this keyspace's keys to other sites ({names}); try again when \
+             they are back or replaced"
+        );
+        Err(RequestError::rejected(
+            ErrorCode::QuorumUnavailable,
+            message,
+        ))
+    }
+
     /// Sends the document to all nodes, and fails if those that may lack it are a majority of some partition's owners.
     /// They would acknowledge writes into a deleted keyspace, whose clients mean the new one of the same name.
     pub(super) async fn spread_deletion(
@@ -172,17 +209,14 @@ impl Agreement {
         placement: &Placement,
         deadline: Instant,
     ) -> Result<(), RequestError> {
-        let told = self.spread(deadline).await;
-        let unaware = placement.nodes().iter().filter(|it| !told.contains(&it.id));
-        let (ids, names): (Vec<_>, Vec<_>) = unaware.map(|it| (it.id, &*it.name)).unzip();
+        let (ids, names) = self.silent_nodes(placement, deadline).await;
         let half = |owners: usize| owners.div_ceil(2);
         if partitions_below(placement, &ids, half).next().is_none() {
             return Ok(());
         }
         let message = format!(
-            "nodes that do not answer may still serve the deleted keyspace of this name ({}); try again when they are \
-             back, or take another name",
-            names.join(", ")
+            "nodes that do not answer may still serve the deleted keyspace of this name ({names}); try again when they \
+             are back, or take another name"
         );
         Err(RequestError::rejected(
             ErrorCode::QuorumUnavailable,

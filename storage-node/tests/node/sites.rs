@@ -289,6 +289,26 @@ async fn a_node_compares_nothing_with_the_other_site_before_it_knows_the_keyspac
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_shared_keyspace_is_not_deleted_without_a_node_that_would_go_on_sending_its_keys() {
+    let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |config| {
+        name_an_absent_site(config);
+        config.sites.keyspaces.insert("orders".to_owned());
+    })
+    .await;
+    let unshared = "/v1/keyspaces/carts";
+    for keyspace in [ORDERS, unshared] {
+        assert_eq!(ring.send(0, "PUT", keyspace, "{}").await.status, 201);
+    }
+    ring.stop(2).await;
+    assert_eq!(ring.send(0, "DELETE", unshared, "").await.status, 204);
+    let refused = ring.send(0, "DELETE", ORDERS, "").await;
+    assert_eq!(refused.status, 503, "{refused:?}");
+    assert_eq!(ring.send(0, "GET", ORDERS, "").await.status, 200);
+    ring.restart(2).await;
+    until(async || ring.send(0, "DELETE", ORDERS, "").await.status == 204).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_owner_gets_old_tombstones_that_are_kept_for_other_sites() {
     let mut ring = Cluster::start_with(3, EngineKind::Rocksdb, |config| {
         hurry(config);
