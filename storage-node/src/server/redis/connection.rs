@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +45,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// Interval at which a pipeline that is not read on looks for memory that other clients have released.
 const ROOM_EVERY: Duration = Duration::from_millis(250);
+
+/// Time after which a pipeline leaves its thread to other tasks. Commands that are answered at once never wait by themselves.
+const LONGEST_TURN: Duration = Duration::from_millis(1);
 
 /// How long a client has to read the last answer before its connection is closed.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -87,7 +91,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
     let mut look = pin!(sleep(LOOK_EVERY));
     let mut ending = pin!(ending);
     let has_left = loop {
-        talk.advance();
+        talk.advance().await;
         if talk.is_over() {
             break false;
         }
@@ -249,8 +253,8 @@ impl Talk {
     }
 
     /// Starts all commands that have arrived and may run now.
-    fn advance(&mut self) {
-        self.begin_all();
+    async fn advance(&mut self) {
+        self.begin_all().await;
         self.begin_gets();
         if self.answers.is_empty() && !self.has_more() {
             self.pipeline = Pipeline::default();
@@ -267,11 +271,16 @@ impl Talk {
         (self.pipeline.commands > 1 && self.pipeline.has_write) || self.has_more()
     }
 
-    fn begin_all(&mut self) {
+    async fn begin_all(&mut self) {
         if self.turns.are_held_up() {
             return; // this is called for each packet, and a command may have very many keys
         }
+        let mut yields_at = Instant::now() + LONGEST_TURN;
         loop {
+            if Instant::now() >= yields_at {
+                yield_now().await;
+                yields_at = Instant::now() + LONGEST_TURN;
+            }
             let next = match self.next.take() {
                 Some(next) => next,
                 None if !self.has_place() => return,

@@ -274,6 +274,9 @@ impl Store {
             let Some(new) = new else {
                 return Ok(answer);
             };
+            // A short command can make a long string, as `SETBIT` does.
+            let read = old.as_ref().map_or(0, |old| old.bytes.len());
+            self.reserve(new.len().saturating_sub(read))?;
             let set = Change::Set {
                 value: Scalar::Text(new),
                 only: old.map_or(Only::Absent, |old| Only::Unchanged(old.version)),

@@ -78,6 +78,7 @@ impl Queued {
                 *words = Arguments::new(words.iter().map(detached).collect());
             }
             Self::Known(Reply::Bytes(echo)) => *echo = detached(echo),
+            Self::Known(Reply::Text(text)) => text.shrink_to_fit(),
             Self::Known(_) => {}
         }
     }
@@ -245,6 +246,10 @@ pub(super) fn enqueue(
         }),
     };
     match queued {
+        Ok(Queued::Known(reply)) => {
+            let bytes = bytes.max(reply.weight());
+            session.queue.add(Queued::Known(reply), bytes)
+        }
         Ok(queued) => session.queue.add(queued, bytes),
         Err(failure) => {
             session.queue.spoil(AT_FAULT);

@@ -175,3 +175,31 @@ async fn a_short_command_that_ends_many_subscriptions_needs_memory_for_its_answe
         "{answer:.99}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelines_of_costly_commands_leave_the_node_s_threads_to_others() {
+    let node = Process::start("").await;
+    node.found().await;
+    let mut other = Redis::connect(node.addresses().redis).await;
+    let mut listener = Redis::connect(node.addresses().redis).await;
+    for channel in 0..100 {
+        listener.ask(&format!("subscribe {channel:01000}")).await;
+    }
+    // If each kept its thread, they could not all be under way at once.
+    let pipelines = std::thread::available_parallelism().unwrap().get() + 1;
+    let costly = "pubsub channels *00000000x\r\n".repeat(500);
+    let sent = format!("client setname busy\r\n{costly}client setname done\r\n");
+    let mut busy = Vec::new();
+    for _ in 0..pipelines {
+        let mut redis = Redis::connect(node.addresses().redis).await;
+        redis.write(&sent).await;
+        busy.push(redis);
+    }
+    loop {
+        let clients = other.ask("client list").await;
+        assert!(!clients.contains("name=done"), "{clients}");
+        if clients.matches("name=busy").count() == pipelines {
+            break;
+        }
+    }
+}

@@ -5,7 +5,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::client::{Redis, command};
 use super::{client, ring};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SOON};
 
 /// Sends all lines at once, between `MULTI` and `EXEC`, as most clients do. Returns the answer to `EXEC`.
 pub(super) async fn transact(redis: &mut Redis, lines: &[&str]) -> String {
@@ -302,4 +302,44 @@ async fn a_list_that_is_emptied_and_filled_from_another_one_does_not_expire() {
     let moved = transact(&mut redis, &["lpop {t}a", "rpoplpush {t}b {t}a"]).await;
     assert_eq!(moved, "[x y]");
     assert_eq!(redis.ask("ttl {t}a").await, "-1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_answers_that_a_transaction_holds_count_as_its_memory() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_request_bytes = 64 << 20;
+        config.limits.body_read_timeout = 2 * SOON;
+    })
+    .await;
+    // Together, their commands take 20 MB and the answers about 100.
+    let mut open = Vec::new();
+    for _ in 0..60 {
+        let mut redis = client(&ring, 0).await;
+        redis.ask("multi").await;
+        for _ in 0..10 {
+            redis.write("info\r\n".repeat(499)).await;
+            for _ in 0..499 {
+                assert_eq!(redis.read().await, "QUEUED");
+            }
+        }
+        open.push(redis);
+    }
+    let mut refused = 0;
+    for redis in &mut open {
+        refused += usize::from(redis.ask("exec").await.contains("had no room"));
+    }
+    assert!(refused > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_commands_that_make_long_strings_need_memory_for_them() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let mut redis = client(&ring, 0).await;
+    let lines = (0..300).map(|key| format!("setbit {{t}}{key} 8388607 1"));
+    let lines: Vec<_> = lines.collect();
+    let lines: Vec<_> = lines.iter().map(String::as_str).collect();
+    let refused = transact(&mut redis, &lines).await;
+    assert!(refused.starts_with("!TRYAGAIN "), "{refused:.200}");
+    assert_eq!(redis.ask("exists {t}0").await, "0");
+    assert_eq!(transact(&mut redis, &lines[..2]).await, "[0 0]");
 }

@@ -1,11 +1,13 @@
 //! Redis clients that authenticate, over encrypted connections.
 
+use std::time::Duration;
+
 use annulus_cluster::access::TestIssuer;
 use annulus_proto::admin::v1::{Access, Grant, InstallAccessRequest, User};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_tls::Authority;
 
-use super::client::Redis;
+use super::client::{Redis, command};
 use crate::access::guarded;
 use crate::encrypted::{ALWAYS, dialer, issue, operator, write};
 
@@ -113,6 +115,27 @@ async fn who_loses_a_right_waits_no_longer_for_what_needs_it() {
         let refused = redis.read().await;
         assert!(refused.starts_with(refusal), "{refused}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_loses_a_right_while_looking_through_many_lists_pops_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, kept) = Authority::make("test", ALWAYS).unwrap();
+    let ring = guarded(dir.path(), &authority, &kept).await;
+    let addresses = ring.addresses(0);
+    let mut operator = operator(&authority, &kept.certificate, addresses.admin).await;
+    let users = |may_write| access(vec![user("both", (true, may_write))]);
+    operator.install_access(users(true)).await.unwrap();
+    let mut redis = Redis::connect_encrypted(&kept.certificate, addresses.redis).await;
+    redis
+        .talk(&[("auth both secret", "OK"), ("rpush jobs a", "1")])
+        .await;
+    let words = [&["blpop"][..], &vec!["none"; 400_000], &["jobs", "0"]].concat();
+    redis.write(command(&words)).await;
+    tokio::time::sleep(Duration::from_millis(500)).await; // paced: nothing shows that the first look has begun
+    operator.install_access(users(false)).await.unwrap();
+    let refused = redis.read().await;
+    assert!(refused.starts_with("!NOPERM "), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

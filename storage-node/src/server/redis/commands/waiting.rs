@@ -46,6 +46,9 @@ impl Wanted {
         match self {
             Self::Pop(pop) => {
                 for key in &pop.keys {
+                    if call.is_left.is_cancelled() && !store.is_in_transaction() {
+                        break;
+                    }
                     if !is_ready(call, (key, pop.off.kind()), waits).await? {
                         continue;
                     }
@@ -67,7 +70,8 @@ impl Wanted {
     }
 }
 
-/// Whether a list or sorted set has elements, and the client is still connected.
+/// Whether a list or sorted set has elements, and the client is still connected. Fails if the client has lost a right: a
+/// look at many keys can take minutes.
 async fn is_ready(call: &Call, (key, kind): (&Key, Kind), waits: bool) -> Result<bool, Failure> {
     if call.store.is_in_transaction() {
         return Ok(true); // whoever looks first has to come first
@@ -76,6 +80,7 @@ async fn is_ready(call: &Call, (key, kind): (&Key, Kind), waits: bool) -> Result
         Err(failure) if waits && failure == Failure::WRONG_TYPE => 0,
         length => length?,
     };
+    check_rights(call)?;
     Ok(length > 0 && !call.is_left.is_cancelled())
 }
 

@@ -108,6 +108,21 @@ fn a_counter_that_is_only_added_to_is_written_as_an_addition() {
 }
 
 #[test]
+fn a_member_that_is_left_as_it_is_takes_no_memory() {
+    let (mut draft, stored) = list();
+    let id = stored[0].id.clone();
+    let put = MemberChange::put(id.clone(), Bytes::new(), Only::Absent);
+    let (kind, changes) = (Kind::List, vec![put]);
+    let known = Known {
+        named: vec![(id.clone(), Some(stored[0].clone()))],
+        ..Known::default()
+    };
+    let put = step(Change::Members { kind, changes }, Expiry::Keep);
+    assert!(!draft.apply(&put, known, NOW_MS).unwrap().members[0].done);
+    assert!(!draft.has_edited(&id));
+}
+
+#[test]
 fn what_was_deleted_comes_back_without_what_it_had() {
     let (mut draft, stored) = list();
     change(&mut draft, Change::Delete);

@@ -161,7 +161,23 @@ impl KeyDraft {
         Ok(())
     }
 
+    /// Changes a member. One that stays as it is stored is not kept: only what a script writes counts towards its limit.
     fn change(
+        &mut self,
+        kind: Kind,
+        change: &MemberChange,
+        (id, stored): (Bytes, Option<Member>),
+    ) -> Result<MemberAnswer, Refusal> {
+        let answer = self.edit(kind, change, (id.clone(), stored));
+        if let Some(Value::Members { edits, .. }) = self.now.as_mut().map(|now| &mut now.value)
+            && edits.get(&id).is_some_and(|it| it.edited == Edited::Not)
+        {
+            edits.remove(&id);
+        }
+        answer
+    }
+
+    fn edit(
         &mut self,
         kind: Kind,
         change: &MemberChange,
