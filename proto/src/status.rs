@@ -16,6 +16,10 @@ const DOMAIN: &str = "annulus.dev";
 /// accept 8 KiB.
 const MAX_CONTEXT_BYTES: usize = 2 << 10;
 
+/// Longest message in a status, in bytes. It takes up to four and a half times as many in the headers, and may quote a
+/// client's input.
+const MAX_MESSAGE_BYTES: usize = 1500;
+
 /// Converts the error to a `google.rpc.Status` with `ErrorInfo`, and with `RetryInfo` if there is advice.
 pub fn write_status(error: &RequestError) -> Status {
     let mut metadata = HashMap::from([
@@ -35,7 +39,12 @@ pub fn write_status(error: &RequestError) -> Status {
     if let Some(after) = error.retry_after {
         details.set_retry_info(Some(after));
     }
-    Status::with_error_details(error.code.grpc_code(), error.message.clone(), details)
+    let mut starts = error.message.char_indices().map(|(at, _)| at);
+    let message = match starts.find(|at| *at >= MAX_MESSAGE_BYTES) {
+        Some(end) => format!("{}…", &error.message[..end]),
+        None => error.message.clone(),
+    };
+    Status::with_error_details(error.code.grpc_code(), message, details)
 }
 
 impl From<RequestError> for Status {
@@ -202,6 +211,15 @@ mod tests {
             let in_base64 = write_status(&error).details().len() / 3 * 4;
             assert!(in_base64 < (7 << 10), "{bytes}: {in_base64}");
         }
+    }
+
+    #[test]
+    fn a_status_repeats_only_the_start_of_long_input() {
+        let error = RequestError::rejected(ErrorCode::InvalidArgument, "€".repeat(1 << 20));
+        let status = write_status(&error);
+        assert!(status.message().ends_with("€…"));
+        let in_headers = 3 * status.message().len() + status.details().len() / 3 * 4;
+        assert!(in_headers < (7 << 10), "{in_headers}");
     }
 
     #[test]

@@ -18,7 +18,8 @@ use annulus_replica::types::{
 use annulus_replica::versions::KNOWS_TYPES;
 use annulus_ring::Placement;
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::stream::FuturesUnordered;
+use futures::{TryFutureExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use super::get::Read;
@@ -31,6 +32,9 @@ const LOOKED_UP_AT_ONCE: usize = 64;
 
 /// Most bytes of members that are read by their names. The same name may be given many times.
 const MOST_NAMED_BYTES: usize = 64 << 20;
+
+/// Time after which a read that has found no room for its members may try again.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Longest time spent on one page, and at most half of the request's time. The page then ends with the members it
 /// has.
@@ -184,20 +188,40 @@ impl Coordinator {
             let members = vec![None; asked.names.len()];
             return Ok(Some(MembersFound { head, members }));
         }
-        let (mut members, mut bytes) = (Vec::with_capacity(asked.names.len()), 0);
-        for some in asked.names.chunks(LOOKED_UP_AT_ONCE) {
-            let found = some
-                .iter()
-                .map(|name| self.look_up(&placement, &root, name));
-            let found = try_join_all(found).await?;
-            bytes += found.iter().flatten().map(Member::bytes).sum::<usize>();
-            if bytes > MOST_NAMED_BYTES {
-                let message = "the members have more than 64 MiB together; read fewer at a time";
-                return Err(RequestError::rejected(ErrorCode::TooLarge, message).into());
-            }
-            members.extend(found);
-        }
+        let members = self.look_up_all(&placement, &root, &asked.names).await?;
         Ok(Some(MembersFound { head, members }))
+    }
+
+    /// Returns the members with these names, in their order. Each counts towards the limits as soon as it is found.
+    async fn look_up_all(
+        &self,
+        placement: &Arc<Placement>,
+        root: &Root,
+        names: &[Bytes],
+    ) -> Result<Vec<Option<Member>>, RoundError> {
+        let (mut members, mut bytes, mut room) = (vec![None; names.len()], 0, None);
+        for first in (0..names.len()).step_by(LOOKED_UP_AT_ONCE) {
+            let some = (first..names.len()).take(LOOKED_UP_AT_ONCE);
+            let found = some.map(|at| {
+                let found = self.look_up(placement, root, &names[at]);
+                found.map_ok(move |member| (at, member))
+            });
+            let mut found: FuturesUnordered<_> = found.collect();
+            while let Some((at, member)) = found.try_next().await? {
+                bytes += member.as_ref().map_or(0, Member::bytes);
+                if bytes > MOST_NAMED_BYTES {
+                    let message =
+                        "the members have more than 64 MiB together; read fewer at a time";
+                    return Err(RequestError::rejected(ErrorCode::TooLarge, message).into());
+                }
+                if !self.0.waiting_values.may_collect(bytes, &mut room) {
+                    let message = "too many large members are being read; try again later";
+                    return Err(RequestError::overloaded(message, RETRY_AFTER).into());
+                }
+                members[at] = member;
+            }
+        }
+        Ok(members)
     }
 
     async fn look_up(

@@ -2,25 +2,37 @@
 //!
 //! The size of a value is known only once it is read. A read that finds no room then lets the value go, waits for the
 //! room, and begins again. So any number of reads of large values takes bounded memory, and none is refused for it.
+//!
+//! Members that are read by their names wait for each other, and have room of their own. Those reads are refused when it is
+//! used up: each may hold a part of it, so they would wait for each other.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Most bytes of such values at a node.
 const MOST_BYTES: u32 = 16 << 20;
 
+/// Most bytes of members that reads by names have collected: what two of the largest reads take.
+const MOST_COLLECTED_BYTES: usize = 128 << 20;
+
 /// Largest value that needs no room, in bytes. The limit on concurrent requests bounds these.
 const SMALL: usize = 32 << 10;
 
 /// The room that is left for large values.
 #[derive(Debug)]
-pub(super) struct WaitingValues(Semaphore);
+pub(super) struct WaitingValues {
+    single: Semaphore,
+    collected: Semaphore,
+}
 
 /// Room of one read; released when it is dropped.
 pub(super) type Room<'a> = Option<SemaphorePermit<'a>>;
 
 impl WaitingValues {
     pub(super) fn new() -> Self {
-        Self(Semaphore::new(MOST_BYTES as usize))
+        Self {
+            single: Semaphore::new(MOST_BYTES as usize),
+            collected: Semaphore::new(MOST_COLLECTED_BYTES),
+        }
     }
 
     /// Returns whether a read may keep a value of this size. It takes room for its first large one, which stands for
@@ -29,13 +41,30 @@ impl WaitingValues {
         if bytes <= SMALL || room.is_some() {
             return true;
         }
-        *room = self.0.try_acquire_many(share(bytes)).ok();
+        *room = self.single.try_acquire_many(share(bytes)).ok();
         room.is_some()
     }
 
     /// Waits until there is room for a value of this size. Reads get it in the order in which they ask.
     pub(super) async fn wait_for(&self, bytes: usize) -> Room<'_> {
-        self.0.acquire_many(share(bytes)).await.ok()
+        self.single.acquire_many(share(bytes)).await.ok()
+    }
+
+    /// Returns whether a read may keep members of this size together, and extends its room to that.
+    pub(super) fn may_collect<'a>(&'a self, bytes: usize, room: &mut Room<'a>) -> bool {
+        if bytes <= SMALL {
+            return true;
+        }
+        let has = room.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let more = u32::try_from(bytes.saturating_sub(has)).unwrap_or(u32::MAX);
+        let Ok(more) = self.collected.try_acquire_many(more) else {
+            return false;
+        };
+        match room {
+            Some(room) => room.merge(more),
+            None => *room = Some(more),
+        }
+        true
     }
 }
 
@@ -49,6 +78,18 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn collected_members_count_until_their_read_ends() {
+        let (values, mut room) = (WaitingValues::new(), None);
+        for bytes in [SMALL + 1, MOST_COLLECTED_BYTES] {
+            assert!(values.may_collect(bytes, &mut room));
+        }
+        assert!(values.may_collect(SMALL, &mut None) && !values.may_collect(SMALL + 1, &mut None));
+        assert!(values.may_keep(SMALL + 1, &mut None));
+        drop(room);
+        assert!(values.may_collect(MOST_COLLECTED_BYTES, &mut None));
+    }
 
     #[test]
     fn large_values_wait_for_each_other_and_small_ones_for_nobody() {

@@ -87,6 +87,8 @@ impl Scalar {
     pub fn as_number(&self) -> Option<i64> {
         match self {
             Self::Number(number) => Some(*number),
+            // Megabytes of zeros would be parsed to their end, for each step of an update.
+            Self::Text(text) if text.len() > "-9223372036854775808".len() => None,
             Self::Text(text) => {
                 let text = std::str::from_utf8(text).ok()?;
                 let number: i64 = text.parse().ok()?;
@@ -292,6 +294,7 @@ mod tests {
     #[test]
     fn a_text_is_a_number_in_its_usual_form_alone() {
         let number = |text: &'static str| Scalar::Text(text.into()).as_number();
+        assert_eq!(number("-9223372036854775808"), Some(i64::MIN));
         assert_eq!(
             [number("0"), number("-17"), number("9223372036854775807")],
             [Some(0), Some(-17), Some(i64::MAX)]

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::{Cluster, SOON};
+use crate::cluster::{Cluster, SOON, until};
 use crate::process::Process;
 
 /// Reads an HTTP answer that has a length or ends with the connection.
@@ -258,11 +258,20 @@ async fn short_calls_with_many_parts_hold_only_so_many_bytes() {
         let call = http::Request::post(&url).header("content-type", "application/grpc");
         client.request(call.body(Body::from_stream(endless)).unwrap())
     });
-    let (first, ..) = futures::future::select_all(calls).await;
+    let (first, _, _held) = futures::future::select_all(calls).await;
     let status = tonic::Status::from_header_map(first.unwrap().headers()).unwrap();
     let refused = annulus_proto::read_status(&status);
     assert_eq!(refused.code, ErrorCode::Overloaded, "{refused:?}");
     assert_eq!(refused.outcome, Outcome::Rejected);
+
+    // The others leave 4 MiB. Each member's address repeats the key, so a long one takes 10 MB.
+    let members = json!({"set": {"add": vec!["a"; 10_000]}}).to_string();
+    let add = async |key: &str| {
+        let path = format!("/v1/types/{key}");
+        ring.send(0, "POST", &path, members.clone()).await.status
+    };
+    until(async || add(&"%F0%9F%94%91".repeat(250)).await == 429).await;
+    assert_eq!(add("short").await, 200);
 }
 
 /// A node keeps answers in memory while their client does not read them.

@@ -25,6 +25,12 @@ const USUAL_PAGE: usize = 1_000;
 /// Most members in a page.
 const LARGEST_PAGE: usize = 10_000;
 
+/// Bytes of repeated keys for which an update reserves no memory. The limit on concurrent requests bounds these.
+const FREE_KEY_BYTES: usize = 64 << 10;
+
+/// Most bytes that an update reserves for repeated keys. One that would need more has too many members, and is to be told so.
+const MOST_KEY_BYTES: usize = 16 << 20;
+
 /// About the most bytes that one request takes off a list.
 const POPPED_BYTES: usize = 8 << 20;
 
@@ -77,6 +83,15 @@ pub(crate) fn update_refused(step: usize, why: Refusal) -> RequestError {
     RequestError::rejected(ErrorCode::Conflict, message)
 }
 
+/// Returns the bytes that an update takes beyond its request, because the address of each member repeats the key.
+fn repeated_key_bytes(update: &Update) -> usize {
+    let named = update.steps.iter().map(|step| match &step.change {
+        Change::Members { changes, .. } => changes.len() * step.key.as_bytes().len(),
+        _ => 0,
+    });
+    named.sum::<usize>().min(MOST_KEY_BYTES)
+}
+
 impl ClientEdge {
     /// Updates a typed value. Like [`Self::write`], an update that has begun is finished even if its client goes away.
     ///
@@ -89,6 +104,9 @@ impl ClientEdge {
     ) -> Result<Updated, RequestError> {
         self.ready()?;
         self.may(&keyspace.name, Right::Read)?;
+        let repeated = Some(repeated_key_bytes(&update)).filter(|it| *it > FREE_KEY_BYTES);
+        let room = repeated.map(|bytes| self.0.request_bytes.take(bytes));
+        let _room = room.transpose().map_err(|no_room| no_room.refused)?;
         let level = update.write.unwrap_or(keyspace.write);
         let updated = self.0.coordinator.update(update).await;
         let outcome = match &updated {
