@@ -20,21 +20,18 @@ use jiff::{SignedDuration, Timestamp};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Lifetime of an authority's certificate: ten years. It is replaced after half of that, at `AUTHORITY_REPLACED_AFTER`.
 const AUTHORITY_LIVES: Duration = Duration::from_secs(3650 * 24 * 3600);
 const AUTHORITY_REPLACED_AFTER: SignedDuration = SignedDuration::from_hours(5 * 365 * 24);
 /// Time for which the next authority is trusted before it signs certificates, so that clients can learn of it. A
 /// replacement that a user asks for does not wait.
 const LEARNT_WITHIN: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// Lifetime of a node's certificate. It is renewed every month, so an operator that is away for eleven months stops
-/// nothing.
+/// Lifetime of a certificate. A node's is renewed every month, so an operator that is away for eleven months stops nothing.
+/// The operator's own is only in its memory, and lasts as long so that its clock may be behind.
 const CERTIFICATE_LIVES: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Lifetime of the operator's own certificate, which is issued anew at each run.
-const OWN_LIVES: Duration = DAY;
-/// Time by which the validity of certificates begins early, because they would otherwise be refused by machines whose
-/// clocks are behind.
-const LEEWAY: Duration = Duration::from_secs(3600);
+/// Time by which the validity of certificates begins early, so that an operator whose clock is ahead still starts nodes and
+/// revokes users. A date in the past gives nobody a right: the key did not exist then.
+const LEEWAY: Duration = CERTIFICATE_LIVES;
 /// Context string of the key derivation for passwords, so that the derived keys are good for nothing else.
 const PASSWORDS: &str = "annulus.dev 2026-12 passwords of users";
 /// Number of steps (rungs) from one authority to the next.
@@ -206,7 +203,7 @@ impl Authorities {
             },
             hosts: Vec::new(),
         };
-        let shown = self.sign(&subject, rung, lifetime(now, OWN_LIVES));
+        let shown = self.sign(&subject, rung, lifetime(now, CERTIFICATE_LIVES));
         let shown = shown.map_err(|error| CertificateError::Unusable {
             file: "authorities.json",
             reason: error.to_string(),
@@ -374,6 +371,15 @@ mod tests {
             both.without_former().passwords("u 1"),
             both.passwords("u 1")[..1]
         );
+    }
+
+    #[test]
+    fn nodes_believe_an_operator_whose_clock_is_months_off() {
+        let day = |number: u64| Duration::from_secs(86_400 * number);
+        let first = Authorities::found("a".into(), None, NOW).unwrap();
+        let behind = first.own("c", 0, NOW + day(700)).unwrap();
+        assert!(behind.ends() > Some(day(1000)));
+        assert!(lifetime(NOW + day(1300), CERTIFICATE_LIVES).from < day(1000));
     }
 
     #[test]

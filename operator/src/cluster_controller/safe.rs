@@ -172,6 +172,10 @@ impl Safe {
         let (secrets, name) = (self.api(client), secret.name_any());
         match secrets.replace(&name, &post_params(), &secret).await {
             Ok(written) => self.remember(cluster, &written),
+            // The Secret was deleted, so the cache has the only copy of the keys.
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                self.create(client, cluster, after).await
+            }
             Err(error) => {
                 // Another process may have written them, so the next run reads them again.
                 self.known.lock().remove(cluster);

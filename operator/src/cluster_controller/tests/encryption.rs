@@ -4,7 +4,7 @@ use annulus_tls::{Clients, Stage, Terms};
 use k8s_openapi::api::core::v1::Secret;
 
 use super::*;
-use crate::certificates::Issue;
+use crate::certificates::{Authorities, Issue};
 use crate::crd::{ClientEncryption, Encryption, Tls};
 
 impl Lab {
@@ -280,6 +280,18 @@ async fn a_lost_authority_is_made_anew() {
 }
 
 #[tokio::test]
+async fn an_operator_that_still_knows_a_lost_authority_stores_it_again() {
+    let (api, safe) = (FakeApi::default(), Safe::new("shop"));
+    let first = Authorities::found("a".into(), None, CLOCK.get()).unwrap();
+    let kept = safe.create(&api.client(), "c", &first).await.unwrap();
+    assert!(api.remove("secrets", &names::authorities_secret("c")));
+    let both = first.with_next(Some("y"), CLOCK.get()).unwrap().unwrap();
+    let _ = safe.replace(&api.client(), "c", (&kept, &both)).await;
+    let stored = Safe::new("shop").find(&api.client(), "c", None).await;
+    assert_eq!(stored.unwrap().map(|it| it.authorities), Some(both));
+}
+
+#[tokio::test]
 async fn a_certificate_that_its_node_can_not_use_is_named_and_written_anew() {
     let lab = encrypted().await;
     let spoil = |why: &str| {
@@ -368,7 +380,7 @@ async fn a_pod_from_the_future_gets_its_secret_once_more_at_most() {
 #[tokio::test]
 async fn certificates_from_a_clock_that_was_ahead_are_written_anew_once() {
     const DAY: i64 = 24 * 3600;
-    let rewritten = is_rewritten_after(&encrypted().await, [40 * DAY, -40 * DAY, 0]).await;
+    let rewritten = is_rewritten_after(&encrypted().await, [400 * DAY, -400 * DAY, 0]).await;
     assert_eq!(rewritten, [true, true, false]);
 }
 
