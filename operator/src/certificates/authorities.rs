@@ -32,6 +32,8 @@ const CERTIFICATE_LIVES: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Time by which the validity of certificates begins early, so that an operator whose clock is ahead still starts nodes and
 /// revokes users. A date in the past gives nobody a right: the key did not exist then.
 const LEEWAY: Duration = CERTIFICATE_LIVES;
+/// Most time by which the clock of an earlier operator may have been ahead without its certificates being replaced.
+const CLOCKS_DIFFER_BY: SignedDuration = SignedDuration::from_hours(1);
 /// Context string of the key derivation for passwords, so that the derived keys are good for nothing else.
 const PASSWORDS: &str = "annulus.dev 2026-12 passwords of users";
 /// Number of steps (rungs) from one authority to the next.
@@ -270,9 +272,9 @@ fn name(lineage: &str, number: u32) -> String {
     format!("Annulus {lineage} {number}")
 }
 
-/// Whether a certificate that was issued at this time is still to become valid, because the clock was ahead then.
-pub(crate) fn is_not_valid_yet(issued: Timestamp, now: Timestamp) -> bool {
-    Duration::try_from(issued.duration_since(now)).is_ok_and(|ahead| ahead > LEEWAY)
+/// Whether a certificate was issued by a clock that was ahead. Its age is then unknown, and it may not be valid yet.
+pub(crate) fn is_from_the_future(issued: Timestamp, now: Timestamp) -> bool {
+    issued.duration_since(now) > CLOCKS_DIFFER_BY
 }
 
 fn lifetime(now: Timestamp, lives: Duration) -> Lifetime {

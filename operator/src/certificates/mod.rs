@@ -14,6 +14,6 @@ mod authorities;
 mod issue;
 mod ladder;
 
-pub(crate) use authorities::{Authorities, is_not_valid_yet};
+pub(crate) use authorities::{Authorities, is_from_the_future};
 pub(crate) use issue::Issue;
 pub(crate) use ladder::{Place, next};

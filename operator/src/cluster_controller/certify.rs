@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::Api;
 use kube::{Resource, ResourceExt};
 
-use crate::certificates::{Authorities, Issue, Place, is_not_valid_yet, next};
+use crate::certificates::{Authorities, Issue, Place, is_from_the_future, next};
 use crate::cluster_controller::apply::{Created, next_pod, seats};
 use crate::cluster_controller::build::{NodeSource, Revision, certificate, has_certificates};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, belongs};
@@ -410,7 +410,7 @@ impl Issuing {
         let is_like = |issue: Option<Issue>| issue.is_some_and(|it| self.is_like(&it, lasts));
         let is_ahead = view
             .issue()
-            .is_some_and(|it| is_not_valid_yet(it.at, self.now));
+            .is_some_and(|it| is_from_the_future(it.at, self.now));
         let is_due = starts || is_ahead || !(is_like(view.issue()) && is_like(last_issue(view)));
         if !is_due && !view.pod.as_deref().is_some_and(waits_for_volumes) {
             return Ok(());

@@ -177,8 +177,10 @@ impl Safe {
                 self.create(client, cluster, after).await
             }
             Err(error) => {
-                // Another process may have written them, so the next run reads them again.
-                self.known.lock().remove(cluster);
+                // After a conflict, the next run reads them again. After other errors, the Secret may be gone.
+                if matches!(&error, kube::Error::Api(status) if status.code == 409) {
+                    self.known.lock().remove(cluster);
+                }
                 Err(WriteError::new(described(&secret), &error))
             }
         }

@@ -286,6 +286,11 @@ async fn an_operator_that_still_knows_a_lost_authority_stores_it_again() {
     let kept = safe.create(&api.client(), "c", &first).await.unwrap();
     assert!(api.remove("secrets", &names::authorities_secret("c")));
     let both = first.with_next(Some("y"), CLOCK.get()).unwrap().unwrap();
+    api.refuse("secrets", 503);
+    let refused = safe.replace(&api.client(), "c", (&kept, &both)).await;
+    assert!(refused.is_err());
+    api.refuse_nothing();
+    let kept = safe.find(&api.client(), "c", None).await.unwrap().unwrap();
     let _ = safe.replace(&api.client(), "c", (&kept, &both)).await;
     let stored = Safe::new("shop").find(&api.client(), "c", None).await;
     assert_eq!(stored.unwrap().map(|it| it.authorities), Some(both));
@@ -380,7 +385,7 @@ async fn a_pod_from_the_future_gets_its_secret_once_more_at_most() {
 #[tokio::test]
 async fn certificates_from_a_clock_that_was_ahead_are_written_anew_once() {
     const DAY: i64 = 24 * 3600;
-    let rewritten = is_rewritten_after(&encrypted().await, [400 * DAY, -400 * DAY, 0]).await;
+    let rewritten = is_rewritten_after(&encrypted().await, [40 * DAY, -40 * DAY, 0]).await;
     assert_eq!(rewritten, [true, true, false]);
 }
 
