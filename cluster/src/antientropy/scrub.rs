@@ -23,6 +23,9 @@ use crate::parts::NodeParts;
 /// Time between two checks whether a scrub is due.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
+/// Time by which the date of a scrub may lie in the future. A later one is from a clock that was ahead, and does not count.
+const MOST_AHEAD_MS: u64 = 24 * 3600 * 1000;
+
 /// Seconds of reading at the full rate after which a scrub stores how far it is.
 const STORE_EVERY_SECONDS: u64 = 60;
 
@@ -119,11 +122,13 @@ impl Scrub {
             .iter()
             .map(|vnode| vnode.partition)
             .collect();
-        self.due_ms.retain(|partition, _| owned.contains(partition));
+        let interval = milliseconds(self.settings.interval);
+        let latest_ms = (now_ms + MOST_AHEAD_MS).saturating_add(interval);
+        self.due_ms
+            .retain(|partition, due_ms| owned.contains(partition) && *due_ms <= latest_ms);
         for partition in owned {
             if !self.due_ms.contains_key(&partition) {
                 let last_ms = self.last_ms(partition, now_ms).await?;
-                let interval = milliseconds(self.settings.interval);
                 self.due_ms
                     .insert(partition, last_ms.saturating_add(interval));
             }
@@ -136,7 +141,8 @@ impl Scrub {
     /// so that not all vnodes are due at once. Also loads where an interrupted scrub goes on.
     async fn last_ms(&mut self, partition: PartitionId, now_ms: u64) -> Option<u64> {
         let replica = &self.parts.replica;
-        if let Some((last_ms, position)) = replica.scrub_progress(partition).await.ok()? {
+        let progress = replica.scrub_progress(partition).await.ok()?;
+        if let Some((last_ms, position)) = progress.filter(|it| it.0 <= now_ms + MOST_AHEAD_MS) {
             self.positions.insert(partition, position);
             return Some(last_ms.min(now_ms));
         }

@@ -69,6 +69,18 @@ async fn a_scrub_goes_on_after_a_restart_and_the_next_one_reads_everything() {
 }
 
 #[tokio::test]
+async fn a_scrub_that_was_dated_by_a_clock_far_ahead_does_not_put_off_the_next_one() {
+    const FUTURE_MS: u64 = 1 << 50;
+    let cluster = Cluster::start(3).await;
+    let (node, (partition, _)) = (&cluster.nodes[0], cluster.placement(1).locate("kv", b"k"));
+    let replica = &node.replica;
+    let dated = replica.set_scrubbed_at_ms(partition, FUTURE_MS);
+    dated.await.unwrap();
+    let is_past = async |_: u64| replica.scrubbed_at_ms(partition).await.unwrap() < Some(FUTURE_MS);
+    scrub(node, (UNLIMITED, None), is_past).await;
+}
+
+#[tokio::test]
 async fn a_scrub_is_as_fast_as_the_amount_of_data_needs() {
     let cluster = Cluster::start(3).await;
     let node = &cluster.nodes[0];
