@@ -265,13 +265,16 @@ async fn short_calls_with_many_parts_hold_only_so_many_bytes() {
     assert_eq!(refused.outcome, Outcome::Rejected);
 
     // The others leave 4 MiB. Each member's address repeats the key, so a long one takes 10 MB.
-    let members = json!({"set": {"add": vec!["a"; 10_000]}}).to_string();
-    let add = async |key: &str| {
-        let path = format!("/v1/types/{key}");
-        ring.send(0, "POST", &path, members.clone()).await.status
-    };
-    until(async || add(&"%F0%9F%94%91".repeat(250)).await == 429).await;
-    assert_eq!(add("short").await, 200);
+    let members = vec!["a"; 10_000];
+    for (kind, change) in [("set", "add"), ("list", "push_right")] {
+        let add = async |key: &str| {
+            let path = format!("/v1/types/{kind}{key}");
+            let update = json!({kind: {change: members}}).to_string();
+            ring.send(0, "POST", &path, update).await.status
+        };
+        assert_eq!(add("short").await, 200);
+        until(async || add(&"%F0%9F%94%91".repeat(250)).await == 429).await;
+    }
 }
 
 /// A node keeps answers in memory while their client does not read them.

@@ -85,11 +85,11 @@ pub(crate) fn update_refused(step: usize, why: Refusal) -> RequestError {
 
 /// Returns the bytes that an update takes beyond its request, because the address of each member repeats the key.
 fn repeated_key_bytes(update: &Update) -> usize {
-    let named = update.steps.iter().map(|step| match &step.change {
-        Change::Members { changes, .. } => changes.len() * step.key.as_bytes().len(),
-        _ => 0,
+    let of_steps = update.steps.iter().map(|step| {
+        let key_bytes = step.key.as_bytes().len();
+        step.change.members().saturating_mul(key_bytes)
     });
-    named.sum::<usize>().min(MOST_KEY_BYTES)
+    of_steps.fold(0, usize::saturating_add).min(MOST_KEY_BYTES)
 }
 
 impl ClientEdge {

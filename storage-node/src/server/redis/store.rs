@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::conditions::{wants_absent, watched_and_read};
 pub(super) use self::draft::{Draft, Written};
-pub(super) use self::pages::{Pages, Start, check_size};
+pub(super) use self::pages::{MAX_MEMBERS, Pages, Start, check_size};
 use super::Door;
 use super::failure::Failure;
 use super::joint::Part;

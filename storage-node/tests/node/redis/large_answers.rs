@@ -94,6 +94,27 @@ async fn more_old_values_than_fit_into_a_message_are_deleted_through_any_node() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn more_members_than_fit_into_a_message_are_stored_and_removed_through_any_node() {
+    let ring = Cluster::start(2, EngineKind::Memory).await;
+    let mut redis = client(&ring, 0).await;
+    for number in 0..70 {
+        let member = format!("{number}{}", "m".repeat(1_000_000));
+        redis.write(command(&["zadd", "z", "1", &member])).await;
+        assert_eq!(redis.read().await, "1");
+    }
+    for node in 0..2 {
+        let talk = [
+            ("zrangestore {c}a z 0 39", "40"),
+            ("rename {c}a {c}b", "OK"),
+            ("zcard {c}b", "40"),
+            ("zunionstore copy 1 z", "70"),
+            ("zremrangebyrank copy 0 -1", "70"),
+        ];
+        client(&ring, node).await.talk(&talk).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_compares_messages_with_a_limited_amount_of_patterns() {
     let ring = ring().await;
     let mut redis = client(&ring, 0).await;

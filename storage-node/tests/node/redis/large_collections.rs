@@ -92,6 +92,22 @@ async fn the_members_of_a_small_set_are_looked_up_in_a_large_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_set_that_fits_no_answer_is_popped_in_large_batches() {
+    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
+        config.limits.max_answer_bytes = 64 << 20;
+    })
+    .await;
+    let mut redis = client(&ring, 0).await;
+    for part in 0..30 {
+        let members = (0..1_000).map(|number| format!(" {part}:{number:02000}"));
+        let sadd = format!("sadd s{}", members.collect::<String>());
+        assert_eq!(redis.ask(&sadd).await, "1000");
+    }
+    assert_eq!(sorted(&redis.ask("spop s 10000").await).len(), 10_000);
+    assert_eq!(redis.ask("scard s").await, "20000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_collection_that_fits_no_answer_is_searched_and_trimmed() {
     let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
         config.limits.max_answer_bytes = 64 << 20;

@@ -172,6 +172,17 @@ async fn commands_on_lists_and_sorted_sets_notice_the_changes_of_another_client(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_push_whose_element_is_popped_at_once_does_not_answer_that_it_was_refused() {
+    let (_ring, mut one, mut other) = two_clients().await;
+    for _ in 0..10 * ROUNDS {
+        one.ask("rpush l p").await;
+        let (length, popped) = tokio::join!(one.ask("rpushx l n"), other.ask("lpop l 2"));
+        assert!(length != "0" || popped == "[p]", "{popped}");
+        one.ask("del l").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pops_find_an_element_that_was_just_inserted() {
     let (_ring, mut one, _) = two_clients().await;
     for _ in 0..ROUNDS {

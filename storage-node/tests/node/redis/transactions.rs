@@ -71,7 +71,7 @@ async fn a_transaction_is_done_as_a_whole() {
             "[1 2 1 2]",
         ),
         (&["hgetall {t}h", "smove {t}s {t}u x"], "[[] 1]"),
-        (&["rpush l a b c d", "lpop l", "llen l"], "[3 a 3]"),
+        (&["rpush l a b c d", "lpop l", "llen l"], "[4 a 3]"),
         (
             &["lpush l x y", "ltrim l 0 2", "lrange l 0 -1"],
             "[5 OK [y x b]]",
@@ -84,7 +84,7 @@ async fn a_transaction_is_done_as_a_whole() {
         ),
         (
             &["rpush q a b", "blpop q 0", "brpop q 0", "blpop q 0"],
-            "[0 [q a] [q b] nil]",
+            "[2 [q a] [q b] nil]",
         ),
         (&["rpush {p}l x", "sadd {p}s x"], "[1 1]"),
         (

@@ -7,8 +7,8 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Answer, Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar, Start,
-    Step, Store, at_once,
+    Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar, Start, Step,
+    Store, at_once,
 };
 
 /// Longest string, in bytes, that Redis stores within its object, which it calls `embstr`.
@@ -131,12 +131,6 @@ pub(crate) async fn memory(call: &Call) -> Answered {
 /// that were read are moved, and newer ones stay: a queue that is filled all the time can be renamed, too.
 const RENAME_TRIES: usize = 3;
 
-/// Most bytes of members that move in one step: the answer carries them all, and the string that they replace.
-const WHOLE_BYTES: usize = Answer::MAX_BYTES - (1 << 20);
-
-/// Bytes after which a part of a larger collection ends. Several fit into the queue to another owner.
-const PART_BYTES: usize = 8 << 20;
-
 /// Value of a key, to be written to another key part by part.
 struct Value {
     /// Steps that refuse the first part if other clients have changed what it rests on.
@@ -210,7 +204,11 @@ async fn read(
         if members.is_empty() {
             return Ok(None); // another client has removed it meanwhile
         }
-        let parts = in_parts(store, &members).into_iter();
+        // Each member is named twice: it is written, and removed.
+        let size = |member: &Member| 2 * member.name.len() + member.value.to_bytes().len();
+        let parts = store
+            .cut(&members, store.most_at_once() / 2, size)
+            .into_iter();
         parts.map(|members| part(kind, members)).collect()
     };
     Ok(Some(Value {
@@ -219,28 +217,6 @@ async fn read(
         parts,
         expiry: expires_at_ms.map_or(Expiry::Never, Expiry::At),
     }))
-}
-
-/// Cuts the members of a collection into parts that one request can move.
-fn in_parts<'a>(store: &Store, members: &'a [Member]) -> Vec<&'a [Member]> {
-    let size = |member: &Member| member.name.len() + member.value.to_bytes().len();
-    let fits = members.iter().map(size).sum::<usize>() <= WHOLE_BYTES;
-    let most_bytes = if fits || store.is_in_transaction() {
-        usize::MAX
-    } else {
-        PART_BYTES
-    };
-    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
-    for (at, member) in members.iter().enumerate() {
-        bytes += size(member);
-        // Each member is written and removed.
-        let is_full = at + 1 - start == store.most_at_once() / 2 || bytes >= most_bytes;
-        if is_full || at + 1 == members.len() {
-            parts.push(&members[start..=at]);
-            (start, bytes) = (at + 1, 0);
-        }
-    }
-    parts
 }
 
 fn part(kind: Kind, members: &[Member]) -> Part {
@@ -323,7 +299,7 @@ async fn write(store: &Store, value: Value, to: &Key, from: Option<&Key>) -> Res
 }
 
 /// Renames a key, to a name that may be taken (`Always`) or must be free (`Absent`). Returns false if it is not free. A
-/// collection of more than 5,000 members or [`WHOLE_BYTES`] moves part by part.
+/// collection of more than 5,000 members or 47 MiB moves part by part.
 async fn move_to(call: &Call, only: Only) -> Result<bool, Failure> {
     let (from, to) = (call.words.key(1)?, call.words.key(2)?);
     let may_replace = only == Only::Always;

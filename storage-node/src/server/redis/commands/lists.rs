@@ -13,7 +13,7 @@ use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::lines::Subject;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Change, End, Expiry, Kind, Member, MemberChange, Only, Step, Store,
+    Change, End, Expiry, Kind, MAX_MEMBERS, Member, MemberChange, Only, Step, Store,
 };
 
 /// Most elements that one command pops.
@@ -39,20 +39,16 @@ async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
             return Ok(Reply::count(0));
         }
     }
-    length_after(&call.store, &key).await
+    length_after(&call.store, &key, call.words.rest(2).len()).await
 }
 
-/// Returns the length of a list that a command has added to. The key may have another type by now, but the command has
-/// succeeded.
-async fn length_after(store: &Store, key: &Key) -> Answered {
-    match length_now(store, key).await {
-        Err(failure) if failure == Failure::WRONG_TYPE => Ok(Reply::count(0)),
-        length => length,
+/// Returns the length of a list that a command has added to, and at least the number `added`. Others may have emptied or
+/// replaced the list by now, but 0 would tell the client that nothing was added.
+async fn length_after(store: &Store, key: &Key, added: usize) -> Answered {
+    match store.length_about(key, Kind::List).await {
+        Err(failure) if failure == Failure::WRONG_TYPE => Ok(Reply::count(added)),
+        length => Ok(Reply::count(length?.max(added))),
     }
-}
-
-async fn length_now(store: &Store, key: &Key) -> Answered {
-    Ok(Reply::count(store.length_about(key, Kind::List).await?))
 }
 
 pub(crate) async fn lpush(call: &Call) -> Answered {
@@ -149,7 +145,8 @@ pub(crate) async fn rpop(call: &Call) -> Answered {
 }
 
 pub(crate) async fn llen(call: &Call) -> Answered {
-    length_now(&call.store, &call.words.key(1)?).await
+    let (key, store) = (call.words.key(1)?, &call.store);
+    Ok(Reply::count(store.length_about(&key, Kind::List).await?))
 }
 
 /// Returns no elements, but fails if the key has another type.
@@ -272,29 +269,35 @@ pub(crate) async fn lrem(call: &Call) -> Answered {
 pub(crate) async fn ltrim(call: &Call) -> Answered {
     let (key, store) = (call.words.key(1)?, &call.store);
     let kept = (call.words.integer(2)?, call.words.integer(3)?);
-    let trim = async {
-        let outside = outside(store, &key, kept).await?.into_iter();
-        let removals = outside.map(|it| MemberChange::remove(it.id, Only::Present));
-        let removed = store.change_members(&key, Kind::List, removals.collect());
-        removed.await.map(drop)
-    };
-    match kept {
-        // These keep so many elements at one end. With other positions, a second trim would remove more.
-        (0, 0..) | (..0, -1) => {
-            let line = (&key, Subject::Outside(kept.0, kept.1));
-            store.once_for_all(line, trim).await?;
-        }
-        _ => trim.await?,
+    // These keep so many elements at one end. With other positions, a second trim would remove more.
+    if matches!(kept, (0, 0..) | (..0, -1)) && !store.is_in_transaction() {
+        let cap = async {
+            while trim(store, &key, kept, MAX_MEMBERS).await? == MAX_MEMBERS {}
+            Ok(())
+        };
+        let line = (&key, Subject::Outside(kept.0, kept.1));
+        store.once_for_all(line, Box::pin(cap)).await?;
+    } else {
+        trim(store, &key, kept, usize::MAX).await?;
     }
     Ok(Reply::OK)
 }
 
+/// Removes the elements that [`outside`] finds. Returns their number.
+async fn trim(store: &Store, key: &Key, kept: (i64, i64), most: usize) -> Result<usize, Failure> {
+    let outside = outside(store, key, kept, most).await?.into_iter();
+    let removals = outside.map(|it| MemberChange::remove(it.id, Only::Present));
+    let removed = store.change_members(key, Kind::List, removals.collect());
+    Ok(removed.await?.len())
+}
+
 /// Finds the elements outside of a range of positions; negative ones count from the right end. Some elements may be
-/// returned twice.
+/// returned twice. If both positions count from one end, it finds only `most` beyond the farther one.
 async fn outside(
     store: &Store,
     key: &Key,
     (first, last): (i64, i64),
+    most: usize,
 ) -> Result<Vec<Place>, Failure> {
     let first_ones = |backwards, within| Search {
         backwards,
@@ -304,6 +307,7 @@ async fn outside(
     let all_after = |backwards, skipped| Search {
         backwards,
         skipped,
+        most,
         ..Search::ALL
     };
     let searches = match (first >= 0, last >= 0) {
@@ -420,7 +424,7 @@ pub(crate) async fn linsert(call: &Call) -> Answered {
         let answer = call.store.change(&key, insert, Expiry::Keep).await?;
         // Nothing is inserted if another client has removed that element meanwhile.
         if answer.is_some_and(|answer| answer.members.iter().any(|member| member.done)) {
-            return length_after(&call.store, &key).await;
+            return length_after(&call.store, &key, 1).await;
         }
         call.store.begin_again(until)?;
     }

@@ -28,7 +28,7 @@ pub(super) async fn some(
     kind: Kind,
     count: usize,
 ) -> Result<Vec<Member>, Failure> {
-    if count >= MOST_AT_ONCE {
+    if count >= MOST_AT_ONCE && count >= store.length_about(key, kind).await? {
         let mut all = store.all(key, kind).await?;
         shuffle(store, &mut all);
         all.truncate(count);

@@ -101,7 +101,7 @@ impl Store {
     }
 
     /// Replaces the value of a key by the members that `make` reads from `sources`: atomically, unless there are more than
-    /// 10,000. Begins again if the key is one of its sources, and was changed meanwhile. Returns the number of members.
+    /// 10,000, or 47 MiB. Begins again if the key is one of its sources, and was changed meanwhile. Returns their number.
     pub(in crate::server::redis) async fn replace<Making>(
         &self,
         (key, kind): (&Key, Kind),
@@ -116,7 +116,8 @@ impl Store {
             let mut steps = Vec::from_iter(self.unchanged_if_among(key, sources).await?);
             let mut changes = make().await?;
             let count = changes.len();
-            let rest = changes.split_off(count.min(self.most_at_once()));
+            let first = self.cut_changes(&changes).first().map_or(0, |it| it.len());
+            let rest = changes.split_off(first);
             self.check_ahead(&Change::Members {
                 kind,
                 changes: rest.clone(),

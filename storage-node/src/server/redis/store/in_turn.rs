@@ -28,15 +28,12 @@ impl Store {
     /// Makes a change that has no effect when it is repeated, once for all clients that ask for it at the same time.
     ///
     /// A command skips its change if the same one has begun after the command came, and is done. The command then counts as
-    /// made right behind that one.
+    /// made right behind that one. Not for transactions and scripts, which may not wait for other clients.
     pub(in crate::server::redis) async fn once_for_all(
         &self,
         line: (&Key, Subject),
         change: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        if self.is_in_transaction() {
-            return change.await;
-        }
         let came = self.door.clock.now();
         let mut first = self.wait_in(line, self.patience()).await?;
         if first.done.is_none_or(|began| began <= came) {

@@ -8,7 +8,7 @@ use super::{Kind, MOST_AT_ONCE, Member, Store};
 use crate::server::redis::failure::Failure;
 
 /// Most members that a command keeps of one collection.
-const MAX_MEMBERS: usize = 1_000_000;
+pub(in crate::server::redis) const MAX_MEMBERS: usize = 1_000_000;
 
 /// A page of members of a collection.
 #[derive(Default)]

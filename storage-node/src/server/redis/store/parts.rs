@@ -10,11 +10,19 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use super::{AT_ONCE, Answer, Change, Kind, MemberAnswer, MemberChange, Scalar, Step, Store};
+use super::{
+    AT_ONCE, Answer, Change, Kind, MemberAnswer, MemberChange, MemberWrite, Scalar, Step, Store,
+};
 use crate::server::redis::failure::Failure;
 
 /// More bytes than any score has as text.
 const SCORE_BYTES: usize = 64;
+
+/// Most bytes of members in one update: the answer carries them all, and the string that they replace.
+const WHOLE_BYTES: usize = Answer::MAX_BYTES - (1 << 20);
+
+/// Bytes after which a part of a larger collection ends. Several fit into the queue to another owner.
+const PART_BYTES: usize = 8 << 20;
 
 /// The answers of the parts that were made, and the failure of the next one, if any.
 type Made<T> = (Vec<T>, Result<(), Failure>);
@@ -27,6 +35,36 @@ impl Store {
             check_change(change, self.max_value_bytes())?;
         }
         Ok(())
+    }
+
+    /// Cuts members into parts that one update can carry: `most` members each, or fewer if they are large. `size` returns
+    /// a member's bytes, which don't count in a transaction.
+    pub(in crate::server::redis) fn cut<'a, T>(
+        &self,
+        members: &'a [T],
+        most: usize,
+        size: impl Fn(&T) -> usize,
+    ) -> Vec<&'a [T]> {
+        let fits =
+            members.iter().map(&size).sum::<usize>() <= WHOLE_BYTES || self.is_in_transaction();
+        let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+        for (at, member) in members.iter().enumerate() {
+            bytes += size(member);
+            let is_full = at + 1 - start == most || (!fits && bytes >= PART_BYTES);
+            if is_full || at + 1 == members.len() {
+                parts.push(&members[start..=at]);
+                (start, bytes) = (at + 1, 0);
+            }
+        }
+        parts
+    }
+
+    /// Cuts changes of members into parts that one update can carry.
+    pub(super) fn cut_changes<'a>(&self, changes: &'a [MemberChange]) -> Vec<&'a [MemberChange]> {
+        self.cut(changes, self.most_at_once(), |change| match &change.to {
+            MemberWrite::Put(Scalar::Text(text)) => change.name.len() + text.len(),
+            _ => change.name.len(),
+        })
     }
 
     /// Changes keys of any slots, with those of one slot together. Returns one answer per step, in their order.
@@ -90,13 +128,20 @@ impl Store {
             let changes = changes.to_vec();
             vec![Step::new(key.clone(), Change::Members { kind, changes })]
         };
-        if changes.len() > self.most_at_once() {
+        let parts = self.cut_changes(&changes);
+        if parts.len() > 1 {
             let changes = changes.clone();
             self.check_ahead(&Change::Members { kind, changes })?;
         }
-        let (answers, ended) = self.in_parts(&changes, step).await;
-        let members = answers.into_iter().flat_map(|answer| answer.members);
-        Ok((members.collect(), ended))
+        let mut members = Vec::new();
+        for part in parts {
+            let (answers, ended) = self.in_parts(part, &step).await;
+            members.extend(answers.into_iter().flat_map(|answer| answer.members));
+            if ended.is_err() {
+                return Ok((members, ended));
+            }
+        }
+        Ok((members, Ok(())))
     }
 
     /// Makes one update of as many changes as fit, and so on. An update's answer carries the values that it replaces, so
