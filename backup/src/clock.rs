@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 
 /// Last time that has a year of four digits, in milliseconds since 1970.

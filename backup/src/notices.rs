@@ -24,19 +24,19 @@ use crate::store::{Found, Store, is_random, is_unfinished};
 use crate::watcher::Watcher;
 
 /// Time after which no backup is still in progress, and no notice counts.
-pub(crate) const SETTLED: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const SETTLED: Duration = Duration::from_hours(24);
 
 /// Name of the folder with the notices of sweeps. Each has the names of some objects, one in a line.
 const DELETES: &str = "deletes";
 
 /// Time after which a sweep gives up the deletes of a notice. Backups wait twice as long, for requests on their way.
-const LONGEST_DELETES: Duration = Duration::from_secs(5 * 60);
+const LONGEST_DELETES: Duration = Duration::from_mins(5);
 
 /// Name of the folder with the notices of restores and of `verify`. They are empty, and named after their backup.
 const RESTORES: &str = "restores";
 
 /// Time after which a restore posts its next notice.
-const RENEWAL: Duration = Duration::from_secs(60 * 60);
+const RENEWAL: Duration = Duration::from_hours(1);
 
 impl Reading<'_> {
     /// Runs `work`, and keeps the backup from being removed until a day after its last notice.

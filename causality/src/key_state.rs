@@ -30,7 +30,7 @@ use crate::sibling::{Content, RequestId, Sibling};
 use crate::version_vector::VersionVector;
 
 /// List of siblings. Most keys have only one, which needs no allocation.
-pub(crate) type Siblings = SmallVec<[Sibling; 1]>;
+pub(crate) type Siblings = SmallVec<Sibling, 1>;
 
 /// A key's versions as one replica knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -213,7 +213,7 @@ impl KeyState {
 /// The notes that decide how much of each sum is left.
 ///
 /// They are gathered once for all sums: an old register has hundreds, one for each vnode that ever added to it.
-struct Noted<'a>(SmallVec<[&'a Notes; 2]>);
+struct Noted<'a>(SmallVec<&'a Notes, 2>);
 
 impl Noted<'_> {
     /// Returns the latest amount of a sum that was noted; `None` if none was.

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use crate::dot::{Actor, Counter, Dot, VnodeId};
 
 /// Entries of a vector. Up to three need no allocation, because most keys have three owners.
-type Entries = SmallVec<[(Actor, Counter); 3]>;
+type Entries = SmallVec<(Actor, Counter), 3>;
 
 /// A version vector: a set of events, kept as the highest counter of each actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -24,7 +24,7 @@ use crate::ring_view::epoch_in;
 use crate::route::Address;
 
 /// Longest time that a request is given: a year. Longer times don't fit into a deadline, or into gRPC's header.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+const LONGEST_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
 /// State that all requests of a client share: connections, retry policy, credentials and retry budget.
 pub(crate) struct Attempts {

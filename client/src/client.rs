@@ -195,7 +195,7 @@ impl Client {
         let request = ListKeysRequest {
             keyspace: options.keyspace.to_string(),
             prefix: options.prefix.clone(),
-            after: after.map(|cursor| cursor.0.clone()).unwrap_or_default(),
+            after: after.map_or_default(|cursor| cursor.0.clone()),
             limit: options.limit.unwrap_or_default(),
             read_consistency: to_wire(options.consistency),
         };
@@ -384,7 +384,5 @@ impl Shared {
 }
 
 pub(crate) fn to_wire(consistency: Option<Consistency>) -> String {
-    consistency
-        .map(|level| level.to_string())
-        .unwrap_or_default()
+    consistency.map_or_default(|level| level.to_string())
 }

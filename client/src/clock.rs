@@ -13,7 +13,7 @@ pub(crate) fn now() -> Instant {
     reason = "the place where randomness enters this library"
 )]
 pub(crate) fn random_id() -> u64 {
-    use rand::Rng;
+    use rand::RngExt;
     rand::rng().random_range(1..=u64::MAX)
 }
 
@@ -23,6 +23,6 @@ pub(crate) fn random_id() -> u64 {
     reason = "the place where randomness enters this library"
 )]
 pub(crate) fn random_unit() -> f64 {
-    use rand::Rng;
+    use rand::RngExt;
     rand::rng().random()
 }

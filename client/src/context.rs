@@ -21,7 +21,7 @@ impl Context {
     }
 
     pub(crate) fn to_wire(context: Option<&Self>) -> Bytes {
-        context.map(|context| context.0.clone()).unwrap_or_default()
+        context.map_or_default(|context| context.0.clone())
     }
 }
 

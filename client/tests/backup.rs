@@ -108,7 +108,7 @@ async fn write_on(client: Client, acknowledged: Arc<AtomicU64>) {
         Key::new("busy").unwrap(),
         PutOptions::of(KeyspaceName::data()),
     );
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         let value = number.to_string();
         client.put(&key, value, &options).await.unwrap();
         acknowledged.store(number, Ordering::Release);

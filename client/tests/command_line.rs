@@ -133,7 +133,11 @@ fn a_value_is_read_changed_and_written_back() {
 }
 
 fn get_json(url: &str) -> serde_json::Value {
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = reqwest::Client::builder()
+        .tls_certs_only([])
+        .no_proxy()
+        .build()
+        .unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async { http.get(url).send().await.unwrap().json().await.unwrap() })
 }

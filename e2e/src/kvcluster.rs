@@ -66,6 +66,7 @@ impl Endpoint {
     /// Returns a page of the node's admin port, as anybody gets it.
     pub async fn admin_page(&self, path: &str) -> Result<String> {
         let anybody = reqwest::Client::builder()
+            .tls_certs_only([])
             .no_proxy()
             .timeout(PAGE)
             .build()?;
@@ -283,7 +284,7 @@ impl KvCluster {
     /// Fails unless the pods of all nodes have this image.
     pub async fn runs_everywhere(&self, image: &str) -> Result<()> {
         for pod in self.pods().await? {
-            let containers = pod.spec.map(|spec| spec.containers).unwrap_or_default();
+            let containers = pod.spec.map_or_default(|spec| spec.containers);
             let has = containers.first().and_then(|it| it.image.as_deref());
             ensure!(has == Some(image), "a node has {has:?}");
         }

@@ -65,7 +65,7 @@ where
         "find the cluster; scenarios run inside one: cargo run -p annulus-e2e -- run COMMAND (see e2e/README.md)",
     )?;
     let namespace = create(client, scenario).await?;
-    let mut outcome = AssertUnwindSafe(body(namespace.clone()))
+    let mut outcome = AssertUnwindSafe(Box::pin(body(namespace.clone())))
         .catch_unwind()
         .await;
     if let Ok(Ok(())) = outcome {

@@ -8,7 +8,7 @@ use kube::{
     Api, Client,
     api::{DeleteParams, ListParams},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     conditions::eventually,

@@ -21,7 +21,7 @@ use annulus_checker::{
     check_all,
 };
 use anyhow::{Context, Result, ensure};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use reqwest::Client;
 use serde_json::Value;
 use tokio::{
@@ -207,6 +207,7 @@ impl Load {
         (first_client, began): (u64, Instant),
     ) -> Result<Self> {
         let http = Client::builder()
+            .tls_certs_only([])
             .no_proxy()
             .timeout(PATIENCE)
             .connect_timeout(Duration::from_secs(1))

@@ -94,6 +94,7 @@ impl User {
         let both = STANDARD.encode(format!("{}:{}", self.name, self.password));
         let login = HeaderValue::try_from(format!("Basic {both}"))?;
         let client = Client::builder()
+            .tls_certs_only([])
             .no_proxy()
             .timeout(patience)
             .default_headers(HeaderMap::from_iter([(AUTHORIZATION, login)]));

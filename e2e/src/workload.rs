@@ -59,6 +59,7 @@ impl HttpClient {
     /// Creates a client that connects directly to the nodes.
     pub fn new() -> Result<Self> {
         let client = Client::builder()
+            .tls_certs_only([])
             .no_proxy()
             .timeout(REQUEST)
             .connect_timeout(Duration::from_secs(2))

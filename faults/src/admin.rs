@@ -125,7 +125,8 @@ pub(crate) async fn digests(address: &str, partition: PartitionId) -> Result<Key
 pub(crate) async fn scrubbed_vnodes(address: &str) -> u64 {
     const NAME: &str = "annulus_node_scrubbed_vnodes_total ";
     let metrics = async {
-        let answer = reqwest::get(format!("http://{address}/metrics")).await?;
+        let http = reqwest::Client::builder().tls_certs_only([]).build()?;
+        let answer = http.get(format!("http://{address}/metrics")).send().await?;
         answer.text().await
     };
     let metrics = metrics.await.unwrap_or_default();

@@ -8,12 +8,12 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-enum { BAD_BYTES = 128 << 10 };
+constexpr off_t BAD_BYTES = 128 << 10;
 
-static int is_bad(int file, off_t from) {
+static bool is_bad(int file, off_t from) {
   const char *name = getenv("ANNULUS_FAULTS_BAD_SECTOR");
   struct stat bad, asked;
-  if (!name || from >= BAD_BYTES || stat(name, &bad) || fstat(file, &asked)) return 0;
+  if (!name || from >= BAD_BYTES || stat(name, &bad) || fstat(file, &asked)) return false;
   return bad.st_ino == asked.st_ino && bad.st_dev == asked.st_dev;
 }
 

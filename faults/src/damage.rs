@@ -176,7 +176,7 @@ async fn compare(ring: &Ring, damaged: &Damaged, tally: &Mutex<DamageTally>) {
             _ if vnodes.get(&partition) != damaged.vnodes.get(&partition) => {}
             Err(_) => tally.lock().reads_refused += 1,
             Ok(state) => {
-                let now = state.map(|state| state.clock().clone()).unwrap_or_default();
+                let now = state.map_or_default(|state| state.clock().clone());
                 if before
                     .iter()
                     .all(|(actor, counter)| now.get(actor) >= counter)

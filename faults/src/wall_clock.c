@@ -15,12 +15,12 @@
 
 static const volatile int64_t *offset_ms;
 
-__attribute__((constructor)) static void map_offset(void) {
+[[gnu::constructor]] static void map_offset() {
   const char *path = getenv("ANNULUS_FAULTS_CLOCK");
   int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
   if (file < 0) _exit(96);
   /* The file may hold the first one only: the rest of its page is zero. */
-  void *mapped = mmap(NULL, 2 * sizeof(int64_t), PROT_READ, MAP_SHARED, file, 0);
+  void *mapped = mmap(nullptr, 2 * sizeof(int64_t), PROT_READ, MAP_SHARED, file, 0);
   if (mapped == MAP_FAILED) _exit(97);
   offset_ms = mapped;
   close(file);
@@ -29,19 +29,18 @@ __attribute__((constructor)) static void map_offset(void) {
 int clock_gettime(clockid_t clock, struct timespec *time) {
   long failed = syscall(SYS_clock_gettime, clock, time);
   if (failed || !offset_ms) return (int)failed;
-  int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-  int is_monotonic = clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE || clock == CLOCK_BOOTTIME;
+  bool is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
+  bool is_monotonic = clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE || clock == CLOCK_BOOTTIME;
   int64_t ms = is_wall ? offset_ms[0] : is_monotonic ? offset_ms[1] : 0;
   time->tv_sec += ms / 1000;
-  time->tv_nsec += (ms % 1000) * 1000000;
-  if (time->tv_nsec < 0) time->tv_sec--, time->tv_nsec += 1000000000;
-  if (time->tv_nsec >= 1000000000) time->tv_sec++, time->tv_nsec -= 1000000000;
+  time->tv_nsec += (ms % 1000) * 1'000'000;
+  if (time->tv_nsec < 0) time->tv_sec--, time->tv_nsec += 1'000'000'000;
+  if (time->tv_nsec >= 1'000'000'000) time->tv_sec++, time->tv_nsec -= 1'000'000'000;
   return 0;
 }
 
-int gettimeofday(struct timeval *restrict time, void *restrict zone) {
+int gettimeofday(struct timeval *restrict time, void *restrict) {
   struct timespec now;
-  (void)zone;
   if (clock_gettime(CLOCK_REALTIME, &now)) return -1;
   time->tv_sec = now.tv_sec;
   time->tv_usec = now.tv_nsec / 1000;

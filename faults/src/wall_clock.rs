@@ -29,7 +29,7 @@ impl WallClocks {
         run(
             "cc",
             &[
-                "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o", &to, &from,
+                "-std=c23", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o", &to, &from,
             ],
         )?;
         Ok(Self { library })

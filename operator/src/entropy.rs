@@ -1,6 +1,6 @@
 //! The system's random numbers. No other file draws them.
 
-use rand::RngCore;
+use rand::Rng;
 
 /// Returns 32 random bytes, fit for secrets, from a generator that the operating system seeds.
 #[expect(

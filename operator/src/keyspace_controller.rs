@@ -339,7 +339,7 @@ async fn addresses<N>(
 ) -> Result<Option<Vec<NodeAddress>>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
     let ring = ring(keyspace, context).await?;
-    let nodes = ring.map(|ring| ring.spec.nodes).unwrap_or_default();
+    let nodes = ring.map_or_default(|ring| ring.spec.nodes);
     let staying = nodes
         .iter()
         .filter(|node| node.state == RingNodeState::Active);

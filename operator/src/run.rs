@@ -239,6 +239,6 @@ mod tests {
     #[tokio::test]
     async fn a_request_fails_if_the_api_server_never_ends_its_answer() {
         let said = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{";
-        fails_within(Duration::from_secs(900), said).await;
+        fails_within(Duration::from_mins(15), said).await;
     }
 }

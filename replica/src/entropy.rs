@@ -26,7 +26,7 @@ impl Randomness for SystemRandomness {
         reason = "the one place that asks the system"
     )]
     fn u64(&self) -> u64 {
-        use rand::RngCore as _;
+        use rand::Rng as _;
         rand::rng().next_u64()
     }
 }
@@ -55,7 +55,7 @@ impl fmt::Debug for SeededRandomness {
 #[cfg(any(test, feature = "simulation"))]
 impl Randomness for SeededRandomness {
     fn u64(&self) -> u64 {
-        use rand::RngCore as _;
+        use rand::Rng as _;
         self.0.lock().next_u64()
     }
 }

@@ -22,7 +22,7 @@ pub fn desired(nodes: usize) -> Desired {
         },
         limits: MoveLimits::default(),
         bytes_per_second: 1 << 20,
-        replace_after: Duration::from_secs(900),
+        replace_after: Duration::from_mins(15),
         begins_by_itself: true,
     }
 }

@@ -364,9 +364,8 @@ fn transfers(
     let mut transfers = Vec::new();
     for (at, row) in owners.chunks_exact(replicas).enumerate() {
         let partition = id_of(at);
-        let before: Vec<NodeId> = current
-            .map(|current| current.owner_ids(partition).collect())
-            .unwrap_or_default();
+        let before: Vec<NodeId> =
+            current.map_or_default(|current| current.owner_ids(partition).collect());
         let after: Vec<NodeId> = row.iter().map(|owner| nodes[owner.at()].id).collect();
         for swap in swaps(&before, &after) {
             let from = swap.remove;

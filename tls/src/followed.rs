@@ -43,7 +43,7 @@ pub struct Files(Vec<Vec<u8>>);
 impl Files {
     /// Returns the content of one file, by its position in the list of names.
     pub fn get(&self, file: usize) -> &[u8] {
-        self.0.get(file).map(Vec::as_slice).unwrap_or_default()
+        self.0.get(file).map_or_default(Vec::as_slice)
     }
 
     async fn read(

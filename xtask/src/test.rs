@@ -21,10 +21,10 @@ use crate::{console, failures, lab, redis_clients, simulate, tidy, up, verify};
 const SECONDS_OF_CLIENTS: u64 = 20;
 
 /// Time after which a step that takes up to ten minutes on two cores is taken to hang.
-const LONG: Duration = Duration::from_secs(40 * 60);
+const LONG: Duration = Duration::from_mins(40);
 
 /// Time after which a step that takes up to two minutes is taken to hang.
-const SHORT: Duration = Duration::from_secs(15 * 60);
+const SHORT: Duration = Duration::from_mins(15);
 
 /// Runs all tests; `without_cluster` leaves out the scenarios that need a cluster.
 pub(crate) fn run(without_cluster: bool) -> Result<()> {

@@ -190,8 +190,7 @@ impl<'h> Register<'h> {
     fn candidates(&self, order: &Order) -> (Vec<usize>, u64) {
         let mut latest_us = u64::MAX;
         let mut candidates = Vec::new();
-        for at in order.first..self.placed.len() {
-            let operation = self.placed[at];
+        for (at, operation) in self.placed.iter().enumerate().skip(order.first) {
             if operation.invoked_at_us > latest_us {
                 break;
             }

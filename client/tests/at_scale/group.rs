@@ -200,7 +200,11 @@ impl Group {
     /// Returns the sum of the metrics of a node that begin like this; 0 if the node does not answer.
     pub(crate) async fn figure_of(&self, (site, node): (usize, u16), name: &str) -> f64 {
         let port = self.sites[site].base_port + 100 * node + 3;
-        let Ok(answer) = reqwest::get(format!("http://127.0.0.1:{port}/metrics")).await else {
+        let http = reqwest::Client::builder().tls_certs_only([]).build();
+        let request = http
+            .unwrap()
+            .get(format!("http://127.0.0.1:{port}/metrics"));
+        let Ok(answer) = request.send().await else {
             return 0.0;
         };
         let (text, name) = (answer.text().await.unwrap(), format!("annulus_node_{name}"));

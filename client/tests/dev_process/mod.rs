@@ -278,6 +278,8 @@ pub(crate) fn annulus(endpoint: &str, args: &[&str]) -> Answer {
     } = Command::new(program())
         .args(["--endpoint", endpoint])
         .args(args)
+        // As on a machine without certificate authorities, which a ring without encryption does not need.
+        .envs([("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "")])
         .stdin(Stdio::null())
         .output()
         .expect("run annulus");

@@ -135,7 +135,11 @@ impl Ring {
     /// Returns the sum of a node's metric over all labels.
     pub(crate) async fn metric(&self, node: u16, name: &str) -> u64 {
         let url = format!("http://{}/metrics", self.address(node, Port::Admin));
-        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let client = reqwest::Client::builder()
+            .tls_certs_only([])
+            .no_proxy()
+            .build()
+            .unwrap();
         let text = client.get(url).send().await.unwrap().text().await.unwrap();
         let series = text.lines().filter_map(|line| line.strip_prefix(name));
         let series = series.filter(|rest| rest.starts_with([' ', '{']));

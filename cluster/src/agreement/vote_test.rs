@@ -8,7 +8,7 @@ use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_ring::NodeId;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use uuid::Uuid;
 
 use super::vote::{Answer, Ballot, Record, Tally, Vote};

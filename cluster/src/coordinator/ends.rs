@@ -336,7 +336,7 @@ impl Coordinator {
         let (seen, first) = join(seen, self.page_of_whole_pushes(placement, &read, &wanted)).await;
         seen?;
         let cut = self.own_cut(placement, placed, list).await?;
-        let mut first = Some(first?).filter(|_| cut == wanted.cut);
+        let mut first = (cut == wanted.cut).then_some(first?);
         wanted.cut = cut;
         loop {
             let page = match first.take() {

@@ -29,14 +29,14 @@ pub enum Verdict {
 /// Count of the replies to one write, under one placement, over each set of owners that has to hold it.
 #[derive(Debug, Clone)]
 pub struct Tally {
-    sets: SmallVec<[SetTally; 1]>,
+    sets: SmallVec<SetTally, 1>,
 }
 
 /// Count of the replies of one set of owners.
 #[derive(Debug, Clone)]
 struct SetTally {
     needed: usize,
-    waiting: SmallVec<[NodeIndex; 8]>,
+    waiting: SmallVec<NodeIndex, 8>,
     acks: usize,
 }
 
@@ -47,7 +47,7 @@ impl Tally {
         needed: impl Fn(usize) -> usize,
     ) -> Self {
         let sets = sets.into_iter().map(|owners| {
-            let waiting: SmallVec<_> = owners.into_iter().collect();
+            let waiting: SmallVec<_, _> = owners.into_iter().collect();
             let needed = needed(waiting.len());
             assert!(needed > 0, "a quorum of nobody among {waiting:?}");
             let acks = 0;

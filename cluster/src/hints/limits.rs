@@ -40,8 +40,8 @@ pub struct HintLimits {
 impl Default for HintLimits {
     fn default() -> Self {
         Self {
-            window: Duration::from_secs(3 * 60 * 60),
-            ttl: Duration::from_secs(3 * 60 * 60),
+            window: Duration::from_hours(3),
+            ttl: Duration::from_hours(3),
             max_bytes: 10 << 30,
             max_disk_percent: 10,
             max_sloppy_bytes: 10 << 30,

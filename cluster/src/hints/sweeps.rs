@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::placement::examples::placement_of;
 
-    const TTL: Duration = Duration::from_secs(4 * 3600);
+    const TTL: Duration = Duration::from_hours(4);
 
     fn ring(epoch: u64) -> RingState {
         RingState {

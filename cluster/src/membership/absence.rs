@@ -15,7 +15,7 @@ const FIRST_HINTS: Duration = Duration::from_secs(10);
 
 /// Longest time for which a node is behind. An overloaded node gets hints all the time, and must not have more work for
 /// that.
-const LONGEST: Duration = Duration::from_secs(15 * 60);
+const LONGEST: Duration = Duration::from_mins(15);
 
 /// What is left of this node's last absence.
 #[derive(Debug, Default)]

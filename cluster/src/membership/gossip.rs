@@ -27,7 +27,7 @@ use std::time::Duration;
 use annulus_ring::NodeId;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::facts::{DiskState, NodeFacts};
 use super::local_health::LocalHealth;

@@ -87,7 +87,7 @@ fn read_rumor(rumor: &pb::Rumor) -> Option<Rumor> {
         generation: rumor.generation,
         run: rumor.run,
         heartbeat: if facts.is_some() { rumor.heartbeat } else { 0 },
-        facts: facts.map(read_facts).unwrap_or_default(),
+        facts: facts.map_or_default(read_facts),
         standing: MemberStatus {
             refutations: rumor.refutations,
             liveness,

@@ -1,8 +1,8 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 
 use super::super::usual::Usual;
 use super::*;

@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_rate_follows_the_data_between_its_bounds() {
-        let day = Duration::from_secs(24 * 3600);
+        let day = Duration::from_hours(24);
         for (data_bytes, rate) in [
             (0, 8 << 20),
             (700_000_000_000, 8 << 20),

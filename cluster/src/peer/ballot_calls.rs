@@ -16,7 +16,7 @@ use super::peers::{PeerFailure, Peers};
 use super::wire;
 
 /// Longest time for which a request can have been retried. A peer that reports more has a fault, or a wrong clock.
-const LONGEST_TRIED: Duration = Duration::from_secs(24 * 3600);
+const LONGEST_TRIED: Duration = Duration::from_hours(24);
 
 impl Peers {
     /// Asks an owner to promise a ballot (the first phase of consensus).

@@ -146,11 +146,7 @@ fn write_tombstone(named: &NamedTombstone) -> Tombstone {
             named.member.as_ref(),
         )),
         digest: Bytes::copy_from_slice(&named.digest.to_le_bytes()),
-        through: named
-            .through
-            .as_ref()
-            .map(Member::to_bytes)
-            .unwrap_or_default(),
+        through: named.through.as_ref().map_or_default(Member::to_bytes),
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn key_ref(keyspace: &KeyspaceName, key: &Key, member: Option<&Member
     KeyRef {
         keyspace: keyspace.as_str().to_owned(),
         key: key.to_bytes(),
-        member: member.map(Member::to_bytes).unwrap_or_default(),
+        member: member.map_or_default(Member::to_bytes),
     }
 }
 

@@ -15,7 +15,7 @@ use annulus_replica::replica::{
 use annulus_ring::{NodeId, PartitionId, RingEpoch};
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 use uuid::Uuid;
 

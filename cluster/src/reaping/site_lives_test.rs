@@ -11,7 +11,7 @@ use annulus_causality::{
 use annulus_proto::peer::v1::KnownSites;
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::site_phases::{pause, same_sites, verdict};
 use crate::site_notes::{Group, Obstacle, same_group};

@@ -38,7 +38,7 @@ impl Unfinished {
     pub(super) fn take(&mut self, partition: PartitionId) -> Progress {
         let at = self.0.iter().position(|(left, _)| *left == partition);
         let left = at.and_then(|at| self.0.remove(at));
-        left.map(|(_, progress)| progress).unwrap_or_default()
+        left.map_or_default(|(_, progress)| progress)
     }
 }
 

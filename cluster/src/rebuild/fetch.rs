@@ -69,7 +69,7 @@ impl CopyFetcher<'_> {
         let question = |after: Bytes| ScanStates {
             after,
             limit_bytes: self.page_bytes,
-            older_owner: older_owner.map(wire::node).unwrap_or_default(),
+            older_owner: older_owner.map_or_default(wire::node),
             ..ScanStates::default()
         };
         let page_after = |after| self.ask(job, from, question(after));

@@ -22,11 +22,11 @@ use crate::site_notes::MarkId;
 const FIRST_REST: Duration = Duration::from_secs(5);
 
 /// Longest pause after a refusal.
-const LONGEST_REST: Duration = Duration::from_secs(900);
+const LONGEST_REST: Duration = Duration::from_mins(15);
 
 /// Time after which a partition is compared again even if it has not changed here, since it may have changed at the
 /// site.
-const TRUSTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+const TRUSTED_FOR: Duration = Duration::from_hours(7 * 24);
 
 /// The partitions that this node holds, each with its other owners.
 pub(super) type Copies = BTreeMap<PartitionId, Vec<NodeId>>;

@@ -263,9 +263,7 @@ impl Way {
             states,
             by_majority,
             not_after: Some(not_after.unwrap_or_default()),
-            cluster_id: own
-                .map(|it| it.cluster_id().to_string())
-                .unwrap_or_default(),
+            cluster_id: own.map_or_default(|it| it.cluster_id().to_string()),
         };
         let takes_zstd = self.connected.as_ref().is_some_and(|it| it.takes_zstd);
         if takes_zstd && COMPRESSED.contains(&request.encoded_len()) {

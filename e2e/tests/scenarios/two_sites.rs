@@ -14,7 +14,7 @@ use annulus_e2e::{
 };
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -296,7 +296,11 @@ async fn put(cluster: &KvCluster, key: &str, level: &str) -> Result<reqwest::Res
         "{}/kv/{key}?w={level}&timeout=10s",
         first_node(cluster).await?.url
     );
-    let request = Client::builder().no_proxy().build()?.put(url);
+    let request = Client::builder()
+        .tls_certs_only([])
+        .no_proxy()
+        .build()?
+        .put(url);
     let request = request.header("content-type", "application/octet-stream");
     Ok(request.body(cluster.name().to_owned()).send().await?)
 }
@@ -304,6 +308,7 @@ async fn put(cluster: &KvCluster, key: &str, level: &str) -> Result<reqwest::Res
 async fn get(cluster: &KvCluster, key: &str) -> Result<Vec<Value>> {
     let url = format!("{}/kv/{key}?timeout=10s", first_node(cluster).await?.url);
     let answer = Client::builder()
+        .tls_certs_only([])
         .no_proxy()
         .build()?
         .get(url)

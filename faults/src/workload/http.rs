@@ -29,6 +29,7 @@ impl HttpClient {
     /// Creates a client that connects at the first request.
     pub(crate) fn new(address: &str) -> Result<Self> {
         let http = reqwest::Client::builder()
+            .tls_certs_only([])
             .no_proxy()
             .connect_timeout(Duration::from_millis(500))
             .build()

@@ -21,14 +21,14 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Lifetime of an authority's certificate: ten years. It is replaced after half of that, at `AUTHORITY_REPLACED_AFTER`.
-const AUTHORITY_LIVES: Duration = Duration::from_secs(3650 * 24 * 3600);
+const AUTHORITY_LIVES: Duration = Duration::from_hours(3650 * 24);
 const AUTHORITY_REPLACED_AFTER: SignedDuration = SignedDuration::from_hours(5 * 365 * 24);
 /// Time for which the next authority is trusted before it signs certificates, so that clients can learn of it. A
 /// replacement that a user asks for does not wait.
 const LEARNT_WITHIN: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// Lifetime of a certificate. A node's is renewed every month, so an operator that is away for eleven months stops nothing.
 /// The operator's own is only in its memory, and lasts as long so that its clock may be behind.
-const CERTIFICATE_LIVES: Duration = Duration::from_secs(365 * 24 * 3600);
+const CERTIFICATE_LIVES: Duration = Duration::from_hours(365 * 24);
 /// Time by which the validity of certificates begins early, so that an operator whose clock is ahead still starts nodes and
 /// revokes users. A date in the past gives nobody a right: the key did not exist then.
 const LEEWAY: Duration = CERTIFICATE_LIVES;

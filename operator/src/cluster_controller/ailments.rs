@@ -26,7 +26,7 @@ fn of_node(view: &NodeView, hung: &BTreeSet<NodeId>, world: &ObservedCluster) ->
     let may_hang = !view.serves() && view.admin_address().is_some();
     let hangs = may_hang && id.is_some_and(|id| hung.contains(&id));
     let lacks = view.serves() && id.is_some_and(|id| repairs_awaited(id, Some(view), world) > 0);
-    let mut found = view.report.as_ref().map(own).unwrap_or_default();
+    let mut found = view.report.as_ref().map_or_default(own);
     found.extend(hangs.then_some(Ailment::DiskHangs));
     found.extend(is_withheld(view).then_some(Ailment::CutOff));
     found.extend(lacks.then_some(Ailment::LacksWrites));

@@ -236,7 +236,7 @@ async fn take<N: NodeClient>(
         }
         Step::Relocate(placement) => {
             let address = |ring: &Placement| ring.nodes()[0].addresses.peer.clone();
-            let there = world.ring.placement().map(address).unwrap_or_default();
+            let there = world.ring.placement().map_or_default(address);
             let text = format!("{there} is now {}, and so on", address(placement));
             record(readable(placement, world), cluster, world, context).await?;
             round.events.push((Reason::RingRelocated, text));

@@ -101,7 +101,7 @@ pub(crate) fn gather_facts(
     let rollout_paused = valid.is_some_and(|valid| valid.rollout.paused);
     let ailments = ailments(world);
     let problems = problems(world, &ailments);
-    let growth = valid.map(|valid| growth(valid, world)).unwrap_or_default();
+    let growth = valid.map_or_default(|valid| growth(valid, world));
     let foreign = foreign_disks(world);
     let due_since = backup_due_since(cluster, world);
     Facts {
@@ -238,7 +238,7 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         if !pod.is_some_and(|pod| ran_out_of_memory(pod, world.seen)) {
             return found;
         }
-        let before = found.map(|found| found + "; ").unwrap_or_default();
+        let before = found.map_or_default(|found| found + "; ");
         Some(before + OUT_OF_MEMORY)
     };
     nodes
@@ -442,9 +442,7 @@ fn lost_disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, Stri
         .membership
         .as_ref()
         .and_then(|round| round.plan.as_ref());
-    let findings = plan
-        .map(|plan| plan.findings.as_slice())
-        .unwrap_or_default();
+    let findings = plan.map_or_default(|plan| plan.findings.as_slice());
     let replaced = if moving(round).is_some_and(|moving| moving.awaits_approval) {
         "it is replaced once the plan is approved"
     } else {

@@ -112,7 +112,7 @@ pub(crate) async fn disk_place(view: &NodeView, client: &Client) -> DiskPlace {
 fn disk(view: &NodeView) -> Option<(&str, &str)> {
     let (node, claim) = (view.node.as_deref()?, view.claim.as_deref()?);
     let is_own = node.spec.claim.is_some() && node.spec.claim == claim.uid();
-    Some((volume_name(view)?, view.machine()?)).filter(|_| is_own)
+    is_own.then_some((volume_name(view)?, view.machine()?))
 }
 
 fn volume_name(view: &NodeView) -> Option<&str> {

@@ -22,7 +22,7 @@ pub(super) fn record(
         None => recorded.and_then(|spec| spec.claim.clone()),
     };
     NodeRecord {
-        revision: revision.map(|it| it.id.clone()).unwrap_or_default(),
+        revision: revision.map_or_default(|it| it.id.clone()),
         image: revision
             .map(|it| it.image.clone())
             .or_else(|| recorded.map(|spec| spec.image.clone()))

@@ -192,7 +192,7 @@ impl Safe {
 
     fn remember(&self, cluster: &str, secret: &Secret) -> Result<Kept, WriteError> {
         let data = secret.data.as_ref().and_then(|data| data.get(FILE));
-        let json = data.map(|data| data.0.as_slice()).unwrap_or_default();
+        let json = data.map_or_default(|data| data.0.as_slice());
         let authorities = serde_json::from_slice(json);
         let kept = Kept {
             authorities: authorities.map_err(|error| {

@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn times_have_one_unit() {
         assert_eq!(duration("90s"), Some(Duration::from_secs(90)));
-        assert_eq!(duration("15m"), Some(Duration::from_secs(900)));
-        assert_eq!(duration("1d"), Some(Duration::from_secs(86_400)));
+        assert_eq!(duration("15m"), Some(Duration::from_mins(15)));
+        assert_eq!(duration("1d"), Some(Duration::from_hours(24)));
         for wrong in ["", "m", "15", "1h30m", "-1s", "15ä"] {
             assert_eq!(duration(wrong), None, "{wrong:?}");
         }

@@ -46,7 +46,7 @@ pub(crate) async fn update_status<N: NodeClient>(
     let figures_are_due = context
         .figures
         .are_due(&ObjectRef::from_obj(cluster), now.0);
-    let before = old.map(|old| old.conditions.as_slice()).unwrap_or_default();
+    let before = old.map_or_default(|old| old.conditions.as_slice());
     let is_untold = |text: &&String| !before.iter().any(|it| it.message.contains(*text));
     let unknown_disks = facts.unknown_disks.as_ref().filter(is_untold);
     let is_news = unknown_disks.is_some() || is_news(old, &new, figures_are_due, &now);
@@ -272,7 +272,7 @@ fn machine_gone_since(view: &NodeView, old: &KVNodeStatus, now: Timestamp) -> Op
 
 /// Whether the ring's member of this name is missing. A node that serves and did not answer a single request is not.
 fn is_missing(name: &str, view: &NodeView, ring: Option<&Placement>, old: &KVNodeStatus) -> bool {
-    let members = ring.map(Placement::nodes).unwrap_or_default();
+    let members = ring.map_or_default(Placement::nodes);
     let Some(member) = members.iter().find(|node| node.name == name) else {
         return false;
     };

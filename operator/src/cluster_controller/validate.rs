@@ -554,7 +554,7 @@ mod tests {
         cluster.metadata.annotations = Some(BTreeMap::from(notes));
         let valid = validate(&cluster, &fixtures::defaults()).unwrap();
         assert_eq!(valid.bytes_per_second, 50 << 20);
-        assert_eq!(valid.replace_after, Duration::from_secs(900));
+        assert_eq!(valid.replace_after, Duration::from_mins(15));
         assert_eq!(valid.approved.as_deref(), Some("1234abcd"));
         assert_eq!(valid.destroyed.len(), 1);
         for (key, value) in [("rate", "0"), ("after", "soon"), ("disk", "seven")] {

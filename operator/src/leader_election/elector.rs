@@ -195,10 +195,7 @@ fn seen(lease: &Lease) -> SeenLease {
         .and_then(|seconds| u64::try_from(seconds).ok());
     SeenLease {
         holder: spec.holder_identity.unwrap_or_default(),
-        renewed: spec
-            .renew_time
-            .map(|time| time.0.to_string())
-            .unwrap_or_default(),
+        renewed: spec.renew_time.map_or_default(|time| time.0.to_string()),
         duration: seconds.map_or(LEASE_DURATION, Duration::from_secs),
     }
 }

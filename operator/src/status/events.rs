@@ -26,7 +26,7 @@ pub(crate) struct Change {
 /// Returns the events for a change of the status. A cluster that is founded or restored has its ring before its pods
 /// are ready, and has lost nothing by that.
 pub(crate) fn changes_to_tell(old: Option<&KVClusterStatus>, new: &KVClusterStatus) -> Vec<Change> {
-    let before = old.map(|old| old.conditions.as_slice()).unwrap_or_default();
+    let before = old.map_or_default(|old| old.conditions.as_slice());
     let mut all = changes(before, &new.conditions);
     if old.is_none_or(|old| old.ring_epoch.is_none()) {
         all.retain(|it| !matches!(it.reason, Reason::QuorumLost | Reason::NodesNotReady));

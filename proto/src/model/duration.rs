@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Longest duration: a hundred years. Longer ones could overflow when they are added to a time.
-pub const MAX_DURATION: Duration = Duration::from_secs(100 * 31_557_600);
+pub const MAX_DURATION: Duration = Duration::from_hours(36_525 * 24);
 
 /// Most bytes of a duration's text, and most digits in a row. The parser panics at a sum of exactly 2^64 seconds, which
 /// texts within these limits can't reach.

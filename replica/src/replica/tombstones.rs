@@ -37,7 +37,7 @@ pub struct TombstoneRule {
 impl Default for TombstoneRule {
     fn default() -> Self {
         Self {
-            age: Duration::from_secs(24 * 3600),
+            age: Duration::from_hours(24),
             max_clock_skew: Duration::from_secs(600),
         }
     }

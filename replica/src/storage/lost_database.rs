@@ -32,7 +32,7 @@ const NOTE: &str = "database-is-damaged";
 const ASIDE_PREFIX: &str = "rocksdb.damaged-";
 
 /// The time 2024-01-01T00:00:00Z, as a duration since 1970. A clock that shows an earlier one is wrong.
-const EARLIEST: Duration = Duration::from_secs(1_704_067_200);
+const EARLIEST: Duration = Duration::from_hours(19_723 * 24);
 
 /// Leaves the note that the database must be replaced, with the reason. On disk when this returns. If another directory
 /// is in this one's place, it gets no note, because its database may be sound.

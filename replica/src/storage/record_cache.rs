@@ -30,9 +30,6 @@ const MAX_RECORD_BYTES: usize = 8 << 10;
 /// Estimated memory of an entry in addition to its key and record, in bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// Assumed size of an entry, in bytes. It decides how many evicted keys are remembered.
-const USUAL_ENTRY_BYTES: usize = 1024;
-
 /// The records of [`Space::Data`] that were used lately.
 pub(super) struct RecordCache {
     shards: [Mutex<Shard>; SHARDS],
@@ -136,7 +133,7 @@ impl RecordCache {
         let bytes = bytes / SHARDS;
         let shard = |_| {
             Mutex::new(Shard {
-                entries: Cache::with_weighter(bytes / USUAL_ENTRY_BYTES, bytes as u64, ByBytes),
+                entries: Cache::with_weighter(bytes as u64, ByBytes),
                 writes: BTreeMap::new(),
                 deletes: Vec::new(),
                 version: 0,

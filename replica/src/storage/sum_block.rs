@@ -104,7 +104,7 @@ impl SumBlock {
 
     /// Adds a stored block or a stored change.
     pub fn combine(&mut self, stored: &[u8]) {
-        for entry in stored.chunks_exact(ENTRY_BYTES) {
+        for entry in stored.as_chunks::<ENTRY_BYTES>().0 {
             let (slot, sum) = read_entry(entry);
             if let Some(held) = self.0.get_mut(usize::from(slot)) {
                 *held = held.plus(sum);

@@ -46,10 +46,7 @@ pub fn write_update(update: &Update, write_consistency: String) -> pb::UpdateReq
         keyspace: update.keyspace.as_str().to_owned(),
         steps: update.steps.iter().map(write_step).collect(),
         write_consistency,
-        read_consistency: update
-            .read
-            .map(|level| level.to_string())
-            .unwrap_or_default(),
+        read_consistency: update.read.map_or_default(|level| level.to_string()),
     }
 }
 

@@ -25,7 +25,7 @@ fn report(member: &Node, observed: &Observed, losses: &Losses) -> RingReport {
         let moves = node.and_then(|node| node.moves.as_ref());
         return RingReport {
             standing: Standing::Alive,
-            acked: moves.map(|moves| moves.acked).unwrap_or_default(),
+            acked: moves.map_or_default(|moves| moves.acked),
             moves: moves
                 .iter()
                 .flat_map(|moves| &moves.moves)

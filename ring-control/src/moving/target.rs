@@ -18,7 +18,7 @@ use crate::view::{Desired, Observed, ObservedNode, Seat};
 /// Time that a pod must have been in a new zone before its node counts as being there. Network disks let pods change
 /// zones while machines are upgraded. Moving data after each change would be useless, and might fill the disks of the
 /// zone that was left.
-const SETTLED_AFTER: Duration = Duration::from_secs(900);
+const SETTLED_AFTER: Duration = Duration::from_mins(15);
 
 /// The members that the ring is to have.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use crate::{
 };
 
 const PARTITIONS: u32 = 32;
-const REPLACE_AFTER: Duration = Duration::from_secs(900);
+const REPLACE_AFTER: Duration = Duration::from_mins(15);
 /// Limit on the rounds of a test. No change needs nearly as many.
 const MAX_ROUNDS: usize = 400;
 

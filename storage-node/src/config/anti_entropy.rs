@@ -42,12 +42,12 @@ impl Default for AntiEntropy {
     fn default() -> Self {
         Self {
             interval: Duration::from_secs(600),
-            bound: Duration::from_secs(1800),
+            bound: Duration::from_mins(30),
             outage: Duration::from_secs(60),
             confirm_after: Duration::from_millis(500),
             bytes_per_second: 5_000_000,
             leaves_per_round: 256,
-            scrub_interval: Duration::from_secs(7 * 24 * 3600),
+            scrub_interval: Duration::from_hours(7 * 24),
             scrub_bytes_per_second: None,
         }
     }

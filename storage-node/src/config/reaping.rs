@@ -22,7 +22,7 @@ const SLICE: Duration = Duration::from_secs(10);
 const LEAST_SCAN_RATE: u64 = 8 << 20;
 
 /// Time in which the scan should read all data if no rate is configured.
-const SCAN_WITHIN: Duration = Duration::from_secs(24 * 3600);
+const SCAN_WITHIN: Duration = Duration::from_hours(24);
 
 /// When and how fast tombstones of deleted keys and expired values are removed. Must be the same on every node of a
 /// cluster.

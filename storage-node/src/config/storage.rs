@@ -64,7 +64,7 @@ impl Default for Rebuild {
             page_bytes: 1 << 20,
             retry: Duration::from_secs(1),
             most_damaged: 3,
-            keep_damaged: Duration::from_secs(7 * 24 * 3600),
+            keep_damaged: Duration::from_hours(7 * 24),
         }
     }
 }

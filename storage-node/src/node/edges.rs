@@ -80,7 +80,7 @@ impl Listeners {
         };
         let door = |to: fn(Certificates) -> Door| {
             let certificates = network.certificates().cloned();
-            certificates.map(to).unwrap_or_default()
+            certificates.map_or_default(to)
         };
         let for_clients = match (network.certificates(), shown.clone()) {
             (None, None) => Door::Open,

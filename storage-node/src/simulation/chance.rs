@@ -9,7 +9,7 @@ use std::ops::Range;
 use annulus_replica::entropy::Randomness;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A stream of random numbers.

@@ -15,7 +15,7 @@ use annulus_proto::peer::v1 as pb;
 use annulus_ring::NodeId;
 use prost::Message as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::layout::id_of;
 

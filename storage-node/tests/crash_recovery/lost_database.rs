@@ -15,7 +15,7 @@ use crate::files;
 use crate::node::{TestNode, options};
 
 const NOW_MS: u64 = 1_800_000_000_000;
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const WEEK: Duration = Duration::from_hours(7 * 24);
 const WEEK_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// Returns the data directory of a cluster's node that was killed, with several writes in its log.

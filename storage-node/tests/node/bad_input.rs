@@ -16,6 +16,7 @@ use serde_json::json;
 use tonic::body::Body;
 
 use crate::cluster::Cluster;
+use crate::plain_http;
 
 const MEBIBYTE: usize = 1 << 20;
 
@@ -472,7 +473,7 @@ async fn a_deadline_of_a_millisecond_is_kept_or_told_apart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_path_would_ignore_or_choke_on_is_refused() {
     let ring = Cluster::start(1, EngineKind::Memory).await;
-    let http = reqwest::Client::new();
+    let http = plain_http::client();
     let at = |path: &str| format!("http://{}{path}", ring.addresses(0).http);
     let status = async |request: reqwest::RequestBuilder| request.send().await.unwrap().status();
     let add = || {

@@ -43,7 +43,9 @@ impl Clocks {
     pub(crate) fn build() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let built = Command::new("cc")
-            .args(["-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])
+            .args([
+                "-std=c23", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o",
+            ])
             .arg(dir.path().join("clocks.so"))
             .args(SOURCES)
             .status();

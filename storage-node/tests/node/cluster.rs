@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tonic::transport::Channel;
 use uuid::Uuid;
 
+use crate::plain_http;
 use crate::process::{FREE_SPACE, free_addresses};
 
 /// Timeout for everything that must happen, long enough for a busy machine.
@@ -126,7 +127,7 @@ impl Cluster {
         let addresses: Vec<_> = nodes.iter().map(Node::addresses).collect();
         let placement = founding_as(cluster, &nodes);
         let nodes = nodes.into_iter().map(Some).collect();
-        let http = reqwest::Client::new();
+        let http = plain_http::client();
         let cluster = Self {
             nodes,
             addresses,
@@ -174,7 +175,7 @@ impl Cluster {
             addresses: nodes.iter().flatten().map(Node::addresses).collect(),
             nodes,
             configs,
-            http: reqwest::Client::new(),
+            http: plain_http::client(),
             _dir: dir,
         }
     }

@@ -14,6 +14,7 @@ use tonic::Code;
 
 use crate::access::hear_audit;
 use crate::cluster::{Cluster, SOON, until};
+use crate::plain_http;
 
 /// Returns the placement of the copy with the current addresses of its nodes.
 async fn relocated(copy: &Cluster) -> Placement {
@@ -81,7 +82,7 @@ async fn a_copy_that_has_never_served_takes_no_write_while_it_stops() {
     assert_eq!(&go_on, b"HTTP/1.1 100");
 
     let url = format!("http://{}/readyz", copy.addresses(0).admin);
-    let readiness = async || reqwest::get(&url).await.unwrap().text().await.unwrap();
+    let readiness = async || plain_http::get(&url).await.unwrap().text().await.unwrap();
     let writing = async move {
         until(async || readiness().await == "draining\n").await;
         client.write_all(br#"{"value":"dg=="}"#).await.unwrap();

@@ -22,6 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 
 use crate::cluster::{Cluster, config, founding, until};
+use crate::plain_http;
 
 pub(crate) const ALWAYS: Lifetime = Lifetime {
     from: Duration::ZERO,
@@ -128,7 +129,7 @@ async fn it_is_asked_by_everybody_and_told_by_the_operator_alone() {
     let mut operator = operator(&authority, &kept.certificate, address).await;
     operator.install_placement(request()).await.unwrap();
     let ready = format!("http://{address}/readyz");
-    until(async || reqwest::get(&ready).await.unwrap().status() == 200).await;
+    until(async || plain_http::get(&ready).await.unwrap().status() == 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

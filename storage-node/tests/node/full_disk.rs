@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use crate::cluster::{SOON, until, until_within};
 use crate::mending::{VICTIM, damage_database, set_aside};
+use crate::plain_http;
 use crate::process::{FREE_SPACE, Process};
 use crate::trio::Trio;
 
@@ -194,7 +195,7 @@ async fn the_space_that_a_start_allocates_for_the_log_keeps_no_value_out() {
     };
     let node = Process::start_on(disk.file("data"), CONFIG).await;
     node.found().await;
-    let answer = Client::of(&node, &reqwest::Client::new()).put(0).await;
+    let answer = Client::of(&node, &plain_http::client()).put(0).await;
     assert!(matches!(answer, Some((200, _))), "{answer:?}");
 }
 
@@ -207,7 +208,7 @@ async fn expired_values_on_a_full_disk_do_not_wait_for_the_next_scan() {
     let config = format!("{CONFIG}\nreaping: {{interval: 2m, max_clock_skew: 1s}}");
     let node = Process::start_on(disk.file("data"), &config).await;
     node.found().await;
-    let http = reqwest::Client::new();
+    let http = plain_http::client();
     let body = json!({"value": value(0), "ttl": 1}).to_string();
     let written = http.put(node.data("k")).body(body).send().await.unwrap();
     assert_eq!(written.status(), 200);
@@ -252,7 +253,7 @@ async fn a_crashed_node_starts_in_the_space_that_its_log_had_allocated() {
     let config = format!("storage: {{{FREE_SPACE}}}");
     let mut node = Process::start_on(disk.file("data"), &config).await;
     node.found().await;
-    let http = reqwest::Client::new();
+    let http = plain_http::client();
     for number in 0..50 {
         assert_eq!(Client::of(&node, &http).put(number).await.unwrap().0, 200);
     }
@@ -285,7 +286,7 @@ async fn fill_to_the_last_byte(is_killed: bool) {
     fill(&disk.file("ballast"), DISK_BYTES * 3 / 10);
     let mut node = Process::start_on(disk.file("data"), CONFIG).await;
     node.found().await;
-    let http = reqwest::Client::new();
+    let http = plain_http::client();
     let mut acknowledged = Client::of(&node, &http).put_until_full().await;
     assert!(acknowledged.len() > 100, "{}", acknowledged.len());
     assert!(Client::of(&node, &http).delete(0).await, "deletes go on");
@@ -333,7 +334,7 @@ async fn deletes_make_room_on_a_full_disk() {
     };
     let node = Process::start_on(disk.file("data"), CONFIG).await;
     node.found().await;
-    let client = Client::of(&node, &reqwest::Client::new());
+    let client = Client::of(&node, &plain_http::client());
     let written = client.put_until_full().await.into_iter();
     let (kept, deleted): (Vec<_>, _) = written.partition(|number| number % 20 == 0);
     assert!(deleted.len() > 100, "{}", deleted.len());

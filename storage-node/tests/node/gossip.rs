@@ -5,6 +5,7 @@ use annulus_proto::admin::v1::admin_client::AdminClient;
 use serde_json::Value;
 
 use crate::cluster::until;
+use crate::plain_http;
 use crate::process::{Process, found_ring};
 
 /// Settings that detect failures quickly but leave a busy machine enough time to refute them.
@@ -35,7 +36,7 @@ async fn until_seen(observers: &[&Process], id: &Value, liveness: &str) {
 
 async fn metrics(node: &Process) -> String {
     let url = format!("http://{}/metrics", node.addresses().admin);
-    reqwest::get(url).await.unwrap().text().await.unwrap()
+    plain_http::get(url).await.unwrap().text().await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,7 +62,7 @@ async fn a_killed_node_is_seen_down_by_all_and_alive_when_it_is_back() {
 
     // Requests that need the missing node must fail at once, with the reason.
     let url = format!("http://{}/kv/k?r=all&timeout=60s", one.addresses().http);
-    let refused = reqwest::get(url).await.unwrap();
+    let refused = plain_http::get(url).await.unwrap();
     assert_eq!(refused.status(), 503);
     let refused: Value = refused.json().await.unwrap();
     let message = refused["error"]["message"].as_str().unwrap();
@@ -99,7 +100,7 @@ async fn a_node_that_reaches_nobody_is_ready_unless_the_operator_says_that_other
         admin.withhold_readiness(request).await.unwrap();
     };
     let readiness = async || {
-        let answer = reqwest::get(format!("{address}/readyz")).await;
+        let answer = plain_http::get(format!("{address}/readyz")).await;
         answer.unwrap().status().as_u16()
     };
 

@@ -9,6 +9,7 @@ use futures::stream::{StreamExt as _, iter};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, until};
+use crate::plain_http;
 use crate::process::{Process, found_ring};
 
 /// Settings for fast delivery of hints, and for writes that outlast a busy disk.
@@ -47,7 +48,7 @@ async fn a_killed_node_is_handed_what_it_missed_when_it_is_back() {
     found_ring(&[&one, &two, &killed]).await;
     killed.kill().await;
 
-    let client = reqwest::Client::new();
+    let client = plain_http::client();
     let write = async |key: usize| {
         let node = if key.is_multiple_of(2) { &one } else { &two };
         let url = format!("http://{}/v1/data/key-{key}", node.addresses().http);
@@ -70,7 +71,12 @@ async fn a_killed_node_is_handed_what_it_missed_when_it_is_back() {
         .collect();
     assert_eq!(own_keys(&killed).await, expected);
     let metrics = format!("http://{}/metrics", killed.addresses().admin);
-    let metrics = reqwest::get(metrics).await.unwrap().text().await.unwrap();
+    let metrics = plain_http::get(metrics)
+        .await
+        .unwrap()
+        .text()
+        .await
+        .unwrap();
     let taken = format!("annulus_node_hints_received_total{{outcome=\"applied\"}} {KEYS}");
     assert!(metrics.contains(&taken), "{metrics}");
 }
@@ -81,7 +87,7 @@ async fn hints_outlive_the_node_that_keeps_them() {
     let mut killed = Process::start(CONFIG).await;
     found_ring(&[&one, &two, &killed]).await;
     killed.kill().await;
-    let client = reqwest::Client::new();
+    let client = plain_http::client();
     let url = format!("http://{}/v1/data/k", one.addresses().http);
     let body = json!({"value": 1}).to_string();
     assert_eq!(

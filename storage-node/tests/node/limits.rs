@@ -21,6 +21,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::cluster::{Cluster, SOON, until};
+use crate::plain_http;
 use crate::process::Process;
 
 /// Reads an HTTP answer that has a length or ends with the connection.
@@ -121,7 +122,7 @@ async fn ten_thousand_connections_do_not_stop_the_node() {
         open.push(connect_from(number, address).await);
     }
     let url = format!("http://{address}/kv/x");
-    let client = reqwest::Client::new();
+    let client = plain_http::client();
     let written = client
         .put(&url)
         .body(json!({"value": "eA=="}).to_string())
@@ -454,7 +455,7 @@ async fn one_address_has_only_so_many_open_calls_over_all_its_connections() {
     let answers = untaken.iter().flatten();
     let open = answers.filter(|answer| answer.status() == 200).count();
     assert!((16_000..=16_384).contains(&open), "{open}");
-    assert_eq!(reqwest::get(&url).await.unwrap().status(), 200, "HTTP/1");
+    assert_eq!(plain_http::get(&url).await.unwrap().status(), 200, "HTTP/1");
     drop(untaken);
     crate::cluster::until(async || ask(1).await[0].status() == 200).await;
 }

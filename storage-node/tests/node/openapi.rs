@@ -57,9 +57,7 @@ impl Document {
         let body = self.resolve(&self.operation(method, path)["requestBody"]);
         let schema = self.resolve(&body["content"]["application/json"]["schema"]);
         let fields = schema["properties"].as_object();
-        fields
-            .map(|all| all.keys().cloned().collect())
-            .unwrap_or_default()
+        fields.map_or_default(|all| all.keys().cloned().collect())
     }
 
     /// Checks a value against a schema: it must have all required fields and no unknown ones.

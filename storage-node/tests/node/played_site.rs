@@ -21,6 +21,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
 use crate::cluster::{Cluster, until};
+use crate::plain_http;
 use crate::reaping::{hurry, keys};
 use crate::sites::{figure, held_up};
 
@@ -450,7 +451,12 @@ async fn a_lost_owner_counts_in_the_lag_before_a_long_round_of_comparisons_ends(
     cluster.stop(2).await;
     let metrics = format!("http://{}/metrics", cluster.addresses(0).admin);
     until(async || {
-        let text = reqwest::get(&metrics).await.unwrap().text().await.unwrap();
+        let text = plain_http::get(&metrics)
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap();
         text.contains("annulus_node_gossip_peers{state=\"down\"} 1")
     })
     .await;

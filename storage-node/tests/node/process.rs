@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::cluster::{self, SOON, until};
+use crate::plain_http;
 
 /// Storage settings for a machine whose own disk may be rather full: low thresholds, and no reserve file, since many
 /// nodes run at a time.
@@ -136,13 +137,13 @@ impl Process {
 
     async fn until_alive(&self) {
         let url = format!("http://{}/livez", self.addresses.admin);
-        until(async || reqwest::get(&url).await.is_ok()).await;
+        until(async || plain_http::get(&url).await.is_ok()).await;
     }
 
     pub(crate) async fn until_ready(&self) {
         let url = format!("http://{}/readyz", self.addresses.admin);
         until(async || {
-            reqwest::get(&url)
+            plain_http::get(&url)
                 .await
                 .is_ok_and(|answer| answer.status() == 200)
         })
@@ -151,7 +152,7 @@ impl Process {
 
     pub(crate) async fn status(&self) -> Value {
         let url = format!("http://{}/v1/status", self.addresses.admin);
-        reqwest::get(url).await.unwrap().json().await.unwrap()
+        plain_http::get(url).await.unwrap().json().await.unwrap()
     }
 
     pub(crate) fn data(&self, key: &str) -> String {
@@ -275,9 +276,9 @@ pub(crate) fn listen(at: Addresses) -> String {
 async fn a_node_on_a_disk_of_another_ring_answers_only_the_operator() {
     let mut node = Process::start("").await;
     node.found().await;
-    let client = reqwest::Client::new();
+    let client = plain_http::client();
     let url = format!("http://{}/readyz", node.addresses.admin);
-    let readiness = async || reqwest::get(&url).await.unwrap().text().await.unwrap();
+    let readiness = async || plain_http::get(&url).await.unwrap().text().await.unwrap();
     let [own, other] = [9, 10].map(|id| Uuid::from_u128(id).to_string());
     for (told, serves) in [(other, false), (own, true), (String::new(), true)] {
         node.terminate().await;
@@ -318,7 +319,7 @@ async fn a_node_on_a_disk_of_another_ring_talks_to_no_member_of_it() {
 async fn data_and_identity_outlive_orderly_and_sudden_ends() {
     let mut node = Process::start("").await;
     node.found().await;
-    let client = reqwest::Client::new();
+    let client = plain_http::client();
     let before = node.status().await;
     for (generation, end) in [
         (2, Signal::SIGTERM),
@@ -416,7 +417,7 @@ async fn a_node_whose_log_nobody_reads_serves_and_stops() {
     let full = log.into_blocking_fd().unwrap();
     node.restart_logging_to(full).await;
     let body = json!({"value": 1}).to_string();
-    let written = reqwest::Client::new().put(node.data("k")).body(body);
+    let written = plain_http::client().put(node.data("k")).body(body);
     assert_eq!(written.send().await.unwrap().status(), 200);
     node.terminate().await;
 }
@@ -431,7 +432,7 @@ async fn a_node_starts_although_it_may_not_raise_its_limit_on_open_files() {
     let [source, library] = ["refusal.c", "refusal.so"].map(|name| node.dir.path().join(name));
     std::fs::write(&source, REFUSAL).unwrap();
     let mut build = Command::new("cc");
-    build.args(["-shared", "-fPIC", "-o"]);
+    build.args(["-std=c23", "-shared", "-fPIC", "-o"]);
     let built = build.arg(&library).arg(&source).status().await;
     assert!(built.unwrap().success());
     let limited = "ulimit -Sn 512; LD_PRELOAD=\"$2\" exec \"$0\" --config \"$1\"";

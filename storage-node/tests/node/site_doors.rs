@@ -16,6 +16,7 @@ use tonic::Code;
 use crate::anti_entropy::metrics;
 use crate::cluster::{Cluster, SOON, until, until_within};
 use crate::encrypted::{ALWAYS, dial, dialer, is_let_in, write};
+use crate::plain_http;
 use crate::sites::{Two, name_an_absent_site};
 
 /// Returns whether the admin port looks at a placement from this caller, and finds that it is empty.
@@ -55,7 +56,7 @@ async fn the_certificate_of_a_site_opens_shared_keyspaces_and_nothing_else() {
     two.put(0, 0, "k", &json!(1)).await;
     two.until_has(1, "k", &json!(1)).await;
     let stranger = two.wires[1].address;
-    let plain = reqwest::get(format!("http://{stranger}/")).await;
+    let plain = plain_http::get(format!("http://{stranger}/")).await;
     assert!(plain.is_err(), "nobody is answered without a certificate");
 
     let (ams, fra) = (&signers[1].0, &signers[0].1.certificate);

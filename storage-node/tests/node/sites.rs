@@ -20,6 +20,7 @@ use tonic::codec::CompressionEncoding;
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, SOON, until, until_within};
+use crate::plain_http;
 use crate::process::free_address;
 use crate::reaping::{hurry, keys, status};
 
@@ -162,7 +163,7 @@ async fn for_keys(cluster: &Cluster, count: usize, (method, body): (&str, &'stat
 /// Returns a metric of a node about the only other site.
 pub(crate) async fn figure(cluster: &Cluster, node: usize, name: &str) -> f64 {
     let admin = cluster.addresses(node).admin;
-    let text = reqwest::get(format!("http://{admin}/metrics")).await;
+    let text = plain_http::get(format!("http://{admin}/metrics")).await;
     let text = text.unwrap().text().await.unwrap();
     let name = format!("annulus_node_site_{name}{{");
     let line = text.lines().find(|line| line.starts_with(&name)).unwrap();

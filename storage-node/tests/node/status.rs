@@ -22,6 +22,7 @@ use tonic_health::pb::health_client::HealthClient;
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, config, founding, until};
+use crate::plain_http;
 
 async fn connect(address: SocketAddr) -> Channel {
     Endpoint::from_shared(format!("http://{address}"))
@@ -145,7 +146,7 @@ async fn a_node_without_a_placement_is_alive_and_not_ready() {
         .unwrap();
     let addresses = node.addresses();
     let status = async |port, path: &str| {
-        let answer = reqwest::get(format!("http://127.0.0.1:{port}{path}"))
+        let answer = plain_http::get(format!("http://127.0.0.1:{port}{path}"))
             .await
             .unwrap();
         (answer.status().as_u16(), answer.text().await.unwrap())

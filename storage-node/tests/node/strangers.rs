@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use crate::cluster::{SOON, until};
 use crate::limits::connect_from;
+use crate::plain_http;
 use crate::process::Process;
 use crate::trio::Trio;
 use crate::wrong_clocks::{put_all, wrong_values};
@@ -222,7 +223,7 @@ async fn who_begins_and_does_not_go_on_holds_up_others_for_seconds_at_most() {
     http2.http2_only(true);
     let put = format!("http://{}/annulus.kv.v1.KeyValue/Put", at.grpc);
     begin_calls(&http2, &put, 80).await;
-    let http = reqwest::Client::new();
+    let http = plain_http::client();
     let large = json!({"value": "x".repeat(LARGE)}).to_string();
     until(async || {
         let written = http.put(node.data("x")).body(large.clone()).send().await;

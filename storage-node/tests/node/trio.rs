@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use crate::clocks::{Clocks, Off, bad_sector, hanging_disk};
 use crate::cluster::{self, SOON, until};
+use crate::plain_http;
 use crate::process::{FREE_SPACE, free_addresses, is_connected, listen, peak_memory, spawn_with};
 
 /// Settings with small buffers and short timeouts, so that little data fills files and tests wait briefly.
@@ -52,7 +53,7 @@ impl Trio {
         let members = (0..3).map(|number| Member::start((dir.path(), number), more, clocks));
         let trio = Self {
             members: members.collect(),
-            http: reqwest::Client::new(),
+            http: plain_http::client(),
             dir,
         };
         let mut nodes = Vec::new();

@@ -229,9 +229,8 @@ impl Operator {
     /// Makes one round: observes the cluster and takes the step that follows. `None` if the operator ended during it.
     async fn round(&self) -> Option<()> {
         let api = &self.arena.api;
-        let epoch_of = |held: &Option<Arc<Placement>>| {
-            held.as_ref().map(|held| held.epoch()).unwrap_or_default()
-        };
+        let epoch_of =
+            |held: &Option<Arc<Placement>>| held.as_ref().map_or_default(|held| held.epoch());
         if api.restore(epoch_of(&self.newest_in_reach())) {
             self.dawdle().await;
         }

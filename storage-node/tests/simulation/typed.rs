@@ -33,7 +33,7 @@ const READS: usize = 60;
 const TRIES: usize = 3;
 
 /// A time to live longer than any simulation.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// State of all typed values.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ pub(crate) const OPERATOR: &str = "operator";
 const USUAL_LATENCY: Duration = Duration::from_millis(8);
 
 /// Limit of the simulated time, which no simulation reaches.
-const ENDLESS: Duration = Duration::from_secs(24 * 3600);
+const ENDLESS: Duration = Duration::from_hours(24);
 
 /// Largest number of segments in transit to one connection, and of connections in transit to one port.
 const TCP_CAPACITY: usize = 1024;

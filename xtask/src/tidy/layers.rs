@@ -51,7 +51,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<Finding> {
 
 /// Prints the order of modules that is checked, a line for each crate.
 pub(super) fn print(sources: &[Source]) {
-    let layers = document(sources).map(layers).unwrap_or_default();
+    let layers = document(sources).map_or_default(layers);
     for of_crate in layers.chunk_by(|(one, _), (other, _)| one.folder == other.folder) {
         let names: Vec<_> = of_crate.iter().map(|(module, _)| module.name).collect();
         println!("{}: {}", of_crate[0].0.folder, names.join(" > "));

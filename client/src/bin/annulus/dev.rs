@@ -304,7 +304,7 @@ fn data_dir(given: Option<PathBuf>) -> Result<PathBuf, UsageError> {
 /// ring.
 pub(crate) fn usual_nodes() -> Vec<String> {
     let dir = data_dir(None).ok();
-    dir.map(|dir| nodes_in(&dir)).unwrap_or_default()
+    dir.map_or_default(|dir| nodes_in(&dir))
 }
 
 /// Returns the user of the ring in the default directory. `None` if the endpoint is not one of its nodes, or if the

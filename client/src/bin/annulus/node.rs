@@ -86,8 +86,7 @@ pub(crate) async fn run(
             .collect(),
         peers: report
             .as_ref()
-            .map(|report| peers(&placement, report))
-            .unwrap_or_default(),
+            .map_or_default(|report| peers(&placement, report)),
         node: status::merge(&placement, node, report),
     };
     output::print(format, &answer, table)?;

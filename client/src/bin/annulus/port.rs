@@ -109,7 +109,7 @@ async fn clients_port(admin_port: &str, node: &str) -> Option<String> {
 
 /// Returns whether a node's HTTP interface answers: its answers name the node.
 async fn speaks_http(address: &str) -> bool {
-    let client = reqwest::Client::builder().no_proxy();
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     let Ok(client) = client.timeout(ANSWER_TIMEOUT).build() else {
         return false;
     };

@@ -127,7 +127,7 @@ async fn with_a_clock_that_may_be_wrong_it_leaves_a_pop_to_the_next_owner() {
         steps: vec![Step {
             key: ask.key.clone(),
             change: Change::Push { end, values },
-            expiry: Expiry::In(Duration::from_secs(1_800)),
+            expiry: Expiry::In(Duration::from_mins(30)),
         }],
         read: None,
         write: Some("all".parse().unwrap()),

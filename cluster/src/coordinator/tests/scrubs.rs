@@ -27,7 +27,7 @@ async fn scrub(
     is_over: impl AsyncFn(u64) -> bool,
 ) -> u64 {
     let settings = ScrubSettings {
-        interval: Duration::from_secs(10 * 365 * 24 * 3600),
+        interval: Duration::from_hours(3650 * 24),
         bytes_per_second,
         within,
     };

@@ -1,6 +1,6 @@
 //! Decides which nodes to talk to, and what to tell them: pure.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::{Action, Gossip, Notice};

@@ -20,7 +20,7 @@ async fn every_member_is_asked_what_it_reads_before_a_placement_is_recorded() {
         report.reads_placements = reads.unwrap_or_default();
         expected.insert(report.name.clone(), reads);
         let view = NodeView {
-            report: Some(report.clone()).filter(|_| reads.is_some()),
+            report: reads.is_some().then_some(report.clone()),
             ..NodeView::default()
         };
         nodes.insert(report.name, view);

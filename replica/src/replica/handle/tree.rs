@@ -76,9 +76,7 @@ impl Replica {
     /// Returns how many tombstones this node's replica of a partition still keeps, as far as they were counted.
     pub fn deleted(&self, partition: PartitionId) -> Amount {
         let vnode = self.shared.vnode(partition);
-        vnode
-            .map(|vnode| vnode.deleted().amount())
-            .unwrap_or_default()
+        vnode.map_or_default(|vnode| vnode.deleted().amount())
     }
 
     /// Returns blocks of a vnode's hash tree, in the requested order.

@@ -71,7 +71,7 @@ impl Garbage {
         let change = |bytes: u64| Some(bytes.saturating_add_signed(-growth));
         let _ = self
             .bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, change); // `change` never declines
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, change); // `change` never declines
     }
 
     /// Returns whether deletes have about ended, and amount to a quarter of the stored bytes or of the free ones.

@@ -228,9 +228,6 @@ fn write_record(stored: StoredState) -> pb::KeyRecord {
         keyspace: stored.keyspace.as_str().to_owned(),
         key: stored.key.to_bytes(),
         state: stored.state,
-        member: stored
-            .member
-            .map(|member| member.to_bytes())
-            .unwrap_or_default(),
+        member: stored.member.map_or_default(|member| member.to_bytes()),
     }
 }

@@ -284,10 +284,7 @@ fn write_page(page: DigestPage) -> pb::ListDigestsResponse {
     let digests = page.digests.into_iter().map(|entry| pb::KeyDigest {
         keyspace: entry.keyspace.as_str().to_owned(),
         key: entry.key.to_bytes(),
-        member: entry
-            .member
-            .map(|member| member.to_bytes())
-            .unwrap_or_default(),
+        member: entry.member.map_or_default(|member| member.to_bytes()),
         digest: entry.digest,
     });
     pb::ListDigestsResponse {

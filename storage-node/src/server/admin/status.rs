@@ -326,7 +326,7 @@ impl StatusSource {
             disk_sync_p99_us: micros(slowness.pace.sync),
             disk_read_p99_us: micros(slowness.pace.read),
             clock_ahead_ms: ahead_ms,
-            clock_problem: doubt.map(|doubt| doubt.to_string()).unwrap_or_default(),
+            clock_problem: doubt.map_or_default(|doubt| doubt.to_string()),
             clock_unheard: matches!(doubt, Some(ClockDoubt::Unheard { .. })),
             certificates: self.0.transport.certificates_issue(),
             certificate_refused: refused.unwrap_or_default(),
@@ -486,7 +486,7 @@ fn peers(transport: &TonicTransport, sightings: &[Sighting]) -> Vec<PeerStatus> 
         PeerStatus {
             node_id: id.to_string(),
             connected,
-            ..sighting.map(sighted).unwrap_or_default()
+            ..sighting.map_or_default(sighted)
         }
     };
     transport.peers().into_iter().map(status).collect()

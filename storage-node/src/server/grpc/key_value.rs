@@ -216,7 +216,7 @@ async fn list(
     let deadline = edge.deadline(&admitted, timeout);
     let (keyspace, list) = decode::list(edge, message, deadline).await?;
     let listed = edge.list(admitted, &keyspace, list).await?;
-    let next = listed.next.map(Cursor::text).unwrap_or_default();
+    let next = listed.next.map_or_default(Cursor::text);
     Ok(pb::ListKeysResponse {
         keys: listed.keys.iter().map(Key::to_bytes).collect(),
         next: next.into(),

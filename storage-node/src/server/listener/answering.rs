@@ -236,10 +236,7 @@ impl Answer {
     /// Ties the reserved memory to the bytes of a frame.
     fn hold(&self, bytes: Bytes) -> Piece {
         let (of_all, of_stream) = &self.rooms;
-        let mut rooms = of_stream
-            .as_ref()
-            .map(StreamRooms::take)
-            .unwrap_or_default();
+        let mut rooms = of_stream.as_ref().map_or_default(StreamRooms::take);
         let frame = (bytes.len() > NEGLIGIBLE_BYTES).then(|| {
             rooms.extend(of_all.clone());
             Unwritten::begin(rooms, self.progress.clone())

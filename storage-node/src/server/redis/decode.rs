@@ -235,7 +235,7 @@ fn count(line: &[u8]) -> Result<usize, ProtocolError> {
 /// Parses the length in bytes of the argument that follows, such as `$5`.
 fn length(line: &[u8]) -> Result<usize, ProtocolError> {
     let [b'$', digits @ ..] = line else {
-        let got = line.first().copied().map(char::from).unwrap_or_default();
+        let got = line.first().copied().map_or_default(char::from);
         let what = format!("expected '$', got '{}'", got.escape_default());
         return Err(ProtocolError::new(what));
     };

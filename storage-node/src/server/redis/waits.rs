@@ -12,7 +12,7 @@ const IDLE: Duration = Duration::from_secs(3_600);
 
 /// Idle timeout of a client that listens to channels, which has nothing to send. It exists because some clients
 /// disappear silently, which is not noticed while no message is sent to them.
-const LISTENING: Duration = Duration::from_secs(24 * 3_600);
+const LISTENING: Duration = Duration::from_hours(24);
 
 /// What a connection waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use annulus_node::config::EngineKind;
 use annulus_replica::clock::{Clock as _, SystemClock};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::client::{Redis, command};
 use super::{client, ring};

@@ -18,7 +18,7 @@ use crate::sites::group::{self, Group, Setup, Ties, key, request};
 use crate::sites::site::{Shape, THREE};
 
 /// An age at which no backup is in progress any more.
-const DAYS: Duration = Duration::from_secs(2 * 24 * 3600);
+const DAYS: Duration = Duration::from_hours(2 * 24);
 
 /// A rate at which a backup of some dozen keys takes half a minute, in bytes a second.
 const SLOWLY: Option<u64> = Some(100);

@@ -36,7 +36,7 @@ const KEYS: usize = 8;
 /// How many of 1,000 requests to the place get lost in a storm, and as many answers.
 const LOST: u64 = 3;
 
-const DAYS: Duration = Duration::from_secs(2 * 24 * 3600);
+const DAYS: Duration = Duration::from_hours(2 * 24);
 
 /// Shapes as nodes, copies and partitions. The first two are backed up.
 const SHAPES: [(u16, u8, u32); 4] = [(3, 3, 8), (4, 3, 8), (5, 3, 16), (1, 1, 16)];

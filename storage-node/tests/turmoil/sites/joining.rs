@@ -27,7 +27,7 @@ fn check(scenario: fn(&mut Group) -> Result<(), Broken>, mistakes: &[Mistake]) {
             shapes: vec![THREE, THREE],
             ties: Ties::LastJoins,
             distance: DISTANCE,
-            mends_every: Duration::from_secs(24 * 3600),
+            mends_every: Duration::from_hours(24),
             mistake,
         })?;
         let ended = scenario(&mut group);

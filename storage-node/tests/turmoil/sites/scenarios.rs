@@ -37,7 +37,7 @@ pub(super) fn check(
             shapes: vec![THREE, other],
             ties: Ties::Shared,
             distance: DISTANCE,
-            mends_every: Duration::from_secs(24 * 3600),
+            mends_every: Duration::from_hours(24),
             mistake,
         })?;
         let ended = scenario(&mut group);

@@ -34,7 +34,7 @@ const RETRIES: RetryConfig = RetryConfig {
     },
     max_retries: 50,
     // Longer than `TIMEOUT`, or a request that hangs would never be retried. Its signature lasts for 15 minutes.
-    retry_timeout: Duration::from_secs(6 * 60),
+    retry_timeout: Duration::from_mins(6),
 };
 
 /// Environment variable with the bucket's region, which counts before `AWS_REGION`.

@@ -12,14 +12,14 @@ use annulus_backup::{BACKUPS, Files, Found, UNFINISHED};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use rand::RngCore as _;
+use rand::Rng as _;
 use tokio::time::timeout;
 
 use crate::clock;
 use crate::dev::replace_by;
 
 /// Time without an answer after which a disk is given up. A shared one whose server is gone would never fail.
-const LONGEST_SILENCE: Duration = Duration::from_secs(15 * 60);
+const LONGEST_SILENCE: Duration = Duration::from_mins(15);
 
 /// A place for backups in a folder.
 #[derive(Debug, Clone)]

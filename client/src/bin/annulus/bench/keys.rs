@@ -2,7 +2,7 @@
 
 use annulus_client::{Context, Key};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Keys named `bench-<random>-<number>`.

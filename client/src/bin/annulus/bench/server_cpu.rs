@@ -25,6 +25,7 @@ impl ServerCpu {
         let url = |node: &annulus_ring::Node| format!("http://{}/metrics", node.addresses.admin);
         let http = Client::builder()
             .no_proxy()
+            .tls_certs_only([])
             .timeout(METRICS_TIMEOUT)
             .build()
             .context("make an HTTP client")?;

@@ -9,7 +9,7 @@ use annulus_ring::Placement;
 use annulus_ring_control::Step;
 use futures::future::join_all;
 use nix::sys::signal::Signal;
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::TaskTracker;

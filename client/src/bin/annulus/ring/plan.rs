@@ -122,7 +122,7 @@ fn answer(placement: &Placement, count: usize) -> anyhow::Result<Answer> {
     };
     let named = |transfer: &Transfer| Move {
         partition: transfer.partition.0,
-        from: transfer.from.map(name).unwrap_or_default(),
+        from: transfer.from.map_or_default(name),
         to: name(transfer.to),
     };
     Ok(Answer {

@@ -47,7 +47,7 @@ pub(crate) async fn setbit(call: &Call) -> Answered {
     let (key, offset) = (call.words.key(1)?, offset(call)?);
     let bit = bit(&call.words.bytes(3))?;
     let set = call.store.rewrite(&key, |old| {
-        let old = old.map(|old| &old[..]).unwrap_or_default();
+        let old = old.map_or_default(|old| &old[..]);
         let length = old.len().max(offset / 8 + 1);
         check_length(&call.store, length)?;
         let was_set = Reply::flag(is_set(old, offset));

@@ -14,12 +14,11 @@ use crate::server::redis::store::{
 
 /// Reads alternating fields and values.
 fn puts(call: &Call, command: &str) -> Result<Vec<MemberChange>, Failure> {
-    let pairs = call.words.rest(2).chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, []) = call.words.rest(2).as_chunks() else {
         return Err(Failure::argument_count(command));
-    }
-    let puts = pairs.map(|pair| MemberChange::put(pair[0].clone(), pair[1].clone(), Only::Always));
-    Ok(puts.collect())
+    };
+    let put = |[field, value]: [_; 2]| MemberChange::put(field, value, Only::Always);
+    Ok(pairs.iter().cloned().map(put).collect())
 }
 
 async fn change_one(

@@ -243,13 +243,12 @@ pub(crate) async fn mget(call: &Call) -> Answered {
 
 /// Returns one step per key; if a key is given several times, its last value counts.
 fn set_steps(call: &Call, command: &str, only: Only) -> Result<Vec<Step>, Failure> {
-    let pairs = call.words.rest(1).chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, []) = call.words.rest(1).as_chunks() else {
         return Err(Failure::argument_count(command));
-    }
+    };
     let mut values = BTreeMap::new();
-    for pair in pairs {
-        values.insert(Key::new(pair[0].clone())?, pair[1].clone());
+    for [key, value] in pairs {
+        values.insert(Key::new(key.clone())?, value.clone());
     }
     let steps = values.into_iter().map(|(key, value)| Step {
         key,
@@ -283,7 +282,7 @@ pub(crate) async fn strlen(call: &Call) -> Answered {
 pub(crate) async fn append(call: &Call) -> Answered {
     let (key, tail) = (call.words.key(1)?, call.words.bytes(2));
     let appended = call.store.rewrite(&key, |old| {
-        let old = old.map(|old| &old[..]).unwrap_or_default();
+        let old = old.map_or_default(|old| &old[..]);
         let length = old.len() + tail.len();
         check_length(&call.store, length)?;
         let mut new = BytesMut::with_capacity(length);
@@ -309,7 +308,7 @@ pub(crate) async fn setrange(call: &Call) -> Answered {
     let offset = usize::try_from(call.words.integer(2)?);
     let offset = offset.map_err(|_| Failure::known("ERR offset is out of range"))?;
     let set = call.store.rewrite(&key, |old| {
-        let old = old.map(|old| &old[..]).unwrap_or_default();
+        let old = old.map_or_default(|old| &old[..]);
         if new.is_empty() {
             return Ok((None, Reply::count(old.len())));
         }
