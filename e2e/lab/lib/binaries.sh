@@ -1,6 +1,6 @@
-# Kubernetes and what goes with it, built from the Go module in tools/: one module, so that what the programs share is
-# compiled once. Each set of programs has a directory in the cache that is named after its main version and stamped
-# with a checksum of the pins: a changed go.mod, program or list builds it anew.
+# Kubernetes and what goes with it, built from two Go modules: tools/kubernetes pins Kubernetes and Helm, tools/ the rest.
+# Each set of programs has a directory in the cache that is named after its main version and stamped with a checksum of
+# the pins: a changed go.mod, program or list builds it anew.
 #
 # Kubernetes' own programs and Helm take most of that time. So they are fetched from conda-forge where micromamba is
 # installed, in the versions of go.mod, and used if they have the checksums in tools/prebuilt.sha256.
@@ -8,15 +8,16 @@
 
 declare -A MAIN_MODULE=([kubernetes]=k8s.io/kubernetes [helm]=helm.sh/helm/v4)
 declare -A PROGRAMS=(
-  [kubernetes]="./coredns ./etcd ./network-policies github.com/rancher/local-path-provisioner
-    k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kube-controller-manager
+  [kubernetes]="k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kube-controller-manager
     k8s.io/kubernetes/cmd/kube-proxy k8s.io/kubernetes/cmd/kube-scheduler
     k8s.io/kubernetes/cmd/kubectl k8s.io/kubernetes/cmd/kubelet"
   [helm]=helm.sh/helm/v4/cmd/helm # by itself: charts are checked without a cluster
 )
+# These go into the set `kubernetes`, too.
+ADDITIONS=(./coredns ./etcd ./network-policies github.com/rancher/local-path-provisioner)
 declare -A CONDA_PACKAGES=([kubernetes]="kubernetes-server kubernetes-node kubernetes-client" [helm]=kubernetes-helm)
 
-pinned_version() { awk -v m="$1" '$1 == m && $2 ~ /^v/ {print $2; exit}' "$LAB_DIR/tools/go.mod"; } # MODULE -> v1.2.3
+pinned_version() { awk -v m="$1" '$1 == m && $2 ~ /^v/ {print $2; exit}' "$LAB_DIR/tools/kubernetes/go.mod"; } # MODULE -> v1.2.3
 
 binaries_directory() { echo "$CACHE/$1-$(pinned_version "${MAIN_MODULE[$1]}")"; } # SET
 
@@ -24,7 +25,8 @@ binaries_path() { echo "$(binaries_directory kubernetes):$(binaries_directory he
 
 # The stamp leaves the toolchain out: a machine may have only the cache.
 binaries_stamp() { # SET
-  { cat "$LAB_DIR"/tools/{go.*,prebuilt.sha256} "$LAB_DIR"/tools/*/*.go && echo "${PROGRAMS[$1]}" && link_flags; } | sha256sum | cut -c1-64
+  { cat "$LAB_DIR"/tools/{go.*,kubernetes/go.*,prebuilt.sha256,*/*.go} && echo "${PROGRAMS[$1]}" "${ADDITIONS[@]}" && link_flags; } \
+    | sha256sum | cut -c1-64
 }
 
 set_is_built() { [ "$(cat "$(binaries_directory "$1")/.stamp" 2>/dev/null)" = "$(binaries_stamp "$1")" ]; } # SET
@@ -69,16 +71,16 @@ fetch_prebuilt() { # SET DIRECTORY
   rm -rf "$work"
 }
 
-# One call of Go for all programs of a set keeps the processors busy. A build that was cut short goes on with what is in
+# One call of Go for many programs keeps the processors busy. A build that was cut short goes on with what is in
 # Go's own cache.
-compile() { # DIRECTORY PROGRAM...
-  local directory=$1
-  shift
+compile() { # MODULE DIRECTORY PROGRAM...
+  local module=$1 directory=$2
+  shift 2
   command -v go >/dev/null || die "the Go toolchain is needed to build ${*##*/} (https://go.dev/dl)"
   say "building ${*##*/}"
   # Without cgo: the programs must start from images that hold nothing else. Without tables for debuggers, which would be
   # stripped anyway, and with fewer garbage collections in the compiler: both save processor time.
-  (cd "$LAB_DIR/tools" && CGO_ENABLED=0 GOGC=${GOGC:-400} go build -trimpath -buildvcs=false \
+  (cd "$LAB_DIR/$module" && CGO_ENABLED=0 GOGC=${GOGC:-400} go build -trimpath -buildvcs=false \
     -gcflags=all=-dwarf=false -ldflags="$(link_flags)" -o "$directory/" "$@")
 }
 
@@ -92,6 +94,7 @@ build_set() { # SET
   for program in ${PROGRAMS[$1]}; do
     [ -f "$directory/${program##*/}" ] || missing+=("$program")
   done
-  [ ${#missing[@]} = 0 ] || compile "$directory" "${missing[@]}"
+  [ ${#missing[@]} = 0 ] || compile tools/kubernetes "$directory" "${missing[@]}"
+  [ "$1" != kubernetes ] || compile tools "$directory" "${ADDITIONS[@]}"
   binaries_stamp "$1" >"$directory/.stamp"
 }

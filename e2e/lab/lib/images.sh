@@ -47,7 +47,7 @@ buildah_stored() { buildah --storage-driver vfs --root "$CACHE/buildah" --runroo
 # Kubernetes carries the source of its own pause program.
 context_of_pause() {
   local module
-  module=$(cd "$LAB_DIR/tools" && go mod download k8s.io/kubernetes && go list -m -f '{{.Dir}}' k8s.io/kubernetes)
+  module=$(cd "$LAB_DIR/tools/kubernetes" && go mod download k8s.io/kubernetes && go list -m -f '{{.Dir}}' k8s.io/kubernetes)
   gcc -static -Os -DVERSION=lab -o "$1/pause" "$module/build/pause/linux/pause.c"
   strip "$1/pause"
   printf 'FROM scratch\nCOPY pause /pause\nENTRYPOINT ["/pause"]\n' >"$1/Dockerfile"
@@ -72,14 +72,14 @@ ENTRYPOINT ["/bin/local-path-provisioner"]
 D
 }
 
-# The base has what a Rust program with C++ inside needs, and nothing to log in with. It is made
+# The base has what a Rust program needs, and nothing to log in with. It is made
 # of this host's own packages, because binaries that were built here need at least this C library.
 context_of_base() {
   local root=$1/root packages=$1/packages package status gcc
   mkdir -p "$root"/{etc/ssl/certs,tmp,usr/bin,var/lib/dpkg/status.d} "$packages"
   # The copyright file of GCC's libraries is in a package of its own, to which they link.
   gcc=$(dpkg-query -W -f '${Depends}\n' libgcc-s1 | grep -Eo 'gcc-[0-9]+-base' | sort -u)
-  (cd "$packages" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 libstdc++6 "$gcc" ca-certificates)
+  (cd "$packages" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 "$gcc" ca-certificates)
   for package in "$packages"/*.deb; do
     dpkg-deb -x "$package" "$root"
     # Where distroless images name their packages, and so where scanners look.
