@@ -55,7 +55,7 @@ faults: deps ## Run five real nodes under faults for ten minutes and judge what 
 release: deps ## Build programs, images, charts, bills of materials and checksums into target/release-files; over an hour on two cores
 	cargo xtask release
 
-deps: ## Install what a Debian machine with Rust and Go lacks, and fetch a prebuilt RocksDB once
+deps: ## Check the toolchains, install the Debian packages that are missing, and fetch a prebuilt RocksDB once
 	@xtask/install-packages
 	@cargo xtask rocksdb
 

@@ -12,12 +12,10 @@ use crate::steps::execute;
 use crate::test_programs::TestPrograms;
 use crate::tools;
 
-/// Runs the tests that need no browser, unless Node.js is missing or too old.
+/// Runs the tests that need no browser, unless Node.js is missing.
 pub(crate) fn test() -> Result<()> {
-    let mut probe = Command::new("node");
-    probe.args(["--input-type=module", "--eval", "import 'node:test'"]);
-    if !probe.output().is_ok_and(|probed| probed.status.success()) {
-        println!("left out: there is no Node.js 18 or later here");
+    if Command::new("node").arg("--version").output().is_err() {
+        println!("left out: there is no Node.js here");
         return Ok(());
     }
     let folder = root().join("console/tests");

@@ -16,7 +16,7 @@ use crate::cache::cache;
 pub(crate) const VERSION: &str = "11.8.1";
 
 /// Maven goal that downloads and unpacks the package, from the repository that this machine's Maven uses.
-const UNPACK: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:unpack";
+const UNPACK: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:unpack";
 
 /// Time for which Maven waits for data, in milliseconds. Its default is half an hour.
 const SILENCE_MS: u32 = 15_000;
@@ -124,9 +124,9 @@ fn unpack(build: &Build, into: &Path) -> Result<()> {
         ))
         .arg(format!("-Dmdep.unpack.includes={}", build.file))
         .arg("-DoutputDirectory=.")
-        // Maven up to 3.8 uses the first option, later versions the second.
-        .arg(format!("-Dmaven.wagon.rto={SILENCE_MS}"))
-        .arg(format!("-Daether.connector.requestTimeout={SILENCE_MS}"))
+        .arg(format!(
+            "-Daether.transport.http.requestTimeout={SILENCE_MS}"
+        ))
         .status()
         .context("start Maven (`mvn`)")?;
     if !maven.success() {

@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use crate::cache::cache;
 use crate::steps::{cargo, execute};
 
-const BUF: &str = "1.75.0";
+const BUF: &str = "1.76.0";
 const CARGO_CYCLONEDX: &str = "0.5.10";
-const CARGO_DENY: &str = "0.22.2";
-const AXE: &str = "4.14.1";
+const CARGO_DENY: &str = "0.22.3";
+const AXE: &str = "4.14.2";
 const IOREDIS: &str = "6.2.0";
 const REDIS_PY: &str = "8.2.1";
 

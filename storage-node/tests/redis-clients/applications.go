@@ -41,7 +41,7 @@ func must[T any](value T, err error) T {
 // clients returns a client for each node, without retries: they would repeat an INCR whose answer was lost.
 func clients(database int) []*redis.Client {
 	var made []*redis.Client
-	for _, address := range strings.Split(os.Getenv("NODES"), ",") {
+	for address := range strings.SplitSeq(os.Getenv("NODES"), ",") {
 		made = append(made, redis.NewClient(&redis.Options{Addr: address, DB: database, MaxRetries: -1}))
 	}
 	return made
