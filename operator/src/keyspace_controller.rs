@@ -26,6 +26,7 @@ use crate::cluster_controller::{Safe, is_left_over, node_address};
 use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
 use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
+use crate::lookup::Lookup as _;
 use crate::names::{FIELD_MANAGER, SUCCEEDS_ANNOTATION, admin_address};
 use crate::node_client::{KeyspaceClient, KeyspaceFailure, NodeAddress};
 
@@ -97,7 +98,7 @@ async fn founded_cluster<N>(
 ) -> Result<Option<KVCluster>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
     let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
-    let cluster = clusters.get_opt(&keyspace.spec.cluster).await;
+    let cluster = clusters.find(&keyspace.spec.cluster).await;
     let cluster = cluster.map_err(failed("read the KVCluster"))?;
     let cluster = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
     let Some(cluster) = cluster.filter(|cluster| concerns(keyspace, cluster)) else {
@@ -116,7 +117,7 @@ async fn ring<N>(
 ) -> Result<Option<KVRing>, KeyspaceError> {
     let namespace = keyspace.namespace().unwrap_or_default();
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
-    let ring = rings.get_opt(&keyspace.spec.cluster).await;
+    let ring = rings.find(&keyspace.spec.cluster).await;
     ring.map_err(failed("read the KVRing"))
 }
 
@@ -350,7 +351,7 @@ async fn addresses<N>(
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), &namespace);
     let (mut addresses, mut lacks_certificate) = (Vec::new(), false);
     for name in from.iter().chain(before).take(MOST_ASKED) {
-        let pod = pods.get_opt(name).await.map_err(failed("read a pod"))?;
+        let pod = pods.find(name).await.map_err(failed("read a pod"))?;
         let pod = pod.filter(|pod| admin_address(pod).is_some());
         let address = pod.map(|pod| node_address(cluster, &pod, &context.safe));
         lacks_certificate |= matches!(address, Some(None));

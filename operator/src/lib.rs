@@ -29,6 +29,7 @@ mod generated;
 mod http;
 mod keyspace_controller;
 mod leader_election;
+mod lookup;
 mod metrics;
 pub mod names;
 mod node_client;

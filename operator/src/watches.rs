@@ -51,8 +51,6 @@ use crate::watches::places::Places;
 const CONCURRENT_CLUSTERS: u16 = 16;
 /// Longest time that a run waits for the caches to be filled.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time after which a cache that was not filled is looked at again.
-const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Error if the caches are not filled in time, because the API server is slow, or does not let the operator watch.
 #[derive(Debug, Error)]
@@ -151,17 +149,11 @@ impl Cache {
 }
 
 /// Waits until a kind has been listed once. Fails if its watch has ended before.
-///
-/// A store of kube wakes only the task that has asked last. So each waiting task has to ask again by itself.
 async fn filled<K>(store: &Store<K>) -> Result<(), NotSynced>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
-    loop {
-        if let Ok(ready) = timeout(SYNC_INTERVAL, store.wait_until_ready()).await {
-            return ready.map_err(|_| NotSynced);
-        }
-    }
+    store.wait_until_ready().await.map_err(|_| NotSynced)
 }
 
 /// Runs the reconcile loop for one namespace, or for all, until `shutdown`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
 
 use crate::identity::Identity;
@@ -57,7 +57,7 @@ pub struct Authority(Issuer<'static, KeyPair>);
 impl Authority {
     /// Makes a new authority with this name. Returns it with its certificate and key, which have to be stored.
     pub fn make(name: &str, lifetime: Lifetime) -> Result<(Self, Issued), IssueError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = of_authority(name);
         set_lifetime(&mut params, lifetime);
         let kept = Issued {
@@ -88,12 +88,17 @@ impl Authority {
         ];
         params.use_authority_key_identifier_extension = true;
         set_lifetime(&mut params, lifetime);
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Ok(Issued {
             certificate: params.signed_by(&key, &self.0)?.pem(),
             key: key.serialize_pem(),
         })
     }
+}
+
+/// Makes a key on the curve P-256, which all clients and proxies accept. rcgen's default is the slower P-384.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn of_authority(name: &str) -> CertificateParams {

@@ -356,3 +356,13 @@ async fn a_user_can_not_resume_a_session_after_the_certificate_has_expired() {
     let refused = tokio::time::timeout(20 * SECOND, refused).await;
     refused.expect("the session ends with the certificate");
 }
+
+#[test]
+fn keys_are_on_the_curve_that_all_clients_accept() {
+    let (_, authority) = Authority::make("test", ALWAYS).unwrap();
+    let issued = Signer::new().pem(SERVER, ALWAYS).key;
+    for key in [authority.key, String::from_utf8(issued).unwrap()] {
+        let key = rcgen::KeyPair::from_pem(&key).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}

@@ -9,6 +9,7 @@ use kube::{Client, ResourceExt};
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::crd::KVCluster;
+use crate::lookup::Lookup as _;
 
 /// Asks the API server whether the cluster is still there, and returns an error unless it is.
 ///
@@ -18,7 +19,7 @@ pub(super) async fn check_adoption(
     client: &Client,
 ) -> Result<(), WriteError> {
     let clusters: Api<KVCluster> = Api::namespaced(client.clone(), &cluster.namespace);
-    let now = clusters.get_opt(&cluster.name).await;
+    let now = clusters.find(&cluster.name).await;
     let object = ObjectName::new("KVCluster", &cluster.name);
     match now {
         Ok(Some(now))

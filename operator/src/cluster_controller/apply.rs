@@ -52,6 +52,7 @@ use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{DesiredNodeState, KVNode};
+use crate::lookup::Lookup as _;
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 use crate::node_client::NodeClient;
 use crate::status::Reason;
@@ -460,7 +461,7 @@ impl<'a> Applier<'a> {
             return Ok(Some(live));
         }
         // The watch shows the operator's own objects only, so there may be another one of this name.
-        let live = self.api::<K>().get_opt(&desired.name_any()).await;
+        let live = self.api::<K>().find(&desired.name_any()).await;
         let live = live.map_err(|error| WriteError::new(described(desired), &error))?;
         live.iter()
             .try_for_each(|live| refuse_foreign(live, self.cluster))?;
@@ -537,7 +538,7 @@ impl<'a> Applier<'a> {
     async fn create_pod(&self, pod: &Pod) -> Result<(), WriteError> {
         let pods: Api<Pod> = self.api();
         if create(&pods, pod).await? == Created::Before {
-            let live = pods.get_opt(&pod.name_any()).await;
+            let live = pods.find(&pod.name_any()).await;
             let live = live.map_err(|error| WriteError::new(described(pod), &error))?;
             live.iter().try_for_each(|live| check_labels(live, pod))?;
             live.map_or(Ok(()), |live| refuse_foreign(&live, self.cluster))?;

@@ -32,6 +32,7 @@ use crate::cluster_controller::relocating::relocated;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVRing};
+use crate::lookup::Lookup as _;
 use crate::names;
 use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 
@@ -351,7 +352,7 @@ pub(crate) async fn dereference<N: NodeClient>(
     context.cache.wait_until_synced().await?;
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
-    let ring = rings.get_opt(&name).await;
+    let ring = rings.find(&name).await;
     let ring = ring.map_err(ReconcileError::ReadRing)?;
     Ok(observe(cluster, ring.as_ref(), context).await)
 }

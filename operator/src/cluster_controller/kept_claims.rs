@@ -20,6 +20,7 @@ use crate::cluster_controller::update_status::write_status;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::{KVCluster, KVClusterStatus, RetentionPolicy};
+use crate::lookup::Lookup as _;
 use crate::names::POOL_LABEL;
 
 /// Returns the pools with claims that the cluster owns, or is about to own.
@@ -101,7 +102,7 @@ pub(super) async fn name_until_released(
         let Some(pool) = pool.filter(|pool| before.contains(pool) && !named.contains(*pool)) else {
             continue;
         };
-        let live = claims.get_opt(&claim.name_any()).await;
+        let live = claims.find(&claim.name_any()).await;
         if !live.is_ok_and(|live| live.is_none_or(|live| !is_owned_by(&live, &uid))) {
             named.insert(pool.clone());
         }

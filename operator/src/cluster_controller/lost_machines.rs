@@ -18,6 +18,7 @@ use kube::{Client, ResourceExt};
 
 use crate::cluster_controller::dereference::NodeView;
 use crate::cluster_controller::pod_state::is_unscheduled;
+use crate::lookup::Lookup as _;
 
 const HOST_LABEL: &str = "kubernetes.io/hostname";
 
@@ -79,12 +80,12 @@ async fn missing_host(view: &NodeView, client: &Client) -> kube::Result<Option<S
         return Ok(None);
     };
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
-    let volume = volumes.get_opt(volume).await?;
+    let volume = volumes.find(volume).await?;
     let Some(host) = volume.as_ref().and_then(|it| only_host(it, None)) else {
         return Ok(None);
     };
     let machines: Api<Node> = Api::all(client.clone());
-    let machine = machines.get_metadata_opt(host).await?;
+    let machine = machines.find_metadata(host).await?;
     Ok(machine.is_none().then(|| host.to_owned()))
 }
 
@@ -94,14 +95,14 @@ pub(crate) async fn disk_place(view: &NodeView, client: &Client) -> DiskPlace {
         return DiskPlace::Unknown;
     };
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
-    match volumes.get_opt(volume).await {
+    match volumes.find(volume).await {
         Ok(Some(volume)) if is_on_one_machine(&volume, machine) => {}
         Ok(Some(_)) => return DiskPlace::There,
         Ok(None) => return DiskPlace::Unknown,
         Err(error) => return unanswered(&error),
     }
     let machines: Api<Node> = Api::all(client.clone());
-    match machines.get_metadata_opt(machine).await {
+    match machines.find_metadata(machine).await {
         Ok(Some(_)) => DiskPlace::There,
         Ok(None) => DiskPlace::Gone,
         Err(error) => unanswered(&error),

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use crate::certificates::Authorities;
 use crate::cluster_controller::apply::{described, post_params};
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
+use crate::lookup::Lookup as _;
 use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
 /// Name of the entry in the Secret.
@@ -124,7 +125,7 @@ impl Safe {
 
     /// Returns the Secret with this name; `None` if there is none.
     async fn secret(&self, client: &Client, name: &str) -> Result<Option<Secret>, WriteError> {
-        let found = self.api(client).get_opt(name).await;
+        let found = self.api(client).find(name).await;
         found.map_err(|error| WriteError::new(ObjectName::new("Secret", name), &error))
     }
 

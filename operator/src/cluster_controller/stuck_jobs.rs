@@ -14,6 +14,7 @@ use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::if_unchanged;
 use crate::cluster_controller::ownership::is_owned_by;
+use crate::lookup::Lookup as _;
 use crate::names;
 use crate::status::Reason;
 
@@ -58,7 +59,7 @@ async fn delete_if_stuck(
 ) -> Result<Option<&'static str>, kube::Error> {
     let namespace = schedule.namespace().unwrap_or_default();
     let jobs: Api<Job> = Api::namespaced(client.clone(), &namespace);
-    let job = jobs.get_opt(name).await?;
+    let job = jobs.find(name).await?;
     let Some(job) = job.filter(|job| job.metadata.deletion_timestamp.is_none()) else {
         return Ok(None);
     };

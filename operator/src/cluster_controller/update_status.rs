@@ -19,6 +19,7 @@ use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, rep
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVClusterStatus, KVNode, KVNodeStatus, NodePhase, int64};
+use crate::lookup::Lookup as _;
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeClient, NodeReport};
 use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
@@ -86,7 +87,7 @@ pub(super) async fn write_status(
 ) -> kube::Result<bool> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let clusters: Api<KVCluster> = Api::namespaced(client.clone(), &namespace);
-    let now = clusters.get_opt(&name).await?;
+    let now = clusters.find(&name).await?;
     // A successor of the same name would take this one's ring and accepted spec for its own.
     let Some(now) = now.filter(|now| now.uid() == cluster.uid()) else {
         return Ok(false);
@@ -154,11 +155,7 @@ async fn publish<N>(cluster: &KVCluster, reason: Reason, message: &str, context:
 
 /// Returns the beginning of a text, with at most this many bytes.
 fn cut(text: &str, bytes: usize) -> &str {
-    let mut end = text.len().min(bytes);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(bytes)]
 }
 
 /// Writes the statuses of nodes that have news. If figures are due, writes those of all nodes.

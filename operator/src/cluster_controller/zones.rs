@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::cluster_controller::dereference::NodeView;
 use crate::context::Context;
+use crate::lookup::Lookup as _;
 use crate::names;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -87,7 +88,7 @@ pub(crate) async fn find_zones<N>(nodes: &mut BTreeMap<String, NodeView>, contex
 /// Returns the zone in a machine's label, or [`names::NO_ZONE`] if it has no such label; `None` if it cannot be read
 /// now.
 async fn read_zone(machines: &Api<Node>, machine: &str) -> Option<String> {
-    match machines.get_metadata_opt(machine).await {
+    match machines.find_metadata(machine).await {
         Ok(found) => {
             let found = found?;
             let zone = found.labels().get(ZONE_LABEL);

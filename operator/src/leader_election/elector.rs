@@ -15,6 +15,7 @@ use crate::leader_election::lease::{
     LEASE_DURATION, Observation, RENEW_DEADLINE, RETRY_PERIOD, SeenLease, Verdict, evaluate,
     observe,
 };
+use crate::lookup::Lookup as _;
 
 /// Timeout of one call to the API server.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -103,7 +104,7 @@ impl Elector {
 
     async fn attempt_untimed(&mut self) -> Result<bool, kube::Error> {
         let now = Instant::now();
-        let lease = self.leases.get_opt(&self.name).await?;
+        let lease = self.leases.find(&self.name).await?;
         self.seen = observe(self.seen.take(), lease.as_ref().map(seen), now);
         let unchanged = self
             .seen
@@ -169,7 +170,7 @@ impl Elector {
 
     /// Releases the lease, so that the next replica can take over at once.
     async fn give_up(&self) {
-        let Ok(Ok(Some(mut lease))) = timeout(CALL_TIMEOUT, self.leases.get_opt(&self.name)).await
+        let Ok(Ok(Some(mut lease))) = timeout(CALL_TIMEOUT, self.leases.find(&self.name)).await
         else {
             return;
         };

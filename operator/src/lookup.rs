@@ -1,0 +1,65 @@
+//! Reads objects that may be absent.
+//!
+//! The operator deletes claims because a machine is absent, and makes authorities because their Secret is. So only the
+//! API server's own `NotFound` counts. kube's `get_opt` also believes the bare 404 of a proxy.
+
+use std::fmt::Debug;
+
+use kube::Api;
+use kube::core::PartialObjectMeta;
+use kube::core::response::reason::NOT_FOUND;
+use serde::de::DeserializeOwned;
+
+/// Finds objects by name. `None`: the API server says that there is none.
+pub(crate) trait Lookup<K> {
+    async fn find(&self, name: &str) -> kube::Result<Option<K>>;
+
+    async fn find_metadata(&self, name: &str) -> kube::Result<Option<PartialObjectMeta<K>>>;
+}
+
+impl<K: Clone + Debug + DeserializeOwned> Lookup<K> for Api<K> {
+    async fn find(&self, name: &str) -> kube::Result<Option<K>> {
+        found(self.get(name).await)
+    }
+
+    async fn find_metadata(&self, name: &str) -> kube::Result<Option<PartialObjectMeta<K>>> {
+        found(self.get_metadata(name).await)
+    }
+}
+
+fn found<T>(answer: kube::Result<T>) -> kube::Result<Option<T>> {
+    match answer {
+        Err(kube::Error::Api(status)) if status.reason == NOT_FOUND => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{Request, Response};
+    use k8s_openapi::api::core::v1::Node;
+    use kube::Client;
+    use kube::client::Body;
+    use tower::service_fn;
+
+    use super::*;
+
+    fn machines(page: &'static str) -> Api<Node> {
+        let server = service_fn(move |_: Request<Body>| async move {
+            let page = Body::from(page.as_bytes().to_vec());
+            Response::builder().status(404).body(page)
+        });
+        Api::all(Client::new(server, "default"))
+    }
+
+    #[tokio::test]
+    async fn only_the_api_server_can_say_that_a_machine_is_gone() {
+        let server = machines(r#"{"status": "Failure", "reason": "NotFound", "code": 404}"#);
+        assert!(server.find("m").await.unwrap().is_none());
+        assert!(server.find_metadata("m").await.unwrap().is_none());
+        for proxy in ["404 page not found", r#"{"code": 404}"#].map(machines) {
+            assert!(proxy.find("m").await.is_err());
+            assert!(proxy.find_metadata("m").await.is_err());
+        }
+    }
+}
