@@ -339,7 +339,10 @@ impl Config {
     /// Parses YAML without validating the values.
     pub fn parse(yaml: &str) -> Result<Self, ConfigError> {
         let yaml = if yaml.trim().is_empty() { "{}" } else { yaml };
-        serde_saphyr::from_str(yaml).map_err(|error| ConfigError::Parse(error.to_string()))
+        // What is written as JSON has the numbers of Redis's databases in quotes, and templates quote more.
+        let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+        serde_saphyr::from_str_with_options(yaml, options)
+            .map_err(|error| ConfigError::Parse(error.to_string()))
     }
 
     /// Checks all values, and the rules that span several fields.

@@ -103,6 +103,14 @@ drain_timeout: 1s
 }
 
 #[test]
+fn numbers_may_be_in_quotes() {
+    let quoted = r#"redis: {databases: {"1": carts}}, limits: {max_connections: "5"}, open"#;
+    let config = Config::parse(&LEAST.replace("open", quoted)).unwrap();
+    assert_eq!(config.redis.databases[&1], "carts");
+    assert_eq!(config.limits.max_connections, 5);
+}
+
+#[test]
 fn a_bad_field_is_named() {
     for (yaml, named) in [
         ("{}", "name"),

@@ -18,7 +18,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::batch::frame;
 use crate::cluster::{Cluster, until};
 
-/// Node.js gives an upload up in this way, and hyper takes it for the end of the body.
+/// Node.js gives an upload up in this way, and older versions of hyper took it for the end of the body.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_is_reset_without_an_error_stores_nothing() {
     let ring = Cluster::start_with(1, EngineKind::Memory, |_| {}).await;

@@ -1,8 +1,8 @@
 //! Stops the system's clock for threads that simulate.
 //!
-//! h2 forgets a reset stream after a second, and hyper adds dates to answers. Both read the system's clock, whose time
-//! does not depend on the seed. When a program defines its own `clock_gettime`, the linker uses it instead of libc's,
-//! so all libraries call this one.
+//! h2 forgets a reset stream after some seconds, and hyper adds dates to answers. Both read the system's clock, whose
+//! time does not depend on the seed. When a program defines its own `clock_gettime`, the linker uses it instead of
+//! libc's, so all libraries call this one.
 
 use std::cell::Cell;
 

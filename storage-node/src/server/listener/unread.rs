@@ -48,7 +48,6 @@ pub(super) async fn answer(served: Served, request: Request) -> (Response, bool)
     let request = request.map(|body| {
         Body::new(Lent {
             body,
-            is_http1,
             was_asked_for: false,
             has_ended: false,
             rest: rest.clone(),
@@ -103,7 +102,6 @@ async fn discard(mut body: Body, max_bytes: u64) -> bool {
 /// A request's body, lent to its handler. When the handler drops it, the unread rest is given back.
 struct Lent {
     body: Body,
-    is_http1: bool,
     was_asked_for: bool,
     has_ended: bool,
     rest: Arc<Mutex<Option<Rest>>>,
@@ -121,10 +119,6 @@ impl HttpBody for Lent {
         this.was_asked_for = true;
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
         this.has_ended = !matches!(frame, Some(Ok(_)));
-        // hyper ends a body without an error if its stream is reset with NO_ERROR. A part would pass for the value.
-        if frame.is_none() && !this.is_http1 && !this.body.is_end_stream() {
-            return Poll::Ready(Some(Err(axum::Error::new("the stream was reset"))));
-        }
         Poll::Ready(frame)
     }
 
