@@ -6,9 +6,9 @@ use annulus_causality::KeyState;
 /// the key.
 pub fn are_same<'a>(copies: impl IntoIterator<Item = Option<&'a KeyState>>) -> bool {
     let copies: Vec<_> = copies.into_iter().collect();
-    copies.windows(2).all(|pair| match (pair[0], pair[1]) {
-        (Some(one), Some(other)) => one.same_as(other),
-        (None, None) => true,
+    copies.array_windows().all(|pair| match pair {
+        [Some(one), Some(other)] => one.same_as(other),
+        [None, None] => true,
         _ => false,
     })
 }

@@ -303,8 +303,8 @@ pub(crate) fn check_nodes(nodes: &[Node]) -> Result<(), PlacementError> {
     if nodes.len() > MAX_NODES {
         return Err(PlacementError::TooManyNodes(nodes.len()));
     }
-    if let Some(pair) = nodes.windows(2).find(|pair| pair[0].id >= pair[1].id) {
-        return Err(PlacementError::NodeOrder(pair[1].id));
+    if let Some([_, next]) = nodes.array_windows().find(|[one, next]| one.id >= next.id) {
+        return Err(PlacementError::NodeOrder(next.id));
     }
     let mut names = HashSet::with_capacity(nodes.len());
     for node in nodes {

@@ -85,7 +85,7 @@ impl FreeSpaceSteps {
             self.values_percent,
             self.reserve_percent,
         ];
-        steps.windows(2).all(|pair| pair[0] > pair[1]) && self.reserve_percent > 0
+        steps.array_windows().all(|[one, next]| one > next) && self.reserve_percent > 0
     }
 
     /// Returns the level for a disk with this share of free space.

@@ -88,9 +88,9 @@ pub(crate) fn check_moves<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
     if moves.len() > MAX_MOVES {
         return Err(MoveError::TooMany(moves.len()));
     }
-    let out_of_order = |pair: &&[Move]| pair[0].partition() >= pair[1].partition();
-    if let Some(pair) = moves.windows(2).find(out_of_order) {
-        return Err(MoveError::Order(pair[1].id));
+    let out_of_order = |[one, next]: &&[Move; 2]| one.partition() >= next.partition();
+    if let Some([_, next]) = moves.array_windows().find(out_of_order) {
+        return Err(MoveError::Order(next.id));
     }
     moves.iter().try_for_each(|it| check_move(it, around))
 }

@@ -11,7 +11,12 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
     }
     let folder = root().join(source.path.parent().expect("a file has a folder"));
     let mut findings = Vec::new();
+    let mut is_code = false;
     for (at, line) in source.text.lines().enumerate() {
+        is_code ^= line.trim_start().starts_with("```");
+        if is_code {
+            continue; // `Name[Type](argument)` is a call
+        }
         let problems = links(line).filter_map(|(text, target)| problem(&folder, text, target));
         findings.extend(problems.map(|problem| source.finding(at + 1, problem)));
     }
