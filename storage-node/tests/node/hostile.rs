@@ -7,7 +7,8 @@ use std::time::Duration;
 use annulus_node::config::EngineKind;
 use annulus_proto::peer::v1::{Hello, RequestFrame};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use futures::StreamExt as _;
+use futures::future::select_all;
+use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use serde_json::Value;
@@ -121,7 +122,7 @@ async fn call(channel: &Channel, method: &Method, messages: Vec<Bytes>) {
     let mut client = Grpc::new(channel.clone());
     client.ready().await.unwrap();
     let path = method.path.parse().unwrap();
-    let messages = Request::new(futures::stream::iter(messages));
+    let messages = Request::new(stream::iter(messages));
     let answered = async {
         if let Ok(answers) = client.streaming(messages, path, Raw).await {
             let mut answers = answers.into_inner();
@@ -181,20 +182,23 @@ async fn no_message_to_any_port_ends_a_node() {
 async fn what_the_admin_port_has_no_memory_for_is_no_failed_request_of_a_client() {
     let cluster = Cluster::start(1, EngineKind::Memory).await;
     let admin = Endpoint::from_shared(format!("http://{}", cluster.addresses(0).admin));
-    let mut client = Grpc::new(admin.unwrap().connect().await.unwrap());
-    client.ready().await.unwrap();
-    // The node reads all messages of a call before it answers, and ignores fields that it does not know.
+    let admin = admin.unwrap();
+    // The node holds a message until its call has ended. Six of these are more than the port has room for.
     let unknown = prost_types::Any {
         type_url: String::new(),
-        value: vec![0; 1 << 20],
+        value: vec![0; 3 << 20],
     };
-    let messages = vec![Bytes::from(unknown.encode_to_vec()); 17];
-    let messages = Request::new(futures::stream::iter(messages));
-    let path = "/annulus.admin.v1.Admin/GetStatus".parse().unwrap();
-    let refused = client
-        .client_streaming(messages, path, Raw)
-        .await
-        .unwrap_err();
+    let message = Bytes::from(unknown.encode_to_vec());
+    let endless = async || {
+        let mut client = Grpc::new(admin.connect().await.unwrap());
+        client.ready().await.unwrap();
+        let messages = stream::iter([message.clone()]).chain(stream::pending());
+        let path = "/annulus.admin.v1.Admin/GetStatus".parse().unwrap();
+        let messages = Request::new(messages);
+        client.client_streaming(messages, path, Raw).await
+    };
+    let (first, ..) = select_all((0..6).map(|_| Box::pin(endless()))).await;
+    let refused = first.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     let metrics = metrics(&cluster, 0).await;
     assert!(metrics.contains("annulus_node_requests_overloaded_total 0"));
