@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::{
     conditions::{await_object, eventually},
     namespace::TestNamespace,
+    plain_http,
 };
 
 /// Port of a node's HTTP interface.
@@ -65,11 +66,7 @@ impl Endpoint {
 
     /// Returns a page of the node's admin port, as anybody gets it.
     pub async fn admin_page(&self, path: &str) -> Result<String> {
-        let anybody = reqwest::Client::builder()
-            .tls_certs_only([])
-            .no_proxy()
-            .timeout(PAGE)
-            .build()?;
+        let anybody = plain_http::builder().timeout(PAGE).build()?;
         let url = format!("http://{}{path}", self.address(9603));
         Ok(anybody.get(url).send().await?.text().await?)
     }

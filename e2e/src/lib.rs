@@ -16,6 +16,7 @@
 //! - [`network_disks`]: disks that outlive their machine.
 //! - [`operator`]: finds and kills the operator's pods.
 //! - [`picture`]: snapshot of what an operator must not change on its own.
+//! - [`plain_http`]: HTTP clients without TLS.
 //! - [`programs`]: runs `kubectl`, `helm` and `annulus`, as people do.
 //! - [`recorded`]: load whose answers are recorded for the checker.
 //! - [`ring`]: the owners of partitions.
@@ -41,6 +42,7 @@ pub mod namespace;
 pub mod network_disks;
 pub mod operator;
 pub mod picture;
+pub mod plain_http;
 pub mod programs;
 pub mod recorded;
 pub mod ring;

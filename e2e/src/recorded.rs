@@ -33,6 +33,7 @@ use tokio::{
 use crate::{
     conditions::eventually,
     kvcluster::{Endpoint, KvCluster},
+    plain_http,
     recorded::request::{PATIENCE, Reply, Request, What},
     user::User,
     workload::Refusal,
@@ -206,9 +207,7 @@ impl Load {
         (per_second, seed): (u64, u64),
         (first_client, began): (u64, Instant),
     ) -> Result<Self> {
-        let http = Client::builder()
-            .tls_certs_only([])
-            .no_proxy()
+        let http = plain_http::builder()
             .timeout(PATIENCE)
             .connect_timeout(Duration::from_secs(1))
             .build()

@@ -31,6 +31,7 @@ use crate::{
     conditions::await_object,
     kvcluster::{Endpoint, FOUNDING, KvCluster, annulus_api},
     namespace::TestNamespace,
+    plain_http,
 };
 
 /// Timeout for connecting to a node, which may be gone.
@@ -93,9 +94,7 @@ impl User {
     pub fn client(&self, patience: Duration) -> Result<Client> {
         let both = STANDARD.encode(format!("{}:{}", self.name, self.password));
         let login = HeaderValue::try_from(format!("Basic {both}"))?;
-        let client = Client::builder()
-            .tls_certs_only([])
-            .no_proxy()
+        let client = plain_http::builder()
             .timeout(patience)
             .default_headers(HeaderMap::from_iter([(AUTHORIZATION, login)]));
         client.build().context("build the HTTP client")

@@ -19,6 +19,7 @@ use tokio::{
 use crate::{
     conditions::eventually,
     kvcluster::{Endpoint, KvCluster},
+    plain_http,
 };
 
 /// Timeout of a request. It is longer than the server's own limit, so that the server's answer decides.
@@ -58,9 +59,7 @@ pub struct HttpClient(Client);
 impl HttpClient {
     /// Creates a client that connects directly to the nodes.
     pub fn new() -> Result<Self> {
-        let client = Client::builder()
-            .tls_certs_only([])
-            .no_proxy()
+        let client = plain_http::builder()
             .timeout(REQUEST)
             .connect_timeout(Duration::from_secs(2))
             .build()

@@ -9,6 +9,7 @@ use annulus_e2e::{
     installation::{OPERATOR_NAMESPACE, RELEASE},
     kvcluster::{Endpoint, FOUNDING, KvCluster, annulus_api, three_secure_nodes},
     namespace::with_namespace,
+    plain_http,
     programs::{annulus, call, forward},
     user::{self, User},
 };
@@ -63,11 +64,7 @@ async fn ask(client: &Client, method: Method, url: String) -> Result<(u16, Strin
 
 /// Checks that nodes refuse plain connections, and encrypted ones without valid credentials of any kind.
 async fn strangers_are_told_nothing(cluster: &KvCluster, app: &User) -> Result<()> {
-    let anybody = Client::builder()
-        .tls_certs_only([])
-        .no_proxy()
-        .timeout(PATIENCE)
-        .build()?;
+    let anybody = plain_http::builder().timeout(PATIENCE).build()?;
     for node in cluster.all_endpoints(3).await? {
         let door = app.through_door(&node).await?;
         let url = format!("{}/kv/x", door.url);

@@ -9,13 +9,13 @@ use annulus_e2e::{
     long_way::LongWay,
     namespace::{TestNamespace, with_namespace},
     operator::seed,
+    plain_http,
     recorded::Load,
     workload::{Attempt, HttpClient, value_of},
 };
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -296,24 +296,14 @@ async fn put(cluster: &KvCluster, key: &str, level: &str) -> Result<reqwest::Res
         "{}/kv/{key}?w={level}&timeout=10s",
         first_node(cluster).await?.url
     );
-    let request = Client::builder()
-        .tls_certs_only([])
-        .no_proxy()
-        .build()?
-        .put(url);
+    let request = plain_http::builder().build()?.put(url);
     let request = request.header("content-type", "application/octet-stream");
     Ok(request.body(cluster.name().to_owned()).send().await?)
 }
 
 async fn get(cluster: &KvCluster, key: &str) -> Result<Vec<Value>> {
     let url = format!("{}/kv/{key}?timeout=10s", first_node(cluster).await?.url);
-    let answer = Client::builder()
-        .tls_certs_only([])
-        .no_proxy()
-        .build()?
-        .get(url)
-        .send()
-        .await?;
+    let answer = plain_http::builder().build()?.get(url).send().await?;
     let body: Value = answer.json().await?;
     Ok(body["values"].as_array().cloned().unwrap_or_default())
 }
