@@ -93,6 +93,10 @@ pub(super) async fn name_until_released(
 ) {
     let before = cluster.status.iter();
     let before: Vec<_> = before.flat_map(|it| &it.pools_with_owned_claims).collect();
+    if !world.left_over.is_empty() {
+        named.extend(before.into_iter().cloned()); // this run has seen no claim, and released none
+        return;
+    }
     let namespace = cluster.namespace().unwrap_or_default();
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
     let uid = cluster.uid().unwrap_or_default();

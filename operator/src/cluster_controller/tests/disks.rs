@@ -489,6 +489,20 @@ async fn a_pool_stays_named_although_the_watch_has_not_shown_the_owner_of_its_cl
 }
 
 #[tokio::test]
+async fn a_pool_stays_named_while_objects_of_an_earlier_cluster_hold_everything_up() {
+    let lab = Lab::ready(3).await;
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run().await.unwrap();
+    let mut service = lab.api.get("services", "orders").unwrap();
+    service["metadata"]["ownerReferences"][0]["uid"] = json!("earlier");
+    lab.api.put("services", service);
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Retain);
+    lab.run().await.unwrap();
+    let status = lab.cluster().status.unwrap();
+    assert_eq!(status.pools_with_owned_claims, ["default"]);
+}
+
+#[tokio::test]
 async fn while_data_moves_only_a_node_whose_room_is_awaited_is_restarted_to_grow() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.nodes = Some(4));
