@@ -317,7 +317,10 @@ impl State {
                 merge(&mut old, body);
                 Some(old)
             }
-            ("PATCH", None) if status => return failure(StatusCode::NOT_FOUND, "NotFound"),
+            // Only an apply creates, and that names its kind.
+            ("PATCH", None) if status || body["kind"].is_null() => {
+                return failure(StatusCode::NOT_FOUND, "NotFound");
+            }
             (_, _) => Some(body),
         };
         self.budget = self.budget.map(|budget| budget - 1);
@@ -398,6 +401,15 @@ impl State {
         meta["namespace"] = json!("shop");
         meta["resourceVersion"] = json!(self.version.to_string());
     }
+}
+
+/// Returns a client whose requests are all answered with 404 and this page.
+pub(crate) fn not_found(page: &'static str) -> Client {
+    let server = service_fn(move |_: Request<Body>| async move {
+        let page = Body::from(page.as_bytes().to_vec());
+        Response::builder().status(StatusCode::NOT_FOUND).body(page)
+    });
+    Client::new(server, "shop")
 }
 
 fn failure(code: StatusCode, reason: &str) -> Answer {

@@ -26,7 +26,7 @@ use crate::cluster_controller::{Safe, is_left_over, node_address};
 use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
 use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
-use crate::lookup::Lookup as _;
+use crate::lookup::{Lookup as _, is_absent};
 use crate::names::{FIELD_MANAGER, SUCCEEDS_ANNOTATION, admin_address};
 use crate::node_client::{KeyspaceClient, KeyspaceFailure, NodeAddress};
 
@@ -131,7 +131,7 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
     // A successor takes over at once: if its creation is taken back, this object must be gone to be created again.
     let waits = founded.is_some()
         && is_kept(&keyspace, &context)
-        && find_successor(&keyspace, &context).await?.is_none();
+        && successor(&keyspace, &list(&keyspace, &context).await?).is_none();
     let verdict = match &founded {
         // The cluster does not exist, so there is no keyspace to delete.
         None if is_to_go => {
@@ -274,19 +274,22 @@ async fn carry_out_at<N: KeyspaceClient>(
         if held.is_none_or(|held| held.managed_by != manager) {
             return Ok(());
         }
-        let handed_over = hand_over(keyspace, &manager, context).await;
-        let is_handed_over = handed_over.map_err(|error| KeyspaceFailure {
-            message: error.to_string(),
+        let fails = |message| KeyspaceFailure {
+            message,
             is_final: true,
-        })?;
-        if !is_handed_over {
-            if is_kept(keyspace, context) {
-                // The successor has just been deleted.
-                return Err(KeyspaceFailure {
-                    message: why_kept(),
-                    is_final: true,
-                });
-            }
+        };
+        let objects = list(keyspace, context).await;
+        let objects = objects.map_err(|error| fails(error.to_string()))?;
+        if let Some(next) = successor(keyspace, &objects) {
+            let handed_over = hand_over(next, &manager, context).await;
+            return handed_over.map_err(|error| fails(error.to_string()));
+        }
+        if is_kept(keyspace, context) {
+            return Err(fails(why_kept())); // the successor has just been deleted
+        }
+        // The watch may not show yet that a person has removed the finalizer, to keep the keys.
+        let mut now = objects.iter().filter(|now| now.uid() == keyspace.uid());
+        if now.any(|now| concerns(now, cluster)) {
             nodes.delete(address, &name, &manager).await?;
         }
         return Ok(());
@@ -301,32 +304,26 @@ async fn carry_out_at<N: KeyspaceClient>(
     Ok(())
 }
 
-/// Returns the name of the object that is to take over the keyspace of a deleted one.
-async fn find_successor<N>(
-    deleted: &KVKeyspace,
+/// Asks the API server for all objects in the namespace of this one.
+async fn list<N>(
+    keyspace: &KVKeyspace,
     context: &KeyspaceContext<N>,
-) -> Result<Option<String>, KeyspaceError> {
-    let all = api(deleted, context).list(&ListParams::default()).await;
-    let all = all.map_err(failed("list the KVKeyspaces"))?.items;
-    Ok(successor(deleted, &all).map(ResourceExt::name_any))
+) -> Result<Vec<KVKeyspace>, KeyspaceError> {
+    let all = api(keyspace, context).list(&ListParams::default()).await;
+    Ok(all.map_err(failed("list the KVKeyspaces"))?.items)
 }
 
-/// Lets another object that asks for the keyspace of a deleted one act as its manager. Returns whether there is one.
+/// Lets the object that asks for the keyspace of a deleted one act as its manager.
 async fn hand_over<N>(
-    deleted: &KVKeyspace,
+    next: &KVKeyspace,
     manager: &str,
     context: &KeyspaceContext<N>,
-) -> Result<bool, KeyspaceError> {
-    let Some(next) = find_successor(deleted, context).await? else {
-        return Ok(false);
-    };
-    let keyspaces = api(deleted, context);
+) -> Result<(), KeyspaceError> {
     let patch = Patch::Merge(json!({"metadata": {"annotations": {SUCCEEDS_ANNOTATION: manager}}}));
-    let written = keyspaces
-        .patch(&next, &PatchParams::default(), &patch)
+    let written = api(next, context)
+        .patch(&next.name_any(), &PatchParams::default(), &patch)
         .await;
-    written.map_err(failed("hand the keyspace over"))?;
-    Ok(true)
+    written.map(drop).map_err(failed("hand the keyspace over"))
 }
 
 /// Returns the addresses of the running nodes that are to be asked. Each run begins with another node.
@@ -391,7 +388,7 @@ async fn set_finalizer<N>(
         )
         .await;
     match written {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         written => written.map(drop).map_err(failed("write the finalizer")),
     }
 }
@@ -437,7 +434,7 @@ async fn write_status<N>(
         .await;
     match written {
         // The keyspace was deleted in the meantime, so no status is needed.
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         written => written.map(drop).map_err(failed("write the status")),
     }
 }

@@ -1,4 +1,4 @@
-//! Reads objects that may be absent.
+//! Reads objects that may be absent, and tells which errors mean that.
 //!
 //! The operator deletes claims because a machine is absent, and makes authorities because their Secret is. So only the
 //! API server's own `NotFound` counts. kube's `get_opt` also believes the bare 404 of a proxy.
@@ -6,8 +6,8 @@
 use std::fmt::Debug;
 
 use kube::Api;
-use kube::core::PartialObjectMeta;
 use kube::core::response::reason::NOT_FOUND;
+use kube::core::{PartialObjectMeta, Status};
 use serde::de::DeserializeOwned;
 
 /// Finds objects by name. `None`: the API server says that there is none.
@@ -27,29 +27,27 @@ impl<K: Clone + Debug + DeserializeOwned> Lookup<K> for Api<K> {
     }
 }
 
+/// Whether a request failed because its object does not exist.
+pub(crate) fn is_absent(status: &Status) -> bool {
+    status.reason == NOT_FOUND
+}
+
 fn found<T>(answer: kube::Result<T>) -> kube::Result<Option<T>> {
     match answer {
-        Err(kube::Error::Api(status)) if status.reason == NOT_FOUND => Ok(None),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(None),
         answer => answer.map(Some),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use http::{Request, Response};
     use k8s_openapi::api::core::v1::Node;
-    use kube::Client;
-    use kube::client::Body;
-    use tower::service_fn;
 
     use super::*;
+    use crate::fake_api;
 
     fn machines(page: &'static str) -> Api<Node> {
-        let server = service_fn(move |_: Request<Body>| async move {
-            let page = Body::from(page.as_bytes().to_vec());
-            Response::builder().status(404).body(page)
-        });
-        Api::all(Client::new(server, "default"))
+        Api::all(fake_api::not_found(page))
     }
 
     #[tokio::test]

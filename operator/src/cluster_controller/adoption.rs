@@ -1,6 +1,6 @@
 //! Keeps a cluster that was deleted from becoming the owner of an object again.
 //!
-//! `kubectl delete --cascade=orphan` takes the owner from all objects. A run may see that before it sees the deletion.
+//! `kubectl delete --cascade=orphan` takes the owner from all objects. A run may not have seen the deletion yet.
 //! If it wrote the owner back, garbage collection would delete these objects after all.
 
 use kube::api::Api;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::cluster_controller::apply::patch_params;
 use crate::context::Context;
 use crate::crd::{Approval, KVCluster};
+use crate::lookup::is_absent;
 use crate::names::APPROVE_ANNOTATION;
 
 /// Merges a patch into the cluster, unless the cluster has changed since it was read. `what` names the patched field
@@ -26,7 +27,7 @@ pub(super) async fn amend<N>(
     match clusters.patch(&name, &params, &Patch::Merge(patch)).await {
         Ok(_) => {}
         // The object was changed or deleted in the meantime: the next run decides again.
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+        Err(kube::Error::Api(status)) if is_absent(&status) || status.code == 409 => {}
         Err(error) => tracing::warn!(cluster = name, namespace, %error, "cannot write {what}"),
     }
 }

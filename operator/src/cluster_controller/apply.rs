@@ -52,7 +52,7 @@ use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{DesiredNodeState, KVNode};
-use crate::lookup::Lookup as _;
+use crate::lookup::{Lookup as _, is_absent};
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 use crate::node_client::NodeClient;
 use crate::status::Reason;
@@ -283,7 +283,7 @@ where
 {
     match api.delete(&object.name_any(), &exactly(object)).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         Err(error) => Err(WriteError::new(described(object), &error)),
     }
 }
@@ -295,7 +295,7 @@ where
 {
     match api.delete(&object.name_any(), &if_unchanged(object)).await {
         Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(true),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
         Err(error) => Err(WriteError::new(described(object), &error)),
     }
@@ -482,8 +482,8 @@ impl<'a> Applier<'a> {
         {
             return live;
         }
-        let has_owner = |object: &K| !object.owner_references().is_empty();
-        let adopts = has_owner(desired) && live.as_deref().is_some_and(|live| !has_owner(live));
+        // Also if `live` has the owner: the watch may not show yet that it has lost it.
+        let adopts = live.is_some() && !desired.owner_references().is_empty();
         if adopts && let Err(error) = check_adoption(self.cluster, self.client).await {
             errors.push(error);
             return live;

@@ -31,6 +31,7 @@ use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::cluster_controller::{growth, restored_pods};
 use crate::context::Context;
+use crate::lookup::is_absent;
 use crate::names::{CLUSTER_LABEL, CONTAINER, FIELD_MANAGER};
 
 /// Timeout of an eviction. It is short because the client library retries a refused eviction for a long time.
@@ -150,7 +151,11 @@ pub(super) async fn make_room<N>(
     let evicted = pods.create_subresource::<_, Value>("eviction", &name, &params, &eviction);
     match timeout(EVICTION_TIMEOUT, evicted).await {
         Err(_) | Ok(Ok(_)) => Ok(()),
-        Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409 | 429) => Ok(()),
+        Ok(Err(kube::Error::Api(status)))
+            if is_absent(&status) || matches!(status.code, 409 | 429) =>
+        {
+            Ok(())
+        }
         Ok(Err(error)) => Err(WriteError::new(described(pod), &error)),
     }
 }

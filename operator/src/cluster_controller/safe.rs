@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use crate::certificates::Authorities;
 use crate::cluster_controller::apply::{described, post_params};
 use crate::cluster_controller::write_error::{ObjectName, WriteError};
-use crate::lookup::Lookup as _;
+use crate::lookup::{Lookup as _, is_absent};
 use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
 /// Name of the entry in the Secret.
@@ -174,7 +174,7 @@ impl Safe {
         match secrets.replace(&name, &post_params(), &secret).await {
             Ok(written) => self.remember(cluster, &written),
             // The Secret was deleted, so the cache has the only copy of the keys.
-            Err(kube::Error::Api(status)) if status.code == 404 => {
+            Err(kube::Error::Api(status)) if is_absent(&status) => {
                 self.create(client, cluster, after).await
             }
             Err(error) => {

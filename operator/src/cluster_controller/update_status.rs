@@ -19,7 +19,7 @@ use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, rep
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVClusterStatus, KVNode, KVNodeStatus, NodePhase, int64};
-use crate::lookup::Lookup as _;
+use crate::lookup::{Lookup as _, is_absent};
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeClient, NodeReport};
 use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
@@ -100,7 +100,7 @@ pub(super) async fn write_status(
     let params = PatchParams::apply(FIELD_MANAGER).force();
     match clusters.patch_status(&name, &params, &patch).await {
         Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(false),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -238,7 +238,7 @@ async fn write_node(
     {
         Ok(_) => Ok(()),
         // The node was deleted in the meantime: the next run makes it anew.
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         Err(error) => Err(ReconcileError::WriteStatus(error)),
     }
 }

@@ -24,6 +24,7 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
 use crate::crd::{ClientEncryption, KVUser, KVUserStatus, UserAccess, UserRight};
+use crate::lookup::is_absent;
 use crate::names::{self, FIELD_MANAGER};
 use crate::node_client::{NodeAddress, NodeClient};
 use crate::status::listed;
@@ -407,7 +408,7 @@ async fn write_status<N>(
     match users.patch_status(&user.name_any(), &params, &patch).await {
         Ok(_) => Ok(()),
         // The user was deleted in the meantime.
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         Err(error) => Err(WriteError::new(described(user), &error)),
     }
 }

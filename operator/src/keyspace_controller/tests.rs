@@ -139,7 +139,17 @@ impl Lab {
 
     /// Runs the loop once for the KVKeyspace of this name.
     async fn run_for(&self, name: &str) -> (Value, Value) {
-        let keyspace = self.api.get("kvkeyspaces", name).unwrap();
+        self.run_on(self.api.get("kvkeyspaces", name).unwrap())
+            .await;
+        let object = self.api.get("kvkeyspaces", name).unwrap();
+        (
+            object["metadata"]["finalizers"].clone(),
+            object["status"]["conditions"][0].clone(),
+        )
+    }
+
+    /// Runs the loop once for a KVKeyspace as the watch has shown it.
+    async fn run_on(&self, keyspace: Value) {
         let keyspace = serde_json::from_value(keyspace).unwrap();
         let context = KeyspaceContext {
             client: self.api.client(),
@@ -151,11 +161,6 @@ impl Lab {
         };
         let run = reconcile_keyspace(Arc::new(keyspace), Arc::new(context));
         run.await.unwrap();
-        let object = self.api.get("kvkeyspaces", name).unwrap();
-        (
-            object["metadata"]["finalizers"].clone(),
-            object["status"]["conditions"][0].clone(),
-        )
     }
 
     fn rules(&self) -> annulus_proto::kv::v1::KeyspaceRules {
@@ -267,6 +272,26 @@ async fn a_deleted_object_goes_when_its_keyspace_is_gone() {
     let (finalizers, _) = lab.run().await;
     assert_eq!(finalizers, json!([]));
     assert!(lab.node.keyspaces.lock().is_empty());
+}
+
+#[tokio::test]
+async fn an_object_whose_finalizer_was_removed_keeps_its_keys_although_the_watch_lags() {
+    for has_other_finalizer in [false, true] {
+        let lab = Lab::new();
+        lab.run().await;
+        lab.delete();
+        lab.run().await;
+        let watched = lab.api.get("kvkeyspaces", "sessions").unwrap();
+        lab.api.remove("kvkeyspaces", "sessions");
+        if has_other_finalizer {
+            let mut released = watched.clone();
+            released["metadata"]["finalizers"] = json!(["example.com/other"]);
+            lab.api.put("kvkeyspaces", released);
+        }
+        pass(30);
+        lab.run_on(watched).await;
+        assert_eq!(lab.node.keyspaces.lock().len(), 1);
+    }
 }
 
 #[tokio::test]

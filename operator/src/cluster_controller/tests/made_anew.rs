@@ -258,6 +258,22 @@ async fn a_run_that_has_missed_the_deletion_takes_no_orphan_back() {
     assert_eq!(counts(), before);
 }
 
+#[tokio::test]
+async fn a_claim_that_is_orphaned_while_it_is_to_grow_is_not_taken_back() {
+    let lab = Lab::new(3);
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run_until("Ready").await;
+    let mut growing = lab.api.get("kvclusters", "orders").unwrap();
+    growing["spec"]["pools"][0]["storage"]["size"] = json!("900Gi");
+    let growing = Arc::new(serde_json::from_value(growing).unwrap());
+    let lagging = Arc::new(lab.context());
+    lab.orphan();
+    lab.api.remove("kvclusters", "orders");
+    let _ = Box::pin(reconcile(growing, lagging)).await;
+    lab.collect_garbage();
+    assert_eq!(lab.api.all::<Value>("persistentvolumeclaims").len(), 3);
+}
+
 impl Lab {
     /// Deletes the cluster, and later creates it again with this pool. Its claims are kept.
     fn make_anew_with(&self, pool: &str, nodes: i32) {

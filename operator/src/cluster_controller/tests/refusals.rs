@@ -1,8 +1,11 @@
 //! Tests that a refused write or spec never ends healing.
 
 use annulus_ring::{Placement, PlacementDocument, RingEpoch};
+use kube::Api;
 
 use super::*;
+use crate::cluster_controller::apply::{delete, delete_unchanged};
+use crate::fake_api;
 
 const POD: &str = "orders-default-1";
 
@@ -487,4 +490,17 @@ async fn a_cluster_that_can_not_be_observed_has_no_conditions_in_the_metrics() {
     let blind = run().await.unwrap_err();
     on_error(cluster.clone(), &blind, context.clone());
     assert!(!is_reported(), "it would look healthy for ever");
+}
+
+/// The claim of a lost machine is deleted only after its pod.
+#[tokio::test]
+async fn a_deletion_that_a_proxy_answers_has_not_happened() {
+    let mut pod = Pod::default();
+    pod.metadata.name = Some(POD.to_owned());
+    let pods = Api::default_namespaced(fake_api::not_found("404 page not found"));
+    assert!(delete_unchanged(&pods, &pod).await.is_err());
+    assert!(delete(&pods, &pod).await.is_err());
+    let pods = Api::default_namespaced(FakeApi::default().client());
+    assert!(delete_unchanged(&pods, &pod).await.unwrap());
+    delete(&pods, &pod).await.unwrap();
 }
