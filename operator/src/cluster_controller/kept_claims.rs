@@ -36,7 +36,8 @@ pub(super) fn pools_with_owned_claims(
         .filter(|claim| is_owned_by(*claim, &uid))
         .filter_map(|claim| claim.labels().get(POOL_LABEL));
     // The watch does not show an owner yet that this run has written.
-    let asked = valid.into_iter().flat_map(owning_pools);
+    let applied = valid.filter(|_| world.left_over.is_empty());
+    let asked = applied.into_iter().flat_map(owning_pools);
     seen.chain(asked).cloned().collect()
 }
 

@@ -488,18 +488,35 @@ async fn a_pool_stays_named_although_the_watch_has_not_shown_the_owner_of_its_cl
     assert_eq!(status.pools_with_owned_claims, ["default"]);
 }
 
+impl Lab {
+    /// Gives the Service to an earlier cluster of the same name.
+    fn leave_a_service_over(&self) {
+        let mut service = self.api.get("services", "orders").unwrap();
+        service["metadata"]["ownerReferences"][0]["uid"] = json!("earlier");
+        self.api.put("services", service);
+    }
+}
+
 #[tokio::test]
 async fn a_pool_stays_named_while_objects_of_an_earlier_cluster_hold_everything_up() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
     lab.run().await.unwrap();
-    let mut service = lab.api.get("services", "orders").unwrap();
-    service["metadata"]["ownerReferences"][0]["uid"] = json!("earlier");
-    lab.api.put("services", service);
+    lab.leave_a_service_over();
     lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Retain);
     lab.run().await.unwrap();
     let status = lab.cluster().status.unwrap();
     assert_eq!(status.pools_with_owned_claims, ["default"]);
+}
+
+#[tokio::test]
+async fn no_pool_is_newly_named_while_objects_of_an_earlier_cluster_hold_everything_up() {
+    let lab = Lab::ready(3).await;
+    lab.leave_a_service_over();
+    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
+    lab.run().await.unwrap();
+    let status = lab.cluster().status.unwrap();
+    assert!(status.pools_with_owned_claims.is_empty());
 }
 
 #[tokio::test]
