@@ -521,12 +521,11 @@ impl Committer {
             self.meter.synced(now, took);
         }
         if let Some(high_water) = &self.high_water {
-            // This is a lower bound: other committers may have written in between.
-            let end = before + log.batch.changes().len() as u64;
-            match persistence {
-                Persistence::Synced => high_water.reached(end),
-                Persistence::Buffered => high_water.buffered(end),
+            // Other committers may have written in between, so the batch ends somewhere between these two numbers.
+            if persistence == Persistence::Synced {
+                high_water.reached(before + log.batch.changes().len() as u64);
             }
+            high_water.buffered(self.engine.sequence());
         }
         Ok(())
     }

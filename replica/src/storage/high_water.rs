@@ -3,7 +3,7 @@
 //!
 //! RocksDB opens in both of these cases: after a torn tail (a crash in the middle of a write that was not
 //! acknowledged), and after the loss of a tail that had been on disk. The mark tells them apart, except for the last
-//! [`INTERVAL`] before a crash.
+//! moments before a crash.
 //!
 //! Invariant: the mark is never ahead of what was on disk when it was written.
 
@@ -18,7 +18,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::atomic_file::{self, FileError};
 
-/// Longest time by which the mark is behind the log.
+/// Longest time by which the mark is behind what [`HighWater::reached`] was told.
 pub const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Size of the mark: a sequence number and its CRC32C, written with one small `pwrite` inside one sector.
@@ -73,7 +73,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     reached: u64,
-    /// Number of the last change that was acknowledged without an fsync.
+    /// Number that no acknowledged change exceeds.
     buffered: u64,
     /// Whether the thread waits for news. Otherwise it looks again by itself, and need not be woken.
     is_idle: bool,

@@ -29,6 +29,8 @@ pub struct TestEngine {
     /// Number of writes that still succeed before later ones wait; `None`: none waits.
     held: Mutex<Option<usize>>,
     released: Condvar,
+    /// Number of writes that have begun, delayed ones included.
+    writes_begun: AtomicUsize,
     /// The writes to [`Space::Data`]: number of changes and persistence of each.
     writes: Mutex<Vec<(usize, Persistence)>>,
     syncs: AtomicUsize,
@@ -120,6 +122,11 @@ impl TestEngine {
         self.writes.lock().clone()
     }
 
+    /// Returns the number of writes that have begun so far, in all spaces, delayed ones included.
+    pub fn writes_begun(&self) -> usize {
+        self.writes_begun.load(Ordering::SeqCst)
+    }
+
     /// Returns the number of changes written so far, in all spaces, and their size in bytes.
     pub fn changed(&self) -> (usize, usize) {
         *self.changed.lock()
@@ -183,6 +190,7 @@ impl Engine for TestEngine {
     }
 
     fn write(&self, batch: &Batch, persistence: Persistence) -> Result<(), EngineError> {
+        self.writes_begun.fetch_add(1, Ordering::SeqCst);
         let mut held = self.held.lock();
         while *held == Some(0) {
             self.released.wait(&mut held);

@@ -30,8 +30,9 @@ impl Shared {
         self.vnodes.get(partition)
     }
 
-    /// Brings `async` writes to the disk if no other write has done so. Otherwise the high-water mark could stand still
-    /// for hours, and other nodes would take a snapshot of that time for the latest disk. May block.
+    /// Brings `async` writes to the disk, and the high-water mark to the log's end, if no other write has done so.
+    /// Otherwise the mark could stand still for hours, and other nodes would take a snapshot of that time for the latest
+    /// disk. May block.
     fn sync_buffered(&self) {
         let high_water = self.high_water.lock().clone();
         let Some(mark) = high_water.filter(|mark| mark.is_behind() && !self.fatal.is_raised())

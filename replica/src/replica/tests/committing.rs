@@ -445,16 +445,21 @@ async fn notes_about_the_disk_wait_while_too_many_reads_do() {
     noting.await.unwrap();
 }
 
-/// Other nodes recognise a snapshot of this run by the mark, so it must not stand still while nobody asks for an fsync.
-#[tokio::test]
-async fn async_writes_reach_the_disk_and_the_mark_when_the_log_is_next_trimmed() {
-    let directory = tempfile::tempdir().unwrap();
+/// Starts a replica with two committers, and with a high-water mark in this directory.
+async fn with_a_mark(directory: &tempfile::TempDir) -> Fixture {
     let high_water = Some(HighWater::open(&directory.path().join("mark"), 0).unwrap());
     let fixture = Fixture::with_store(|store| Store {
         high_water,
         ..store
     });
-    let fixture = fixture.await;
+    fixture.await
+}
+
+/// Other nodes recognise a snapshot of this run by the mark, so it must not stand still while nobody asks for an fsync.
+#[tokio::test]
+async fn async_writes_reach_the_disk_and_the_mark_when_the_log_is_next_trimmed() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = with_a_mark(&directory).await;
     fixture.put(&fixture.fast("k"), "v").await;
     let written = fixture.engine.sequence();
     assert!(fixture.replica.written() < written);
@@ -465,4 +470,31 @@ async fn async_writes_reach_the_disk_and_the_mark_when_the_log_is_next_trimmed()
     assert_eq!(fixture.engine.syncs(), syncs + 1);
     fixture.replica.trim_log().await.unwrap();
     assert_eq!(fixture.engine.syncs(), syncs + 1, "an idle disk rests");
+}
+
+#[tokio::test]
+async fn the_mark_reaches_writes_that_two_committers_made_at_the_same_time() {
+    for second_of in [Fixture::fast, Fixture::kv] {
+        let directory = tempfile::tempdir().unwrap();
+        let fixture = with_a_mark(&directory).await;
+        let first = fixture.kv("k");
+        let mut others = (0..100).map(|number| second_of(&fixture, &number.to_string()));
+        let second = others.find(|it| it.partition().0 % 2 != first.partition().0 % 2);
+        let begun = fixture.engine.writes_begun();
+        fixture.engine.hold();
+        let both = futures::future::join3(
+            fixture.put(&first, "v"),
+            fixture.put(second.as_ref().unwrap(), "v"),
+            async {
+                while fixture.engine.writes_begun() < begun + 2 {
+                    tokio::task::yield_now().await;
+                }
+                fixture.engine.release();
+            },
+        );
+        both.await;
+
+        fixture.replica.trim_log().await.unwrap();
+        assert_eq!(fixture.replica.written(), fixture.engine.sequence());
+    }
 }
