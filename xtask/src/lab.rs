@@ -34,6 +34,11 @@ pub(crate) fn build_images() -> Result<()> {
     execute(&mut script("image", &["--profile", "debug"]))
 }
 
+/// Fails with the reason if this machine can't build images.
+pub(crate) fn check_image_builder() -> Result<()> {
+    execute(&mut script("image", &["--check"]))
+}
+
 /// Builds images of the release build, under this tag.
 pub(crate) fn build_release_images(tag: &str) -> Result<()> {
     execute(&mut script(

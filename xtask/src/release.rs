@@ -34,11 +34,13 @@ pub(crate) fn run(prebuilt_rocksdb: bool) -> Result<()> {
     }
     fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
     let mut steps = Steps::new("release");
+    // What needs tools of its own comes first, so that a missing one does not show only after the long build.
+    lab::check_image_builder()?;
+    steps.run("charts", || lab::package_charts(&folder))?;
+    steps.run("bills of materials", || copy_bills(&folder))?;
     steps.command("build", &mut build(prebuilt_rocksdb))?;
     steps.run("programs", || pack_programs(&folder))?;
     steps.run("images", || copy_images(&folder))?;
-    steps.run("charts", || lab::package_charts(&folder))?;
-    steps.run("bills of materials", || copy_bills(&folder))?;
     steps.run("checksums", || write_checksums(&folder))?;
     steps.finish();
     println!("the files of {VERSION} are in {}", folder.display());

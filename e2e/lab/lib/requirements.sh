@@ -6,7 +6,7 @@ PACKAGES=(
   containerd:containerd runc:runc ip:iproute2 nft:nftables iptables:iptables conntrack:conntrack ipset:ipset
   openssl:openssl ethtool:ethtool socat:socat buildah:buildah gcc:gcc flock:util-linux
   /usr/lib/cni/bridge:containernetworking-plugins
-  /usr/lib/x86_64-linux-gnu/libc.a:libc6-dev
+  "/usr/lib/$(uname -m)-linux-gnu/libc.a:libc6-dev"
   busybox:busybox-static
 )
 
