@@ -1,13 +1,12 @@
 //! Fills a joining owner's replica from its sources, page by page. After an interruption it continues where it stopped.
 
 use annulus_causality::VnodeId;
-use annulus_replica::replica::{Origin, Rebuilding, VnodeStatus};
+use annulus_replica::replica::{Origin, Rebuilding, StatesPage, VnodeStatus};
 use annulus_ring::{NodeId, Streamed};
 
 use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
 use super::{Direction, Obstacle};
-use crate::peer::PeerFailure;
 use crate::rebuild::{CopyFetcher, CopyId, Fetched};
 
 impl Moves {
@@ -39,11 +38,14 @@ impl Moves {
             if rebuilding.is_read(*node) {
                 continue;
             }
-            let asked = self.ask_size(job, &fetcher, (&copy, status.vnode_id), *node);
-            if let Err(failure) = asked.await {
-                let why = failure.to_string();
-                obstacle = Some(Obstacle::Source { node: *node, why });
-                continue;
+            // A source that does not answer this would not send its data either.
+            match fetcher.ask_about(&copy, *node).await {
+                Ok(source) => self.note_source(job, (&status, &mut rebuilding), *node, &source),
+                Err(failure) => {
+                    let why = failure.to_string();
+                    obstacle = Some(Obstacle::Source { node: *node, why });
+                    continue;
+                }
             }
             let pace = self.0.pace.towards(Direction::In);
             if let Fetched::Part(why) | Fetched::Blocked(why) =
@@ -131,20 +133,24 @@ impl Moves {
         Ok(())
     }
 
-    /// Asks a source how many bytes it has, to show people the progress. A source that does not answer would not send
-    /// its data either.
-    async fn ask_size(
+    /// Notes how many bytes a source has, to show people the progress. If it is the leaver, the replica will keep its
+    /// promises (rule S12 of `docs/protocol/strong.md`).
+    fn note_source(
         &self,
         job: &Job,
-        fetcher: &CopyFetcher<'_>,
-        (copy, vnode): (&CopyId, VnodeId),
+        (copy, rebuilding): (&VnodeStatus, &mut Rebuilding),
         node: NodeId,
-    ) -> Result<(), PeerFailure> {
-        let page = fetcher.ask_about(copy, node).await?;
-        self.0.table.about(&job.mv, vnode, |found| {
-            found.expected.insert(node, page.copy_bytes);
+        source: &StatesPage,
+    ) {
+        let Inner { parts, table, .. } = &*self.0;
+        table.about(&job.mv, copy.vnode_id, |found| {
+            found.expected.insert(node, source.copy_bytes);
         });
-        Ok(())
+        let leaver = job.mv.remove.map(|leaver| job.placement.node(leaver).id);
+        // Later promises were also made by a majority of the new owners, and would only make more copies wait for a ballot.
+        if leaver == Some(node) && rebuilding.position(node).is_none() {
+            rebuilding.inherit_promises(source.promised_below, parts.clock.wall_ms());
+        }
     }
 }
 

@@ -151,6 +151,7 @@ pub fn states(page: StatesPage) -> ScanStatesReply {
         last: page.last,
         copy_bytes: page.copy_bytes,
         began_empty: page.began_empty,
+        promised_below: page.promised_below,
     }
 }
 
@@ -174,6 +175,7 @@ pub(super) fn read_states(reply: ScanStatesReply) -> Result<StatesPage, FieldRef
         last: reply.last,
         copy_bytes: reply.copy_bytes,
         began_empty: reply.began_empty,
+        promised_below: reply.promised_below,
     })
 }
 
@@ -256,6 +258,7 @@ mod tests {
             last: Some(Bytes::from_static(b"b")),
             copy_bytes: 0,
             began_empty: true,
+            promised_below: 9,
         };
         assert_eq!(read_states(states(page.clone())), Ok(page.clone()));
         let mut changed = states(page.clone());

@@ -84,7 +84,11 @@ impl Responder {
         let most = pace.page_bytes(bytes as u64);
         let bytes = bytes.min(usize::try_from(most).unwrap_or(usize::MAX));
         let states = self.0.replica.states(partition, after, bytes);
-        let page = in_time(deadline, states).await??;
+        let mut page = in_time(deadline, states).await??;
+        if bytes == 0 {
+            let promised = self.0.replica.promised_below(partition);
+            page.promised_below = in_time(deadline, promised).await??;
+        }
         outgoing.charge(page.bytes());
         Ok(page)
     }

@@ -32,7 +32,7 @@ const MOST_PROMISES: usize = if cfg!(test) { 8 } else { 4096 };
 const LEASE_US: u64 = 4_000_000;
 
 /// Furthest that a round may be ahead of the time, or of the highest round met here, in microseconds.
-const MOST_AHEAD_US: u64 = 60_000_000;
+pub(super) const MOST_AHEAD_US: u64 = 60_000_000;
 
 /// The error that a later ballot was promised. The proposer must use a round above this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,10 +146,11 @@ impl Promises {
     }
 
     /// Returns whether a record that was accepted under this ballot may be removed. It may not if a later ballot was
-    /// promised, because the promise would be lost with the record.
+    /// promised, because the promise would be lost with the record. Rounds that are refused for all keys stay so.
     pub fn lets_go(&self, key: &[u8], accepted: Ballot) -> bool {
-        let is_above = |promised: &Ballot| *promised > accepted;
-        accepted.round >= self.floor && !self.by_key.get(key).is_some_and(is_above)
+        self.by_key
+            .get(key)
+            .is_none_or(|promised| *promised <= accepted)
     }
 
     /// Drops a promise: the injected bug [`PromisesAreReaped`](crate::mistake::Mistake::PromisesAreReaped).
@@ -157,7 +158,8 @@ impl Promises {
         self.by_key.remove(key);
     }
 
-    /// Returns the round to store at a clean stop, after the last promise: any round below it may have been promised.
+    /// Returns a round above all promises that no accepted state stands for; 0: there are none. A clean stop stores it,
+    /// and a leaving owner passes it on.
     pub fn last_word(&self) -> u64 {
         let rounds = self.by_key.values().map(|promised| promised.round + 1);
         rounds.max().map_or(self.floor, |end| end.max(self.floor))

@@ -91,7 +91,7 @@ fn a_record_stays_while_more_is_promised() {
     assert!(promises.lets_go(&key, held));
     promises.promise(&key, ballot(6, 1));
     assert!(!promises.lets_go(&key, held));
-    assert!(!Promises::after(6).lets_go(&key, held));
+    assert!(Promises::after(6).lets_go(&key, held));
 }
 
 /// One step in the life of an owner. Rounds are given relative to the present time, in units of 250 ms.

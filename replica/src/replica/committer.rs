@@ -24,6 +24,7 @@ use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
 use super::mistaken;
 use super::operation::{Merge, Merged, Minted, Write};
+use super::round_lease;
 use super::stage::{self, StageChange};
 use super::stored_tree::{self, Checked};
 use super::tombstones::{Reclaim, Reclaimed, TombstoneRule};
@@ -96,6 +97,11 @@ pub(super) enum Operation {
         vnode: Arc<Vnode>,
         reply: oneshot::Sender<Result<Option<Vote>, ReplicaError>>,
     },
+    /// Reads how far a vnode's promises go.
+    ReadPromises {
+        vnode: Arc<Vnode>,
+        reply: oneshot::Sender<Result<u64, ReplicaError>>,
+    },
     /// A barrier: answered once all earlier operations are in the log.
     Settle {
         reply: oneshot::Sender<Result<(), ReplicaError>>,
@@ -126,6 +132,7 @@ impl Operation {
                 Self::Reclaim { reclaim, .. } => reclaim.bytes(),
                 Self::Vote { proposal, .. } => proposal.step.bytes(),
                 Self::ReadRoot { .. }
+                | Self::ReadPromises { .. }
                 | Self::MendTree { .. }
                 | Self::Change { .. }
                 | Self::Settle { .. } => 0,
@@ -145,6 +152,9 @@ impl Operation {
                 let _ = reply.send(Err(error));
             }
             Self::ReadRoot { reply, .. } => {
+                let _ = reply.send(Err(error));
+            }
+            Self::ReadPromises { reply, .. } => {
                 let _ = reply.send(Err(error));
             }
             Self::MendTree { reply, .. } => {
@@ -168,6 +178,7 @@ impl Operation {
                 reply.is_closed()
             }
             Self::ReadRoot { reply, .. } => reply.is_closed(),
+            Self::ReadPromises { reply, .. } => reply.is_closed(),
             Self::MendTree { reply, .. } => reply.is_closed(),
             Self::Reclaim { reply, .. } => reply.is_closed(),
             Self::Types(turn) => turn.is_abandoned(),
@@ -285,6 +296,9 @@ impl Committer {
             Operation::Settle { reply } => batch.wait(Durability::Sync, Waiter::Aside(reply)),
             Operation::ReadRoot { vnode, reply } => {
                 let _ = reply.send(self.read_root(&vnode));
+            }
+            Operation::ReadPromises { vnode, reply } => {
+                let _ = reply.send(self.promised_below(&vnode));
             }
             Operation::MendTree {
                 vnode,
@@ -420,7 +434,9 @@ impl Committer {
         if *is_erased {
             return Ok(());
         }
-        if matches!(change, StageChange::Rename(_)) {
+        let inherits =
+            matches!(change, StageChange::Serve) && round_lease::inherited(vnode).is_some();
+        if inherits || matches!(change, StageChange::Rename(_)) {
             self.votes.forget(vnode.partition());
         }
         stage::make(self.engine.as_ref(), vnode, change).map_err(|error| {

@@ -24,7 +24,7 @@
 //! | [`deleted`] | pure: the number of tombstones that are still kept |
 //! | [`tombstones`], [`reclaiming`], [`together`] | when tombstones and expired values may go (pure); their removal |
 //! | [`workers`] | whether a committer is a thread or a task of a simulation |
-//! | [`voting`], [`unsettled`] | how a committer votes on a ballot; keys that need a new agreement |
+//! | [`voting`], [`round_lease`], [`unsettled`] | how a committer votes on a ballot; its lease; keys that need a new agreement |
 //! | [`vnode`], [`vnode_record`] | the vnodes: identity, supply of key epochs, the epoch fence; their records on disk |
 //! | [`damage`] | what happens to a vnode whose data can't be read or trusted |
 //! | [`rebuilding`] | pure: which data a vnode still lacks while it is rebuilt |
@@ -76,6 +76,7 @@ mod recent;
 mod reclaiming;
 mod record;
 mod released;
+mod round_lease;
 mod stage;
 mod stored_memos;
 mod stored_tree;

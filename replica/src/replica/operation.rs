@@ -201,6 +201,8 @@ pub struct StatesPage {
     /// Whether the vnode serves without ever having received what the partition's earlier owners held. Then an
     /// earlier replica must not be deleted because of it. Earlier programs set it only if no states were requested.
     pub began_empty: bool,
+    /// The vnode may have promised any round of ballots below this one; set only for a move that requests no states.
+    pub promised_below: u64,
 }
 
 impl StatesPage {

@@ -14,6 +14,7 @@ use annulus_ring::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::acceptor::MOST_AHEAD_US;
 use crate::mistake::{self, Mistake};
 
 /// The reason why a vnode must be filled.
@@ -63,6 +64,9 @@ pub struct Rebuilding {
     /// Whether the vnode was created for a partition move before the stage STREAM, and has lost nothing since.
     #[serde(default)]
     pub predates_stream: bool,
+    /// The owner that the vnode replaces may have promised any round of ballots below this one; 0: none.
+    #[serde(default)]
+    pub inherited_promises: u64,
     /// Progress for each owner that was read.
     pub sources: BTreeMap<NodeId, Source>,
 }
@@ -114,8 +118,16 @@ impl Rebuilding {
             founds: false,
             is_blank: false,
             predates_stream: false,
+            inherited_promises: 0,
             sources,
         }
+    }
+
+    /// Notes that the owner that the vnode replaces may have promised any round below `end`. As in ballots, rounds far
+    /// ahead of the time are not believed: one message could otherwise exhaust them.
+    pub fn inherit_promises(&mut self, end: u64, now_ms: u64) {
+        let reachable = now_ms.saturating_mul(1000).saturating_add(MOST_AHEAD_US);
+        self.inherited_promises = self.inherited_promises.max(end.min(reachable));
     }
 
     /// Returns the stored key after which to continue reading an owner; `None`: from its first key.

@@ -27,6 +27,15 @@ fn begun(origin: Origin) -> Rebuilding {
 }
 
 #[test]
+fn inherited_promises_only_grow_and_never_lie_far_ahead() {
+    let (mut joining, now_ms) = (begun(Origin::Joining), 1000);
+    for (end, kept) in [(7, 7), (0, 7), (u64::MAX, 61_000_000)] {
+        joining.inherit_promises(end, now_ms);
+        assert_eq!(joining.inherited_promises, kept);
+    }
+}
+
+#[test]
 fn it_takes_as_many_others_as_a_majority_can_not_avoid() {
     for (others, needed) in [(0, 1), (1, 1), (2, 2), (3, 2), (4, 3), (6, 4)] {
         assert_eq!(owners_needed(others), needed, "{others} others");

@@ -17,9 +17,9 @@ use super::caches;
 use super::deleted::DeletedKeys;
 use super::last_stamp;
 use super::rebuilding::{Origin, Rebuilding};
+use super::round_lease;
 use super::vnode::Vnode;
 use super::vnode_record::{leave_out_rule, put_record, record_key};
-use super::voting;
 use crate::hash_tree::tree_range;
 use crate::mistake::{self, Mistake};
 use crate::storage::{
@@ -141,7 +141,7 @@ pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), E
     batch.delete(Space::Meta, key_of(partition));
     batch.delete(Space::Meta, joined_key(partition));
     batch.delete(Space::Meta, began_empty_key(partition));
-    batch.delete(Space::Meta, voting::key_of(partition));
+    batch.delete(Space::Meta, round_lease::key_of(partition));
     batch.delete(Space::Meta, last_stamp::key_of(partition));
     engine.write(&batch, Persistence::Synced)?;
     drop_files(engine, partition)
@@ -184,6 +184,7 @@ pub(super) fn make(
             if began_empty {
                 batch.put(Space::Meta, began_empty_key(partition), Bytes::new());
             }
+            round_lease::inherit_promises(&mut batch, vnode);
             engine.write(&batch, Persistence::Synced)?;
             vnode.filled(None);
             tracing::info!(%partition, "vnode is whole and serves");
@@ -250,7 +251,7 @@ fn reset_for_rebuild(
 /// This needs no fsync: if the record is lost, so is the random id, and none of its dots is used again.
 fn rename(engine: &dyn Engine, vnode: &Vnode, vnode_id: VnodeId) -> Result<(), EngineError> {
     let (partition, mut batch) = (vnode.partition(), Batch::new());
-    voting::hand_over_lease(engine, &mut batch, partition, (vnode.vnode_id(), vnode_id))?;
+    round_lease::hand_over_lease(engine, &mut batch, partition, (vnode.vnode_id(), vnode_id))?;
     let clock = new_clock(&mut batch, partition, vnode_id);
     engine.write(&batch, Persistence::Buffered)?;
     vnode.rename(clock);

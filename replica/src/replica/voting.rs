@@ -7,17 +7,13 @@
 //! | S6: rounds that may have been promised before a start are refused | the leases of [`Votes`] |
 //! | S8: a record is removed only if no later ballot is promised | [`Committer::keeps`] |
 //! | S10: of two processes over copies of one disk, only one votes | `Replica::check_sole` |
-//!
-//! On disk there is a record for each vnode:
-//! `format (1) | vnode (8, little-endian) | end of its lease (8, little-endian)`.
-//! A record of another vnode is about data that no longer exists, and is ignored.
+//! | S12: a joining vnode keeps the leaver's promises | [`Replica::promised_below`], `round_lease::inherit_promises` |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use annulus_causality::{Actor, Ballot, HlcError, KeyState, VnodeId};
 use annulus_ring::{PartitionId, RingEpoch};
-use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -31,17 +27,14 @@ use super::error::ReplicaError;
 use super::handle::Replica;
 use super::operation::{Merge, Merged};
 use super::record::Record;
+use super::round_lease::{key_of, read_lease, record_of};
 use super::tombstones::{ReclaimStep, Reclaimed};
 use super::unsettled::Unsettled;
 use super::vnode::Vnode;
 use crate::clock::milliseconds;
 use crate::keyspace::Durability;
 use crate::mistake::{self, Mistake};
-use crate::storage::{Batch, Engine, EngineError, Persistence, Space, recovery};
-
-/// Prefix of the key under which the lease is stored. The partition follows it, big-endian.
-const KEY_PREFIX: &[u8] = b"rounds/";
-const FORMAT: u8 = 1;
+use crate::storage::{Batch, Engine, EngineError, Persistence, Space};
 
 /// A request to vote on a key.
 #[derive(Debug, Clone)]
@@ -127,6 +120,17 @@ impl Replica {
         let voted = voted.await;
         self.shared.metrics.count("vote", &voted);
         voted
+    }
+
+    /// Returns a round above all promises of a partition's vnode, but for those that the states on its disk stand for;
+    /// 0: there are none.
+    pub async fn promised_below(&self, partition: PartitionId) -> Result<u64, ReplicaError> {
+        let vnode = self.shared.vnode(partition)?;
+        let asked = |reply| Operation::ReadPromises { vnode, reply };
+        let end = self.in_turn(partition, asked).await?;
+        // A promise ends when a state is accepted, which is before that can be read.
+        self.settled_in(partition).await?;
+        Ok(end)
     }
 
     /// Waits for keys whose replicas can't be repaired by merging, because their owners must agree on them again.
@@ -444,6 +448,11 @@ impl Committer {
         Ok(kept)
     }
 
+    pub(super) fn promised_below(&mut self, vnode: &Vnode) -> Result<u64, ReplicaError> {
+        let of_vnode = self.votes.of(self.engine.as_ref(), vnode)?;
+        Ok(of_vnode.promises.last_word())
+    }
+
     /// Stores the end of the last promises at a clean stop, so that the next run refuses no more rounds than
     /// necessary.
     pub(super) fn end_votes(&self) {
@@ -522,57 +531,4 @@ fn put(
 ) {
     let record = Record::of(address.stored(), &state);
     batch.put(vnode, address, before, state, record.bytes().clone());
-}
-
-/// Returns the key under which the lease of a vnode's rounds is stored.
-pub(super) fn key_of(partition: PartitionId) -> Bytes {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
-
-/// Adds to a batch that the lease of a vnode's rounds holds under its new id, too.
-pub(super) fn hand_over_lease(
-    engine: &dyn Engine,
-    batch: &mut Batch,
-    partition: PartitionId,
-    (old, new): (VnodeId, VnodeId),
-) -> Result<(), EngineError> {
-    let end = read_lease(engine, partition, old)?;
-    if end > 0 {
-        batch.put(Space::Meta, key_of(partition), record_of(new, end));
-    }
-    Ok(())
-}
-
-fn record_of(vnode: VnodeId, end: u64) -> Bytes {
-    let record = [&[FORMAT][..], &vnode.0.to_le_bytes(), &end.to_le_bytes()];
-    record.concat().into()
-}
-
-/// Reads the end of the vnode's lease; 0: it has promised nothing yet.
-fn read_lease(
-    engine: &dyn Engine,
-    partition: PartitionId,
-    vnode: VnodeId,
-) -> Result<u64, EngineError> {
-    let Some(record) = engine.get(Space::Meta, &key_of(partition))? else {
-        return Ok(0);
-    };
-    let numbers = record.strip_prefix(&[FORMAT]).and_then(|rest| {
-        let (of, end) = rest.split_first_chunk()?;
-        Some((
-            u64::from_le_bytes(*of),
-            u64::from_le_bytes(end.try_into().ok()?),
-        ))
-    });
-    match numbers {
-        Some((of, end)) if of == vnode.0 && !mistake::is_made(Mistake::PromisesForgotten) => {
-            Ok(end)
-        }
-        Some(_) => Ok(0),
-        None => Err(recovery::unreadable(
-            "read the lease of a vnode's rounds",
-            &record,
-            FORMAT,
-        )),
-    }
 }

@@ -48,6 +48,8 @@ enum Scene {
     ChangesInMove,
     /// An owner is exchanged, and there are a change and a read.
     ReadInMove,
+    /// An owner is exchanged. There are two changes from before that, and a read.
+    LeftoversInMove,
     /// All owners hold a tombstone, which is forgotten, and there are two changes and a read.
     Reaping,
 }
@@ -68,6 +70,8 @@ enum Without {
     Fence,
     /// The leaver is copied only when it refuses requests from before the move.
     Barrier,
+    /// S12: the joining owner keeps the leaver's promises.
+    Inheritance,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -156,7 +160,11 @@ impl State {
         let mut seen: Vec<u8> = self.told().map(|ballot| self.history(ballot)).collect();
         if self.read.phase == Phase::Told {
             let shown = self.history(self.read.found);
-            if self.history(self.read.least) & !shown != 0 {
+            // A later ballot that an owner has accepted can still win.
+            let undoes = |it: &Node| {
+                it.accepted > self.read.found && shown & !self.history(it.accepted) != 0
+            };
+            if self.history(self.read.least) & !shown != 0 || self.nodes.iter().any(undoes) {
                 return true;
             }
             seen.push(shown);
@@ -308,8 +316,11 @@ impl Search {
         if !state.is_filled && joiner >= 1 && is_fenced {
             let mut next = state;
             next.is_filled = true;
-            let copied = state.nodes[LEAVER].accepted;
-            (next.nodes[JOINER].accepted, next.nodes[JOINER].promised) = (copied, copied);
+            let (copied, copy) = (state.nodes[LEAVER], &mut next.nodes[JOINER]);
+            (copy.accepted, copy.promised) = (copied.accepted, copied.promised);
+            if self.without == Without::Inheritance {
+                copy.promised = copied.accepted;
+            }
             self.push(next);
         }
     }
@@ -371,7 +382,9 @@ impl Search {
         let ballot = [FIRST, FIRST + 1][which];
         if change.phase == Phase::ToCome {
             let other = state.changes[1 - which];
-            for epoch in 0..=state.published {
+            let is_leftover = self.scene == Scene::LeftoversInMove;
+            let last = if is_leftover { 0 } else { state.published };
+            for epoch in 0..=last {
                 let in_order = if which == 0 {
                     epoch <= other.epoch
                 } else {
@@ -473,6 +486,7 @@ fn first_wrong(scene: Scene, without: Without) -> Option<State> {
 fn while_an_owner_is_exchanged_all_answers_have_an_order() {
     assert_eq!(first_wrong(Scene::ChangesInMove, Without::Nothing), None);
     assert_eq!(first_wrong(Scene::ReadInMove, Without::Nothing), None);
+    assert_eq!(first_wrong(Scene::LeftoversInMove, Without::Nothing), None);
 }
 
 #[test]
@@ -486,6 +500,7 @@ fn each_rule_that_is_left_out_shows() {
         (Scene::ReadInMove, Without::BothMajorities),
         (Scene::ReadInMove, Without::Fence),
         (Scene::ReadInMove, Without::Barrier),
+        (Scene::LeftoversInMove, Without::Inheritance),
         (Scene::Reaping, Without::Refusal),
         (Scene::Reaping, Without::Promises),
         (Scene::Reaping, Without::Pause),

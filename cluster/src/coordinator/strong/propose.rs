@@ -237,6 +237,10 @@ impl Coordinator {
             is_again: proposing.wanted.is_again || proposing.may_have_changed,
         };
         let intent = &proposing.wanted.intent;
+        if *intent == Intent::Settle && told.state.is_none() && self.0.keyspaces.has_restore_mark()
+        {
+            return Err(may_be_restored().into());
+        }
         let (state, agreed) = match decide(&told, intent, ballot, moment, followed) {
             Decision::Accept(state, agreed) => (state, agreed),
             Decision::Answer(agreed) => {
@@ -485,6 +489,12 @@ async fn next_of<F: Future>(
         Some(until) => timeout_at(until, replies.next()).await.ok().flatten(),
         None => replies.next().await,
     }
+}
+
+/// Settling a key that no owner has reported would delete it, and the restore would take that for a later change.
+fn may_be_restored() -> RequestError {
+    let message = "the key may still come with the backup that is being restored";
+    RequestError::rejected(ErrorCode::Unavailable, message)
 }
 
 fn cant_tell() -> RequestError {

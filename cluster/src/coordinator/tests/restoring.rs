@@ -1,4 +1,4 @@
-//! What the reaper leaves alone while a backup is being restored.
+//! What the nodes leave alone while a backup is being restored.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use super::ask::{put_of, strong_keyspace};
 use super::cluster::{Ask, Cluster};
 use super::collections::change_member;
 use super::hints::until;
+use super::strong::settle;
 
 /// Gives all nodes a keyspace of types and a strong one, with or without the mark of a restore.
 fn set_restoring(cluster: &Cluster, is_marked: bool) {
@@ -77,4 +78,18 @@ async fn an_expired_lock_causes_no_ballot_while_a_backup_is_restored() {
     assert!(noted(3).await.is_err());
     set_restoring(&cluster, false);
     assert_eq!(noted(30).await.unwrap().len(), 1);
+}
+
+/// Owners that refuse a restored key have it settled. With a tombstone, the restore's next try would succeed without it.
+#[tokio::test]
+async fn a_key_that_nobody_has_is_not_settled_while_a_backup_is_restored() {
+    let cluster = Cluster::start(3).await;
+    set_restoring(&cluster, true);
+    let node = &cluster.nodes[0];
+    let [present, absent] = ["present", "absent"].map(|key| Ask::key(key).strong());
+    node.put(&present, "v").await.unwrap();
+    assert!(settle(node, &present).await);
+    assert!(!settle(node, &absent).await);
+    set_restoring(&cluster, false);
+    assert!(settle(node, &absent).await);
 }

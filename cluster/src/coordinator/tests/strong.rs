@@ -1,11 +1,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{Actor, Ballot, KeyEpoch, VnodeId};
+use annulus_causality::{Actor, Ballot, Content, HlcStamp, KeyEpoch, KeyState, NewWrite, VnodeId};
 use annulus_proto::model::{Condition, ErrorCode, Outcome, TimeToLive};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
-use annulus_replica::replica::{KeyAddress, Proposal, ProposalStep, Vote, version_of};
+use annulus_replica::replica::{
+    KeyAddress, Merge, Proposal, ProposalStep, ReplicaError, Vote, version_of,
+};
 use annulus_replica::types::{Change, Expiry, Only, Scalar, Step, Update};
 use annulus_ring::{NodeIndex, Placement, PlannedMove, ReplicationFactor, RingEpoch, Stage};
 use futures::future::{join, join_all};
@@ -20,18 +22,44 @@ use crate::peer::intent::{Intent, Wanted};
 
 /// Has an owner promise another proposer's ballot, whose round lies half a minute in the future.
 async fn promise_ahead(node: &TestNode, ask: &Ask) {
+    let round = (SystemClock.wall_ms() + 30_000) * 1000;
+    promise(node, ask, ballot_of_another(round)).await;
+}
+
+fn ballot_of_another(round: u64) -> Ballot {
+    Ballot::new(round, Actor::new(VnodeId(1), KeyEpoch(1)))
+}
+
+fn address_at(node: &TestNode, ask: &Ask) -> KeyAddress {
     let placement = node.placement.current().unwrap();
     let keyspace = Arc::new(Keyspace::new(strong_keyspace(), ConflictPolicy::Strong));
-    let round = (SystemClock.wall_ms() + 30_000) * 1000;
-    let proposer = Actor::new(VnodeId(1), KeyEpoch(1));
+    KeyAddress::of(&placement, keyspace, ask.key.clone())
+}
+
+async fn promise(node: &TestNode, ask: &Ask, ballot: Ballot) {
     let proposal = Proposal {
-        address: KeyAddress::of(&placement, keyspace, ask.key.clone()),
-        step: ProposalStep::Prepare(Ballot::new(round, proposer)),
+        address: address_at(node, ask),
+        step: ProposalStep::Prepare(ballot),
         deadline: SystemClock.now() + ask.timeout,
-        fence: placement.epoch(),
+        fence: node.placement.current().unwrap().epoch(),
     };
     let promised = node.replica.vote(proposal).await.unwrap();
     assert!(matches!(promised, Vote::Promised { .. }), "{promised:?}");
+}
+
+/// Has a key's owners agree on it again. Returns whether they did.
+pub(super) async fn settle(node: &TestNode, ask: &Ask) -> bool {
+    let keyspace = Arc::new(Keyspace::new(strong_keyspace(), ConflictPolicy::Strong));
+    let wanted = Wanted {
+        keyspace: strong_keyspace(),
+        key: ask.key.clone(),
+        intent: Intent::Settle,
+        tried: SystemClock.now(),
+        is_again: false,
+    };
+    let (place, deadline) = ((&keyspace, &ask.key), wanted.tried + ask.timeout);
+    let settled = node.coordinator.ask_an_owner(&wanted, place, deadline);
+    settled.await.is_ok()
 }
 
 /// Returns the command that takes a lock for a minute.
@@ -369,14 +397,51 @@ async fn a_read_that_finds_two_owners_apart_asks_again_instead_of_waiting_for_th
     assert!(cluster.stuck() > 3, "{}", cluster.stuck());
 }
 
-#[tokio::test]
-async fn a_forwarded_change_is_not_rejected_after_its_proposer_has_left_halfway() {
-    let mut operator = Operator::start().await;
+fn key_that_moves(operator: &Operator) -> Ask {
     let placement = operator.cluster.placement(1);
     let moving = placement.locate("kv", b"k").0;
     let mut keys = (0..1000).map(|number| format!("k-{number}"));
     let key = keys.find(|key| placement.locate("locks", key.as_bytes()).0 == moving);
-    let ask = Ask::key(&key.unwrap()).strong();
+    Ask::key(&key.unwrap()).strong()
+}
+
+/// Two changes have each reached one owner. If a comparison made a majority of the earlier one, reads would show it,
+/// and later the other one, which knows nothing of it.
+#[tokio::test]
+async fn a_joining_owner_keeps_the_promises_of_the_leaver() {
+    let mut operator = Operator::start().await;
+    let ask = key_that_moves(&operator);
+    let now_us = SystemClock.wall_ms() * 1000;
+    let [earlier, later] = [now_us - 2000, now_us - 1000].map(ballot_of_another);
+    promise(operator.node(operator.leaver), &ask, later).await;
+    operator.walk_to(Stage::Cleanup).await;
+
+    let joiner = operator.node(operator.joiner);
+    let late_copy = async |ballot| {
+        let write = NewWrite {
+            content: Content::Value("v".into()),
+            stamp: HlcStamp::at_ms(now_us / 1000),
+            expires_at_ms: None,
+            request_id: None,
+        };
+        let merge = Merge {
+            address: address_at(joiner, &ask),
+            state: KeyState::changed_under(None, ballot, write),
+            deadline: SystemClock.now() + ask.timeout,
+            fence: joiner.placement.current().unwrap().epoch(),
+        };
+        joiner.replica.merge(merge).await
+    };
+    let refused = late_copy(earlier).await;
+    let is_refused = matches!(refused, Err(ReplicaError::Promised { .. }));
+    assert!(is_refused, "{refused:?}");
+    assert!(late_copy(ballot_of_another(now_us)).await.unwrap().changed);
+}
+
+#[tokio::test]
+async fn a_forwarded_change_is_not_rejected_after_its_proposer_has_left_halfway() {
+    let mut operator = Operator::start().await;
+    let ask = key_that_moves(&operator);
     for stayer in operator.stayers {
         operator.cluster.fail(stayer, Fault::HoldsAccepts);
     }
@@ -465,20 +530,7 @@ async fn a_key_is_settled_without_the_lost_one_of_two_owners_and_leaves_it_no_hi
     let ask = Ask::key("k").strong();
     let cluster = replacing_one_of_two(&ask).await;
     let stayer = &cluster.nodes[1];
-    let keyspace = Arc::new(Keyspace::new(strong_keyspace(), ConflictPolicy::Strong));
-    until("it is settled", async || {
-        let wanted = Wanted {
-            keyspace: strong_keyspace(),
-            key: ask.key.clone(),
-            intent: Intent::Settle,
-            tried: SystemClock.now(),
-            is_again: false,
-        };
-        let (place, deadline) = ((&keyspace, &ask.key), wanted.tried + ask.timeout);
-        let settled = stayer.coordinator.ask_an_owner(&wanted, place, deadline);
-        settled.await.is_ok()
-    })
-    .await;
+    until("it is settled", async || settle(stayer, &ask).await).await;
     assert_eq!(stayer.copy(&ask).await, cluster.nodes[2].copy(&ask).await);
     let refused = stayer.put(&ask, "w").await.unwrap_err();
     assert_eq!(refused.outcome, Outcome::Rejected, "{refused}");

@@ -91,6 +91,7 @@ impl Replica {
             last,
             copy_bytes: 0,
             began_empty: false,
+            promised_below: 0,
         })
     }
 }

@@ -74,6 +74,7 @@ impl Replica {
             last: found.last().map(|entry| entry.key.clone()),
             copy_bytes,
             began_empty,
+            promised_below: 0,
         })
     }
 

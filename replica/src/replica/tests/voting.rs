@@ -213,6 +213,18 @@ async fn a_tombstone_stays_until_its_round_has_passed_on_all_clocks() {
     }
 }
 
+/// Conditions that are not met leave promises behind, and many of them make the vnode refuse all older rounds.
+#[tokio::test]
+async fn a_tombstone_goes_although_older_rounds_are_refused_by_now() {
+    let mut fixture = reaping_at_once(Duration::ZERO).await;
+    assert_eq!(ask(&fixture, accept(ballot(0))).await, Vote::Accepted);
+    fixture = fixture.restart().await;
+    fixture.clock.set_wall_ms(NOW_MS + 30 * 86_400_000);
+    assert!(remove(&fixture).await);
+    let late = ask(&fixture, accept(ballot(SECOND))).await;
+    assert!(matches!(late, Vote::Overtaken { .. }), "{late:?}");
+}
+
 /// Returns whether the owner finally accepts a state that it should have refused. `made` is an injected bug.
 async fn breaks_its_word(between: Between, made: Option<Mistake>) -> bool {
     let _made = mistake::make(made);
