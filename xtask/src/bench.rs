@@ -2,11 +2,12 @@
 //! background work slows down clients. Results are ratios from one run on one machine; `docs/benchmarks.md` has a dated
 //! set.
 
+use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
 use crate::cache::target;
@@ -47,9 +48,9 @@ pub(crate) enum Part {
     Security,
     /// One hot key, and a full cache, beside other keys
     Hot,
-    /// Redis's own benchmark, on a ring and on a single Redis
+    /// Redis's own benchmark, on a ring and on a single Redis; needs `redis-benchmark`
     Redis,
-    /// A set with a million members, and ten minutes of a queue
+    /// A set with a million members, and ten minutes of a queue; needs `redis-benchmark`
     Collections,
     /// Two and three sites under load, cuts and losses
     Sites,
@@ -57,6 +58,27 @@ pub(crate) enum Part {
     Backups,
     /// What clients notice of moves, comparisons and hints
     Background,
+}
+
+impl Part {
+    /// Fails if a program is missing that this part needs, and says where to get it.
+    fn check_tool(self) -> Result<()> {
+        let (program, source) = match self {
+            Self::Redis | Self::Collections => {
+                ("redis-benchmark", "Debian's package `redis-tools`")
+            }
+            Self::Profile => ("perf", "Debian's package `linux-perf`"),
+            Self::Growth => ("gnuplot", "Debian's package `gnuplot-nox`"),
+            Self::Backups => ("minio", "conda-forge's package `minio-server`"),
+            _ => return Ok(()),
+        };
+        let path = env::var_os("PATH").unwrap_or_default();
+        ensure!(
+            env::split_paths(&path).any(|folder| folder.join(program).is_file()),
+            "`{program}` is not in PATH: install {source}, or name only parts that do without it"
+        );
+        Ok(())
+    }
 }
 
 /// Runs these parts, or all if the list is empty. With `test_build`, measures the programs that tests use, and not a
@@ -68,6 +90,7 @@ pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> R
         parts.extend(Part::value_variants());
         parts.retain(|part| ![Part::Profile, Part::Growth].contains(part));
     }
+    parts.iter().try_for_each(|part| part.check_tool())?;
     let (mut build, folder) = if test_build {
         (TestPrograms::programs(), "debug")
     } else {

@@ -62,7 +62,6 @@ const SERIES: [Series; 4] = [
 
 /// Measures all series, each point on a new ring. Writes the table and the picture.
 pub(crate) fn run(annulus: &Path) -> Result<()> {
-    output(Command::new("gnuplot").arg("--version")).context("install gnuplot, which draws")?;
     let mut table = "series,amount,operation,cpu_us,least_cpu_us,most_cpu_us,\
                      per_second,p99_ms,runs_with_errors,peak_mib_of_a_node\n"
         .to_owned();

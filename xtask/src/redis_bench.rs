@@ -61,7 +61,7 @@ fn single_redis() -> Result<Child> {
         .arg(&data)
         .args(["--appendonly", "yes", "--appendfsync", "always"]);
     let redis = redis.stdout(Stdio::null()).spawn();
-    let redis = redis.context("start Redis; Debian's package `redis-tools` has it")?;
+    let redis = redis.context("start Redis")?;
     let began = now();
     while TcpStream::connect(format!("127.0.0.1:{SINGLE}")).is_err() {
         ensure!(began.elapsed() < STARTS_WITHIN, "Redis does not start");
