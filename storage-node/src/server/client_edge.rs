@@ -8,6 +8,7 @@
 //! Leaves to others: who may do what (`access`), the form of requests and answers (`http`, `grpc`, `redis`), how a
 //! request is carried out (`coordinator`).
 
+mod admission;
 mod types;
 
 use std::fmt;
@@ -30,23 +31,21 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::version_of;
 use bytes::Bytes;
 use http::{Extensions, HeaderMap};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use self::admission::Admitted;
 pub(crate) use self::types::{MOST_NAMES, page_limit, update_refused, usual_expiry};
 use super::answer_bytes::{AnswerBytes, AnswerRoom};
 use super::contexts::Contexts;
 use super::phase::Phase;
 use super::request_bytes::RequestBytes;
 use crate::config::Limits;
-use crate::telemetry::{Counted, Operation, Parent, RequestMetrics, Row, Span, Traces};
+use crate::telemetry::{Operation, Parent, RequestMetrics, Row, Span, Traces};
 
 /// Timeout for other nodes to pass on a message that a client publishes.
 const LONGEST_SAYING: Duration = Duration::from_secs(1);
-
-/// Most time of a client's timeout that is kept for the way of the answer.
-const LONGEST_WAY: Duration = Duration::from_millis(100);
 
 /// The services shared by all client protocols, the login of the client that asks, and the trace that its request
 /// belongs to. Cheap to clone.
@@ -75,14 +74,6 @@ impl fmt::Debug for ClientEdge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientEdge").finish_non_exhaustive()
     }
-}
-
-/// A request that was admitted. It counts as running until this is dropped.
-#[derive(Debug)]
-pub(crate) struct Admitted {
-    _permit: OwnedSemaphorePermit,
-    _counted: Counted,
-    arrived: Instant,
 }
 
 /// The part of a key's state that a reader sees.
@@ -167,45 +158,6 @@ impl ClientEdge {
         self.ready()?;
         let deadline = self.0.clock.now() + LONGEST_SAYING;
         Ok(self.0.coordinator.say(said, deadline).await)
-    }
-
-    /// Admits a request, or returns `overloaded` if there are too many.
-    pub(crate) fn admit(&self) -> Result<Admitted, RequestError> {
-        self.try_admit().ok_or_else(|| {
-            self.0.metrics.refuse();
-            self.0.metrics.lately().count_refused();
-            let at_once = self.0.overload.requests_in_flight();
-            let message = format!("{at_once} requests are being worked on; try again later");
-            RequestError::overloaded(message, self.0.limits.overload_retry_after)
-        })
-    }
-
-    /// Admits a request unless the node is busy. A request that is refused here waits for its turn, and counts as refused
-    /// only if [`Self::admit`] refuses it in the end.
-    pub(crate) fn try_admit(&self) -> Option<Admitted> {
-        let permit = self.0.overload.admit()?;
-        let counted = self.0.metrics.enter();
-        Some(Admitted {
-            _permit: permit,
-            _counted: counted,
-            arrived: self.0.clock.now(),
-        })
-    }
-
-    /// Returns the deadline of an admitted request: a little before the client's `timeout` ends. `None`: it set none.
-    pub(crate) fn deadline(&self, admitted: &Admitted, timeout: Option<Duration>) -> Instant {
-        match timeout {
-            Some(timeout) => {
-                admitted.arrived + time_to_work(timeout).min(self.0.limits.max_request_timeout)
-            }
-            None => self.0.clock.now() + self.0.limits.default_request_timeout,
-        }
-    }
-
-    /// Returns the time by which an admitted request's body must have arrived.
-    pub(crate) fn body_deadline(&self, admitted: &Admitted, timeout: Option<Duration>) -> Instant {
-        let longest = self.0.limits.body_read_timeout;
-        admitted.arrived + timeout.map_or(longest, |timeout| timeout.min(longest))
     }
 
     /// Refuses a client that lacks this right in a keyspace.
@@ -470,7 +422,7 @@ impl ClientEdge {
         let now = self.0.clock.now();
         let took = now - admitted.arrived;
         if outcome == "ok" || outcome == ErrorCode::NotFound.as_str() {
-            self.0.overload.answered(took, now);
+            self.0.overload.answered(now - admitted.placed, now);
         }
         self.note(operation, keyspace, level, outcome, took);
     }
@@ -498,12 +450,6 @@ impl ClientEdge {
             self.0.traces.add(parent, span);
         }
     }
-}
-
-/// Returns how long the node may work for a client that waits this long. The client began to wait earlier, and must get
-/// the answer before it gives up: only the answer says what became of the request.
-fn time_to_work(timeout: Duration) -> Duration {
-    timeout.saturating_sub((timeout / 10).min(LONGEST_WAY))
 }
 
 /// Refuses a value that is larger than its keyspace allows.
@@ -564,24 +510,5 @@ pub(crate) fn not_found(context: Bytes) -> RequestError {
         context: (!context.is_empty()).then_some(context),
         outcome: Outcome::Rejected,
         ..RequestError::rejected(ErrorCode::NotFound, "there is no such key")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_at_the_deadline_reaches_its_client_in_time() {
-        for (timeout_ms, work_ms) in [
-            (0, 0),
-            (10, 9),
-            (500, 450),
-            (2_000, 1_900),
-            (30_000, 29_900),
-        ] {
-            let work = time_to_work(Duration::from_millis(timeout_ms));
-            assert_eq!(work, Duration::from_millis(work_ms));
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Limits of a node: bodies that never end, too many requests, ten thousand connections.
+//! Limits of a node: bodies that never end, ten thousand connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::plain_http;
 use crate::process::Process;
 
 /// Reads an HTTP answer that has a length or ends with the connection.
-async fn read_answer(stream: &mut TcpStream) -> (String, Value) {
+pub(crate) async fn read_answer(stream: &mut TcpStream) -> (String, Value) {
     let mut answer = Vec::new();
     let reading = async {
         loop {
@@ -64,31 +64,6 @@ async fn a_body_that_never_ends_is_given_up() {
         );
     }
     assert_eq!(ring.get(0, "/kv/x").await.status, 404);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_request_too_many_is_told_to_come_back() {
-    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
-        config.limits.max_concurrent_requests = 1;
-    })
-    .await;
-    let mut stuck = TcpStream::connect(ring.addresses(0).http).await.unwrap();
-    let request =
-        "PUT /kv/x HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
-    stuck.write_all(request.as_bytes()).await.unwrap();
-    // The node has asked for the body, so it is working on the request.
-    let mut go_on = [0; 12];
-    stuck.read_exact(&mut go_on).await.unwrap();
-    assert_eq!(&go_on, b"HTTP/1.1 100");
-    let refused = ring.get(0, "/kv/x").await;
-    assert_eq!(
-        (refused.status, refused.code()),
-        (429, "overloaded"),
-        "{refused:?}"
-    );
-    assert_eq!(refused.headers["retry-after"], "1");
-    drop(stuck);
-    crate::cluster::until(async || ring.get(0, "/kv/x").await.status == 404).await;
 }
 
 /// Connects from a separate local address, because the number of connections per address is limited. All of 127.0.0.0/8

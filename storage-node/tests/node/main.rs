@@ -33,6 +33,7 @@ mod older_disks;
 mod open_batches;
 mod openapi;
 mod overview;
+mod places;
 mod plain_http;
 mod played_site;
 mod process;

@@ -22,15 +22,15 @@ use tokio::time::timeout;
 use crate::cluster::{Cluster, SOON};
 
 /// A client that sends its whole request before it reads the answer, over one connection.
-struct WritesFirst(TcpStream);
+pub(crate) struct WritesFirst(TcpStream);
 
 impl WritesFirst {
-    async fn connect(address: SocketAddr) -> Self {
+    pub(crate) async fn connect(address: SocketAddr) -> Self {
         Self(TcpStream::connect(address).await.unwrap())
     }
 
     /// Sends a request. Returns the answer's status and body.
-    async fn send(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+    pub(crate) async fn send(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
         let length = body.len();
         let head =
             format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
@@ -82,29 +82,6 @@ async fn every_refusal_reaches_a_client_that_writes_first() {
             let (answered, _) = client.send(method, path, b"{}").await;
             assert_eq!(answered, status, "{method} {path}, after a small body");
         }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_request_too_many_is_told_so_when_it_writes_first() {
-    let ring = Cluster::start_with(1, EngineKind::Memory, |config| {
-        config.limits.max_concurrent_requests = 1;
-        config.limits.min_concurrent_requests = 1;
-    })
-    .await;
-    let address = ring.addresses(0).http;
-    let mut stuck = TcpStream::connect(address).await.unwrap();
-    let head = "PUT /kv/x HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
-    stuck.write_all(head.as_bytes()).await.unwrap();
-    let mut go_on = [0; 12];
-    stuck.read_exact(&mut go_on).await.unwrap();
-    let mut client = WritesFirst::connect(address).await;
-    let body = vec![b' '; 1 << 20];
-    for _ in 0..50 {
-        let (status, answer) = client.send("PUT", "/kv/x", &body).await;
-        assert_eq!(status, 429);
-        let answer: Value = serde_json::from_slice(&answer).unwrap();
-        assert_eq!(answer["error"]["code"], "overloaded");
     }
 }
 

@@ -46,7 +46,7 @@ impl Trio {
     }
 
     /// Starts the nodes with these lines added to their configuration, and with clocks that can be [set
-    /// wrong](Self::set_clock).
+    /// wrong](Self::set_clock). `limits` among the lines replace the usual ones.
     pub(crate) async fn start_with(more: &str, clocks: Option<&Clocks>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("key"), "ab".repeat(32)).unwrap();
@@ -259,9 +259,10 @@ impl Member {
         let listen = listen(addresses);
         let data = dir.join(format!("data-{number}"));
         let config = dir.join(format!("node-{number}.yaml"));
+        let limits = if more.contains("limits:") { "" } else { LIMITS };
         let yaml = format!(
             "name: node-{number}\ndata_dir: '{}'\ncontext_key_file: '{}'\n{listen}\n\
-             storage: {{{STORAGE}, {FREE_SPACE}}}\n{LIMITS}\n{more}\n",
+             storage: {{{STORAGE}, {FREE_SPACE}}}\n{limits}\n{more}\n",
             data.display(),
             dir.join("key").display()
         );

@@ -191,7 +191,7 @@ impl ClientEdge {
         let rooms = find_room(&mut seen, &self.0.answer_bytes);
         let now = self.0.clock.now();
         let took = now - admitted.arrived;
-        self.0.overload.answered(took, now);
+        self.0.overload.answered(now - admitted.placed, now);
         for seen in &seen {
             let outcome = match seen {
                 Seen::One(_) => "ok",

@@ -1,4 +1,4 @@
-//! Reads request bodies, within limits on size and time.
+//! Reads request bodies, within limits on their size. Their time is limited by `ClientEdge::receive`.
 
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError, TimeToLive};
 use axum::body::Body;
@@ -6,10 +6,9 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::time::{Instant, timeout_at};
 
 use super::error::shorten_to;
-use crate::server::request_bytes::{BodyRefused, too_late};
+use crate::server::request_bytes::BodyRefused;
 
 /// Bytes allowed in a body in addition to the value: for field names, a context of the largest size and white space.
 const BESIDE_VALUE_BYTES: usize = 1 << 20;
@@ -22,29 +21,18 @@ pub(super) fn limit_bytes(max_value_bytes: usize) -> usize {
     max_value_bytes.div_ceil(3) * 4 + BESIDE_VALUE_BYTES
 }
 
-/// Refuses a delete that has a body: a condition in it would not be kept.
-pub(super) async fn refuse_any(body: Body, deadline: Instant) -> Result<(), RequestError> {
-    let body = read(body, 64 << 10, deadline).await?;
+/// Reads the body of a delete, and refuses any but an empty one: a condition in it would not be kept.
+pub(super) async fn read_empty(body: Body) -> Result<Bytes, RequestError> {
+    let body = read(body, 64 << 10).await?;
     if matches!(body.trim_ascii(), b"" | b"{}") {
-        return Ok(());
+        return Ok(body);
     }
     let reason = "this delete takes none, and no condition; nothing was deleted";
     Err(FieldRefused::invalid("body", reason).into())
 }
 
-/// Reads a body of at most `limit` bytes that arrives by `deadline`. If this fails, nothing was changed.
-pub(super) async fn read(
-    body: Body,
-    limit: usize,
-    deadline: Instant,
-) -> Result<Bytes, RequestError> {
-    timeout_at(deadline, collect(body, limit))
-        .await
-        .unwrap_or_else(|_| Err(too_late()))
-}
-
-/// Collects a body up to the limit. The rest of a longer body is not read here, but by the listener.
-async fn collect(mut body: Body, limit: usize) -> Result<Bytes, RequestError> {
+/// Reads a body of at most `limit` bytes. The rest of a longer body is not read here, but by the listener.
+pub(super) async fn read(mut body: Body, limit: usize) -> Result<Bytes, RequestError> {
     let mut collected = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(refusal)?.into_data() else {

@@ -101,12 +101,12 @@ async fn write(
     name: KeyspaceName,
     request: Request,
 ) -> Result<Response, RequestError> {
-    let admitted = edge.admit()?;
+    let mut admitted = edge.admit()?;
     edge.may(&name, Right::Write)?;
     let timeout = query::timeout(request.uri())?;
     let creates = request.method() == Method::PUT;
-    let body_deadline = edge.body_deadline(&admitted, timeout);
-    let body = body::read(request.into_body(), MAX_BODY_BYTES, body_deadline).await?;
+    let body = body::read(request.into_body(), MAX_BODY_BYTES);
+    let body = edge.receive(&mut admitted, timeout, body).await?;
     let rules = read_rules(&body)?;
     let (keyspace, manager) = (name.clone(), String::new());
     let (status, change) = if creates {
@@ -135,10 +135,11 @@ async fn delete(
     name: KeyspaceName,
     request: Request,
 ) -> Result<Response, RequestError> {
-    let admitted = edge.admit()?;
+    let mut admitted = edge.admit()?;
     edge.may(&name, Right::Write)?;
     let timeout = query::timeout(request.uri())?;
-    body::refuse_any(request.into_body(), edge.body_deadline(&admitted, timeout)).await?;
+    let body = body::read_empty(request.into_body());
+    edge.receive(&mut admitted, timeout, body).await?;
     let deadline = edge.agreement().deadline(timeout);
     let manager = String::new();
     edge.change(&Change::Delete { name, manager }, deadline)

@@ -185,10 +185,9 @@ impl Call {
 
     async fn read_body(&mut self) -> Result<Bytes, RequestError> {
         let limit = body::limit_bytes(self.keyspace.max_value_bytes);
-        let deadline = self
-            .edge
-            .body_deadline(&self.admitted, self.parameters.timeout);
-        body::read(std::mem::take(&mut self.body), limit, deadline).await
+        let body = body::read(std::mem::take(&mut self.body), limit);
+        let timeout = self.parameters.timeout;
+        self.edge.receive(&mut self.admitted, timeout, body).await
     }
 
     /// Returns the request's deadline. The time runs from the request's arrival if it sets a timeout, or else from now.

@@ -127,12 +127,10 @@ async fn change(
     request: Request,
 ) -> Result<Response, RequestError> {
     let (head, content) = request.into_parts();
-    let call = Call::read(edge, target, &head).await?;
+    let mut call = Call::read(edge, target, &head).await?;
     let limit = body::limit_bytes(call.keyspace.max_value_bytes);
-    let deadline = call
-        .edge
-        .body_deadline(&call.admitted, call.parameters.timeout);
-    let body = body::read(content, limit, deadline).await?;
+    let (body, timeout) = (body::read(content, limit), call.parameters.timeout);
+    let body = call.edge.receive(&mut call.admitted, timeout, body).await?;
     let asked = change::parse(&call.key, &body, usual_expiry(&call.keyspace))?;
     let parts = call.edge.request_bytes().take(asked.parts_bytes());
     let _parts = parts.map_err(|parts| parts.refused)?;
@@ -154,11 +152,9 @@ async fn delete(
     request: Request,
 ) -> Result<Response, RequestError> {
     let (head, content) = request.into_parts();
-    let call = Call::read(edge, target, &head).await?;
-    let deadline = call
-        .edge
-        .body_deadline(&call.admitted, call.parameters.timeout);
-    body::refuse_any(content, deadline).await?;
+    let mut call = Call::read(edge, target, &head).await?;
+    let (body, timeout) = (body::read_empty(content), call.parameters.timeout);
+    call.edge.receive(&mut call.admitted, timeout, body).await?;
     let step = Step::delete(call.key.clone());
     match call.update(vec![step]).await? {
         Updated::Done(_) => Ok(StatusCode::NO_CONTENT.into_response()),
