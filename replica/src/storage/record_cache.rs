@@ -8,11 +8,15 @@
 //! says nothing about it. A record is kept only if no other write of its key overlapped the read or write that brought
 //! it.
 //!
+//! Deleting a range, as of a replica that has moved away, visits no entry: it raises the generation of the keys that
+//! begin like those of the range. Entries of earlier generations are never returned, and stay until they are evicted.
+//!
 //! Leaves to others: which records are evicted (`quick_cache`), and scans, which never look here.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -34,6 +38,8 @@ const ENTRY_BYTES: usize = 128;
 pub(super) struct RecordCache {
     shards: [Mutex<Shard>; SHARDS],
     hasher: RandomState,
+    /// For each prefix of keys, the number of deleted ranges that may have had such keys.
+    generations: Box<[AtomicU32]>,
     /// Largest record that is kept, in bytes.
     max_record_bytes: usize,
 }
@@ -61,6 +67,8 @@ struct Writes {
 struct Entry {
     bytes: Bytes,
     key_bytes: usize,
+    /// The generation of the key's prefix when the record was read or written.
+    generation: u32,
 }
 
 struct ByBytes;
@@ -79,6 +87,18 @@ impl Entry {
 
 fn contains(range: &Range<Bytes>, key: &[u8]) -> bool {
     (&range.start[..]..&range.end[..]).contains(&key)
+}
+
+/// Returns the first two bytes of a key, which are its partition. A shorter key is filled up with zeros.
+fn prefix_of(key: &[u8]) -> usize {
+    let byte = |at: usize| key.get(at).copied().unwrap_or(0);
+    u16::from_be_bytes([byte(0), byte(1)]).into()
+}
+
+/// Returns the prefixes that keys in a range can have.
+fn prefixes_in(range: &Range<Bytes>) -> RangeInclusive<usize> {
+    let is_first_of_prefix = matches!(range.end[..], [last] | [_, last] if last > 0);
+    prefix_of(&range.start)..=prefix_of(&range.end) - usize::from(is_first_of_prefix)
 }
 
 impl Shard {
@@ -118,8 +138,6 @@ impl Shard {
     }
 
     fn end_delete(&mut self, range: &Range<Bytes>) {
-        self.entries
-            .retain(|_, entry| !contains(range, entry.key()));
         if let Some(at) = self.deletes.iter().position(|other| other == range) {
             self.deletes.swap_remove(at);
         }
@@ -142,6 +160,7 @@ impl RecordCache {
         Self {
             shards: std::array::from_fn(shard),
             hasher: RandomState::new(),
+            generations: (0..=u16::MAX).map(|_| AtomicU32::new(0)).collect(),
             max_record_bytes: bytes.min(MAX_RECORD_BYTES),
         }
     }
@@ -160,7 +179,8 @@ impl RecordCache {
     ) -> Result<Option<Bytes>, E> {
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(hash);
-        let kept = shard.entries.get(&hash).filter(|kept| kept.key() == key);
+        let is_valid = |kept: &&Entry| kept.key() == key && kept.generation == self.generation(key);
+        let kept = shard.entries.get(&hash).filter(is_valid);
         let quiet_at = (!shard.is_written(hash, key)).then_some(shard.version);
         if let (Some(kept), Some(_)) = (kept, quiet_at) {
             return Ok(Some(kept.bytes.slice(kept.key_bytes..)));
@@ -206,6 +226,10 @@ impl RecordCache {
             let entry = record.and_then(|record| self.entry(key, record));
             self.shard(hash).end_write(hash, entry);
         }
+        // This comes first: the locks of the shards then show it to all who no longer see the range there.
+        for prefix in ranges.iter().flat_map(prefixes_in) {
+            self.generations[prefix].fetch_add(1, Ordering::Relaxed);
+        }
         self.in_all_shards(&ranges, Shard::end_delete);
         written
     }
@@ -223,7 +247,12 @@ impl RecordCache {
         (record.len() <= self.max_record_bytes).then(|| Entry {
             bytes: [key, record].concat().into(),
             key_bytes: key.len(),
+            generation: self.generation(key),
         })
+    }
+
+    fn generation(&self, key: &[u8]) -> u32 {
+        self.generations[prefix_of(key)].load(Ordering::Relaxed)
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the lowest bits choose")]

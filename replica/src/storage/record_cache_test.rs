@@ -1,5 +1,7 @@
 //! Tests of the record cache. What another thread would do meanwhile happens within the call to the engine.
 
+use proptest::prelude::*;
+
 use super::*;
 
 fn cache() -> RecordCache {
@@ -122,6 +124,45 @@ fn a_deleted_range_takes_only_its_own_keys() {
     });
     let left = keys.map(|key| kept(&cache, key).is_some());
     assert_eq!(left, [true, false, false, true]);
+}
+
+#[test]
+fn a_key_is_kept_again_after_its_range_was_deleted() {
+    let cache = cache();
+    write(&cache, put("a", "1"));
+    write(&cache, delete_range("a", "b"));
+    read_while(&cache, || ());
+    assert_eq!(kept(&cache, "a"), Some("old".into()));
+    write(&cache, delete_range("a", "b"));
+    assert_eq!(kept(&cache, "a"), None);
+}
+
+/// With a look at each entry, this would take 4 × 10⁹ steps, and the run of the tests would time out.
+#[test]
+fn deleting_a_range_does_not_pass_the_entries() {
+    let cache = RecordCache::new(1 << 30);
+    for key in 0..200_000 {
+        write(&cache, put(&key.to_string(), "1"));
+    }
+    for _ in 0..20_000 {
+        write(&cache, delete_range("12", "13"));
+    }
+    assert_eq!(
+        [kept(&cache, "123"), kept(&cache, "13")],
+        [None, Some("1".into())]
+    );
+}
+
+proptest! {
+    #[test]
+    fn a_range_has_the_prefixes_of_all_its_keys(
+        mut keys in prop::array::uniform3(prop::collection::vec(prop::sample::select(&[0_u8, 1, 255][..]), 0..4)),
+    ) {
+        keys.sort();
+        let [start, key, end] = keys.map(Bytes::from);
+        let prefixes = prefixes_in(&(start..end.clone()));
+        prop_assert!(key == end || prefixes.contains(&prefix_of(&key)));
+    }
 }
 
 #[test]
