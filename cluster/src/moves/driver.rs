@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use annulus_ring::{Move, MoveId, NodeIndex, PartitionId, Placement, RingEpoch};
 use futures::future::BoxFuture;
@@ -14,17 +13,12 @@ use tokio::time::{Instant, sleep_until};
 use super::duty::{Duty, duty};
 use super::findings::MoveProgressTable;
 use super::report::{self, MoveReport};
+use super::space::Deleted;
 use super::{MoveMetrics, MoveOptions, MovePace};
 use crate::parts::NodeParts;
 
 /// Most partitions that are compared for moves at a time.
 const COMPARISONS: usize = 4;
-
-/// Number of deleted replicas after which the disk space that they share with others is reclaimed.
-const GATHERED: usize = 64;
-
-/// Time without a further deletion after which that space is reclaimed in any case.
-const GATHERED_FOR: Duration = Duration::from_secs(2);
 
 /// This node's part in moves. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -135,6 +129,7 @@ impl Moves {
         let mut running: FuturesUnordered<BoxFuture<'static, JobId>> = FuturesUnordered::new();
         let mut under_way: BTreeMap<JobId, Slot> = BTreeMap::new();
         let mut resting: BTreeMap<JobId, Instant> = BTreeMap::new();
+        let mut deleted = Deleted::new(self.0.options.space_turn, parts.clock.now());
         loop {
             let (seen, losses) = (parts.placement.epoch(), parts.replica.losses());
             if let Some(placement) = parts.placement.current() {
@@ -146,6 +141,10 @@ impl Moves {
             let jobs = self.jobs();
             resting.retain(|id, _| jobs.contains_key(id));
             let now = parts.clock.now();
+            match self.space_waits_until(&mut deleted, now) {
+                Some(until) => resting.insert(JobId::GiveSpaceBack, until),
+                None => resting.remove(&JobId::GiveSpaceBack),
+            };
             for (id, work) in in_turn(jobs, &resting) {
                 let rests = resting.get(&id).is_some_and(|until| now < *until);
                 let slot = work.slot();
@@ -165,12 +164,8 @@ impl Moves {
                 biased;
                 Some(id) = running.next(), if !running.is_empty() => {
                     under_way.remove(&id);
-                    let now = parts.clock.now();
                     // Finished work is no longer in the list of jobs, so the pause only affects unfinished work.
                     resting.insert(id, self.retry_at());
-                    if matches!(id, JobId::Erase(_)) && parts.replica.taking_space() < GATHERED {
-                        resting.insert(JobId::GiveSpaceBack, now + GATHERED_FOR);
-                    }
                 }
                 () = parts.placement.epoch_after(seen) => {}
                 // A copy that was filled may have to be filled again.
@@ -178,6 +173,19 @@ impl Moves {
                 () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
         }
+    }
+
+    /// Returns until when the space of deleted replicas stays taken; `None`: it may be given back now.
+    fn space_waits_until(&self, deleted: &mut Deleted, now: Instant) -> Option<Instant> {
+        let replica = &self.0.parts.replica;
+        // A node that has left the ring gets no later placement, and no client waits for it.
+        let (has_moves, own) = self
+            .here()
+            .map_or((false, NodeIndex(0)), |(placement, own)| {
+                (!placement.moves().is_empty(), own)
+            });
+        deleted.note(replica.taking_space(), has_moves, now);
+        deleted.waits_until(own, replica.room(), now)
     }
 
     /// Returns when work that has failed just now is due again.
@@ -317,6 +325,8 @@ fn in_turn(jobs: BTreeMap<JobId, Work>, resting: &BTreeMap<JobId, Instant>) -> V
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use annulus_replica::clock::{Clock as _, SystemClock};
 
     use super::*;

@@ -11,6 +11,7 @@
 //! | [`pace`] | rate limit in bytes per second for all moves together, in and out |
 //! | [`driver`] | runs the duties |
 //! | [`ending`] | deletes replicas that this node no longer holds |
+//! | [`space`] | when the disk space of deleted replicas is given back (pure) |
 //! | [`filling`], [`comparing`] | the duties of a node that joins, and of one that leaves |
 //! | `metrics` | metrics |
 //!
@@ -36,6 +37,7 @@ mod findings;
 mod metrics;
 mod pace;
 mod report;
+mod space;
 
 use std::time::Duration;
 
@@ -62,6 +64,8 @@ pub struct MoveOptions {
     pub confirm_after: Duration,
     /// Longest time that any request may take.
     pub longest_request: Duration,
+    /// Time that a node has to give the space of deleted replicas back, before the next node begins with that.
+    pub space_turn: Duration,
 }
 
 /// Why this node can't do its part in a move at the moment. It retries by itself.

@@ -47,7 +47,7 @@ use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
 use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Write};
 use super::record;
-use super::stage::DatabaseCondition;
+use super::stage::{self, DatabaseCondition};
 use super::stored_tree;
 use super::tombstones::TombstoneRule;
 use super::unsettled::Unsettled;
@@ -256,6 +256,7 @@ impl Replica {
             io: workers.io_pool(options.io).map_err(no_thread)?,
             listings: Semaphore::new(listing::AT_ONCE),
             workers,
+            erased: Mutex::new(stage::load_erased(engine.as_ref())?),
             renaming: Renaming::begin(
                 engine.as_ref(),
                 options.has_sites,
@@ -263,7 +264,6 @@ impl Replica {
             )?,
             engine,
             vnodes,
-            erased: Mutex::default(),
             clock: clock.clone(),
             randomness,
             tombstones: options.tombstones,

@@ -14,7 +14,7 @@ use super::handle::Replica;
 use super::operation::VnodeStatus;
 use super::stage;
 use crate::hash_tree::tree_range;
-use crate::storage::{KeyRange, ScanLimit, Space, key_encoding};
+use crate::storage::{EngineError, KeyRange, ScanLimit, Space, key_encoding};
 
 impl Replica {
     /// Returns the status of a vnode that this node holds; `None`: it does not hold it.
@@ -73,8 +73,20 @@ impl Replica {
 
     /// Rewrites the files in which deleted replicas still take space. It handles all replicas in one call, because the
     /// engine first flushes its memory to disk, which delays writes. If it fails, a later compaction frees the space.
+    ///
+    /// A restart before this call changes nothing, but one during it ends the attempt: a compaction that fills the disk
+    /// or meets damage must not stop the node again after each start.
     pub async fn give_space_back(&self) {
         let erased = std::mem::take(&mut *self.shared.erased.lock());
+        let (shared, marked) = (self.shared.clone(), erased.clone());
+        let unmarked = self.on_disk(move || {
+            match stage::unmark_erased(shared.engine.as_ref(), &marked) {
+                // Until a client's write needs the end, a damaged database can be read and saved.
+                Ok(()) | Err(EngineError::Corruption { .. }) => {}
+                Err(error) => shared.fatal.raise_for(&error),
+            }
+        });
+        let _ = unmarked.await; // marks that stay cost one more attempt after the next start
         let engine = self.shared.engine.clone();
         let compacted = self.on_disk_at_length(move || {
             let ranges = |of: fn(PartitionId) -> KeyRange| -> Vec<_> {

@@ -33,6 +33,9 @@ const JOINED_PREFIX: &[u8] = b"joined/";
 /// Key prefix for marks of replicas that began to serve without the data of the partition's earlier owners.
 const BEGAN_EMPTY_PREFIX: &[u8] = b"began-empty/";
 
+/// Prefix of the marks of deleted vnodes whose disk space has yet to be given back.
+const ERASED_PREFIX: &[u8] = b"erased/";
+
 /// No limit in practice: there are at most 16,384 partitions, so one scan reads all records.
 pub(super) const ALL_RECORDS: ScanLimit = ScanLimit {
     entries: 1 << 16,
@@ -143,8 +146,31 @@ pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), E
     batch.delete(Space::Meta, began_empty_key(partition));
     batch.delete(Space::Meta, round_lease::key_of(partition));
     batch.delete(Space::Meta, last_stamp::key_of(partition));
+    batch.put(Space::Meta, erased_key(partition), Bytes::new());
     engine.write(&batch, Persistence::Synced)?;
     drop_files(engine, partition)
+}
+
+/// Reads which deleted vnodes still take disk space.
+pub(super) fn load_erased(engine: &dyn Engine) -> Result<Vec<PartitionId>, EngineError> {
+    let range = KeyRange::with_prefix(ERASED_PREFIX);
+    let found = engine.scan(Space::Meta, &range, ALL_RECORDS)?;
+    let numbers = found.iter().filter_map(|mark| mark.key.last_chunk());
+    Ok(numbers
+        .map(|it| PartitionId(u16::from_be_bytes(*it)))
+        .collect())
+}
+
+/// Removes the marks of deleted vnodes. After an error the node must stop, as after any failed log write.
+pub(super) fn unmark_erased(
+    engine: &dyn Engine,
+    erased: &[PartitionId],
+) -> Result<(), EngineError> {
+    let mut batch = Batch::new();
+    for partition in erased {
+        batch.delete(Space::Meta, erased_key(*partition));
+    }
+    engine.write(&batch, Persistence::Buffered)
 }
 
 /// Makes a change; in the log and in effect when this returns. Only the partition's committer may call it. After an
@@ -330,6 +356,10 @@ fn put(batch: &mut Batch, partition: PartitionId, rebuilding: &Rebuilding) {
 /// Returns the key under which a vnode stores the id of the move that it was created for.
 pub fn joined_key(partition: PartitionId) -> Bytes {
     [JOINED_PREFIX, &partition.0.to_be_bytes()].concat().into()
+}
+
+fn erased_key(partition: PartitionId) -> Bytes {
+    [ERASED_PREFIX, &partition.0.to_be_bytes()].concat().into()
 }
 
 fn began_empty_key(partition: PartitionId) -> Bytes {

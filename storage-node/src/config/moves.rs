@@ -10,6 +10,9 @@ use super::{AntiEntropy, ConfigError, fields};
 /// Largest page of states in bytes; only a page with a single larger state exceeds it.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
 
+/// Time that a node has to give the space of moved copies back before the next one begins: enough to rewrite about a GB.
+const SPACE_TURN: Duration = Duration::from_secs(10);
+
 /// How fast partitions move between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -52,6 +55,7 @@ impl Moves {
             retry: self.retry,
             confirm_after: anti_entropy.settings().confirm_after,
             longest_request,
+            space_turn: SPACE_TURN,
         }
     }
 

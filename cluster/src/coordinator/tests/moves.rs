@@ -348,13 +348,9 @@ async fn a_move_that_is_called_off_leaves_nothing_and_the_next_begins_anew() {
 async fn the_space_of_a_copy_that_has_left_is_given_back() {
     let mut operator = Operator::start().await;
     let replica = operator.node(operator.leaver).replica.clone();
-    let deleted = replica.clone();
-    // Watched from the beginning, because the deleted copy takes space for only two seconds, in case more copies go.
-    let takes_space = tokio::spawn(async move {
-        eventually("it takes space", || deleted.taking_space() > 0).await;
-    });
     operator.walk_to(Stage::Cleanup).await;
-    takes_space.await.unwrap();
+    eventually("it takes space", || replica.taking_space() > 0).await;
+    operator.enter(None).await;
     eventually("the space is given back", || replica.taking_space() == 0).await;
 }
 

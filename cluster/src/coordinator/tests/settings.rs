@@ -46,6 +46,7 @@ pub(super) fn settings() -> ComponentSettings {
             retry: 5 * MS,
             confirm_after: 20 * MS,
             longest_request: 100 * MS,
+            space_turn: 10 * MS,
         },
         move_rate: UNLIMITED,
         reaping: Pace {

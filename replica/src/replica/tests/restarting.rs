@@ -39,6 +39,17 @@ async fn a_clean_end_waits_for_no_compaction() {
 }
 
 #[tokio::test]
+async fn a_deleted_copy_takes_space_across_restarts_until_it_is_given_back() {
+    let fixture = Fixture::new().await;
+    fixture.replica.own(Vec::new(), EPOCH).await.unwrap();
+    assert_eq!(fixture.replica.erase(PartitionId(3)).await, Ok(true));
+    let fixture = fixture.restart().await;
+    assert_eq!(*fixture.replica.shared.erased.lock(), [PartitionId(3)]);
+    fixture.replica.give_space_back().await;
+    assert_eq!(fixture.restart().await.replica.taking_space(), 0);
+}
+
+#[tokio::test]
 async fn a_crash_ends_all_epochs_but_not_the_identity_of_a_vnode() {
     let fixture = Fixture::new().await;
     let key = fixture.kv("k");

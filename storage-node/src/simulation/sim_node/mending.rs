@@ -30,6 +30,7 @@ const MOVES: MoveOptions = MoveOptions {
     retry: Duration::from_millis(400),
     confirm_after: Duration::from_millis(500),
     longest_request: Duration::from_secs(3),
+    space_turn: Duration::from_secs(1),
 };
 
 /// Rate limit of moves, in bytes per second.
