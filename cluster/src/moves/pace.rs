@@ -10,7 +10,6 @@ use annulus_replica::clock::{Clock, milliseconds};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::sleep;
 
 use super::metrics::MoveMetrics;
 use crate::overload::{BackgroundClass, Overload, RateLimiter, Throttle};
@@ -138,17 +137,12 @@ pub struct Paced<'a> {
 impl Paced<'_> {
     /// Counts bytes without waiting. Returns the time until all that were counted are paid for.
     pub fn charge(&self, bytes: usize) -> Duration {
-        let Inner {
-            rates,
-            overload,
-            clock,
-            ..
-        } = &*self.pace.0;
+        let Inner { rates, clock, .. } = &*self.pace.0;
         self.pace.counter(self.direction).inc_by(bytes as u64);
         let now = clock.now();
         let mut rates = rates.lock();
         let floor = FLOOR as f64 / rates.bytes_per_second as f64;
-        let share = overload.share(BackgroundClass::Stream).max(floor).min(1.0);
+        let share = self.share().max(floor).min(1.0);
         let allowance = match self.direction {
             Direction::In => &mut rates.incoming,
             Direction::Out => &mut rates.outgoing,
@@ -159,8 +153,13 @@ impl Paced<'_> {
 }
 
 impl Throttle for Paced<'_> {
+    fn share(&self) -> f64 {
+        self.pace.0.overload.share(BackgroundClass::Stream)
+    }
+
     async fn spend(&self, bytes: usize) {
-        sleep(self.charge(bytes)).await; // paced: the rate of moves
+        let (overload, owed) = (&self.pace.0.overload, self.charge(bytes));
+        overload.pause(BackgroundClass::Stream, owed).await;
     }
 }
 

@@ -3,6 +3,9 @@
 //! Clients come first. When their requests take longer than usual, background work gives way, the least urgent kind
 //! first and furthest. The shares follow additive increase and multiplicative decrease, once per window. Background
 //! work never stops entirely, or a node under lasting load would never be repaired.
+//!
+//! A share that has grown while its work rested says nothing about what clients can bear. So work that begins beside
+//! clients begins small, as TCP does after it was idle (RFC 5681, section 4.1).
 
 use super::BackgroundClass;
 
@@ -14,6 +17,12 @@ const INCREASE: f64 = 0.1;
 
 /// Smallest share.
 const LEAST: f64 = 0.05;
+
+/// Largest share with which work begins after a rest.
+const FIRST: f64 = 0.1;
+
+/// Number of windows without a kind of work after which it has rested.
+const RESTED: u8 = 10;
 
 impl BackgroundClass {
     /// Returns how many times slower than usual clients' requests may become before this work gives way.
@@ -29,17 +38,41 @@ impl BackgroundClass {
 
 /// The share of each kind of background work.
 #[derive(Debug, Clone)]
-pub(super) struct Shares([f64; BackgroundClass::ALL.len()]);
+pub(super) struct Shares {
+    shares: [f64; BackgroundClass::ALL.len()],
+    /// For each kind, the number of windows with clients since it last ran.
+    unused_for: [u8; BackgroundClass::ALL.len()],
+}
 
 impl Shares {
     /// Starts with the whole allowance for each kind.
     pub(super) fn new() -> Self {
-        Self([1.0; BackgroundClass::ALL.len()])
+        Self {
+            shares: [1.0; BackgroundClass::ALL.len()],
+            unused_for: [0; BackgroundClass::ALL.len()],
+        }
+    }
+
+    /// Notes that a kind of work is about to use its share. Returns whether it begins after a rest.
+    pub(super) fn begin(&mut self, class: BackgroundClass) -> bool {
+        // Nodes that deliver hints pause by themselves, so their pauses can't be told from a rest.
+        let has_rested =
+            self.unused_for[class as usize] >= RESTED && class != BackgroundClass::Hints;
+        self.go_on(class);
+        if has_rested {
+            self.shares[class as usize] = self.of(class).min(FIRST);
+        }
+        has_rested
+    }
+
+    /// Notes that a kind of work has not rested, however long ago it used its share.
+    pub(super) fn go_on(&mut self, class: BackgroundClass) {
+        self.unused_for[class as usize] = 0;
     }
 
     /// Returns the share of a kind of work: above 0, and at most 1.
     pub(super) fn of(&self, class: BackgroundClass) -> f64 {
-        self.0[class as usize]
+        self.shares[class as usize]
     }
 
     /// Returns whether a kind of work has more than the smallest share.
@@ -50,7 +83,9 @@ impl Shares {
     /// Adjusts the shares after a window. `ratio`: how many times slower than usual requests were.
     pub(super) fn follow(&mut self, ratio: f64) {
         for class in BackgroundClass::ALL {
-            let share = &mut self.0[class as usize];
+            let unused_for = &mut self.unused_for[class as usize];
+            *unused_for = unused_for.saturating_add(1);
+            let share = &mut self.shares[class as usize];
             *share = if ratio > class.tolerance() {
                 (*share * DECREASE).max(LEAST)
             } else {

@@ -22,7 +22,7 @@ metrics! {
         limit: Gauge as "requests_limit",
         /// The 99th percentile of successful requests that counts as usual on this node.
         usual: Ratio as "requests_usual_p99_seconds",
-        /// The share of its allowance that background work may use now; below 1 it gives way to clients.
+        /// The share of its allowance that background work may use now; below 1 it gives way to clients, or has just begun.
         shares: Family<ClassLabel, Ratio> as "background_share",
     }
 }

@@ -36,7 +36,7 @@ use annulus_replica::latencies::Latencies;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::background::Shares;
 pub use self::limit::Bounds;
@@ -144,11 +144,17 @@ impl Overload {
     pub fn share(&self, class: BackgroundClass) -> f64 {
         let now = self.0.clock.now();
         let mut state = self.0.state.lock();
-        state.note_background(class);
-        if state.turn(now) {
+        let begins = state.note_background(class);
+        if state.turn(now) || begins {
             self.0.metrics.set(&state);
         }
         state.shares.of(class)
+    }
+
+    /// Waits for as long as a kind of work owes to its rate limit. That is no rest, after which it would begin small.
+    pub async fn pause(&self, class: BackgroundClass, owed: Duration) {
+        sleep(owed).await; // paced: the rate of background work
+        self.0.state.lock().shares.go_on(class);
     }
 }
 
@@ -176,8 +182,12 @@ impl State {
 
     /// Notes that background work runs in this window. Work that has given way entirely is not what slows requests:
     /// if it counted, a scan of days would keep the best latency of the night as the usual one, and never speed up.
-    fn note_background(&mut self, class: BackgroundClass) {
+    ///
+    /// Returns whether the work begins after a rest, which changes its share.
+    fn note_background(&mut self, class: BackgroundClass) -> bool {
+        let begins = self.shares.begin(class);
         self.beside_background |= self.shares.can_give_way(class);
+        begins
     }
 
     /// Ends the window if it is old enough, and evaluates it. Returns whether it ended.
@@ -204,6 +214,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use annulus_replica::clock::SystemClock;
+
     use super::*;
 
     const BOUNDS: Bounds = Bounds {
@@ -263,6 +275,40 @@ mod tests {
             share_after_a_while(|share| 3.0 + 6.0 * share) < 0.2,
             "the scan slows them"
         );
+    }
+
+    #[test]
+    fn work_that_begins_beside_clients_begins_small_and_grows_while_they_do_not_notice() {
+        let (mut now, usual) = (Instant::now(), Duration::from_millis(5));
+        let mut state = State::new(BOUNDS, now);
+        let share_after = |state: &mut State, now: &mut Instant, count| {
+            seconds(state, now, count, usual);
+            state.note_background(BackgroundClass::Stream);
+            state.shares.of(BackgroundClass::Stream)
+        };
+        assert!(share_after(&mut state, &mut now, 0) >= 1.0, "no clients");
+        assert!(share_after(&mut state, &mut now, 3) >= 1.0, "only a pause");
+        assert!(share_after(&mut state, &mut now, 60) <= 0.1);
+        let grown = [1; 10].map(|count| share_after(&mut state, &mut now, count));
+        assert!(grown[0] < 0.3 && grown[9] >= 1.0, "{grown:?}");
+
+        seconds(&mut state, &mut now, 60, usual);
+        now += TOO_OLD;
+        assert!(state.turn(now));
+        assert!(share_after(&mut state, &mut now, 0) >= 1.0, "clients left");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_waits_for_its_own_rate_has_not_rested() {
+        let overload = Overload::new(BOUNDS, Arc::new(SystemClock), &mut Registry::default());
+        let mut now = SystemClock.now();
+        let mut minute = || seconds(&mut overload.0.state.lock(), &mut now, 60, WINDOW / 200);
+        minute();
+        assert!(overload.share(BackgroundClass::Scrub) <= 0.1);
+        assert!(overload.share(BackgroundClass::Hints) >= 1.0);
+        minute();
+        overload.pause(BackgroundClass::Scrub, 60 * WINDOW).await;
+        assert!(overload.share(BackgroundClass::Scrub) >= 1.0);
     }
 
     #[test]

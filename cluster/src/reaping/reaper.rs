@@ -352,7 +352,7 @@ impl Reaper {
             self.scanning.spend((bytes - garbage) as u64, share, now);
             self.scanning
                 .spend(garbage as u64 / FASTER_OVER_GARBAGE, configured, now);
-            sleep(self.scanning.owed(now)).await;
+            self.pause(self.scanning.owed(now)).await;
             self.finish_rounds().await;
             scan.cursor = next;
             if scan.cursor.is_none() || changing >= self.pace.slice {
@@ -461,7 +461,14 @@ impl Reaper {
         let share = self.parts.overload.share(BackgroundClass::Scrub);
         self.changing
             .spend(keys as u64, share.max(LEAST_SHARE_OF_CHANGES), now);
-        sleep(self.changing.owed(now)).await;
+        self.pause(self.changing.owed(now)).await;
+    }
+
+    async fn pause(&self, owed: Duration) {
+        self.parts
+            .overload
+            .pause(BackgroundClass::Scrub, owed)
+            .await;
     }
 
     fn is_shared(&self, keyspace: &Keyspace) -> bool {

@@ -76,7 +76,7 @@ impl CopyFetcher<'_> {
         mut place: ScanStates,
         throttle: &impl Throttle,
     ) -> Result<(), ReplicaError> {
-        place.limit_bytes = place.limit_bytes.div_ceil(SMALLER_BY);
+        place.limit_bytes = self.page_bytes.div_ceil(SMALLER_BY);
         for other in rebuilding.sources.keys() {
             if rebuilding.is_proven(*other)
                 && let Ok(page) = self.ask(job, *other, place.clone()).await

@@ -68,7 +68,7 @@ impl CopyFetcher<'_> {
         let older_owner = (rebuilding.origin == Origin::Older).then_some(self.own);
         let question = |after: Bytes| ScanStates {
             after,
-            limit_bytes: self.page_bytes,
+            limit_bytes: throttle.page_bytes(self.page_bytes),
             older_owner: older_owner.map_or_default(wire::node),
             ..ScanStates::default()
         };

@@ -543,10 +543,10 @@ impl Comparer {
     }
 
     async fn pay(&mut self, bytes: usize) {
-        let share = self.parts.node.overload.share(BackgroundClass::AntiEntropy);
-        let now = self.parts.node.clock.now();
+        let (overload, class) = (&self.parts.node.overload, BackgroundClass::AntiEntropy);
+        let (share, now) = (overload.share(class), self.parts.node.clock.now());
         self.sending.spend(bytes as u64, share, now);
-        sleep(self.sending.owed(now)).await;
+        overload.pause(class, self.sending.owed(now)).await;
     }
 }
 
