@@ -1,12 +1,13 @@
 //! Copies another node's states of a partition into this node's replica, page by page.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::ErrorCode;
 use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::clock::Clock;
-use annulus_replica::keyspace::Keyspaces;
+use annulus_replica::keyspace::{Durability, Keyspace, Keyspaces};
 use annulus_replica::replica::{
     KeyAddress, Merge, Origin, Page, Rebuilding, Replica, ReplicaError, StatesPage, StoredState,
 };
@@ -170,7 +171,8 @@ impl CopyFetcher<'_> {
         self.peers.states(from, epoch, question, deadline).await
     }
 
-    /// Merges a page's states. When this succeeds, all of them are in the log.
+    /// Merges a page's states. When this succeeds, all of them are in the log. They are on disk once the copy's progress
+    /// is recorded, which has to come before anything relies on them.
     pub(super) async fn merge_page(
         &self,
         job: &CopyId,
@@ -200,7 +202,7 @@ impl CopyFetcher<'_> {
         let partition = job.partition;
         let not_taken = |detail: String| ReplicaError::NotTaken { partition, detail };
         let keyspace = self.keyspaces.get(&stored.keyspace);
-        let keyspace = keyspace.map_err(|error| not_taken(error.to_string()))?;
+        let keyspace = unsynced(keyspace.map_err(|error| not_taken(error.to_string()))?);
         let state =
             KeyState::decode(&stored.state).map_err(|error| not_taken(error.to_string()))?;
         let address = KeyAddress::of(&job.placement, keyspace, stored.key.clone())
@@ -225,4 +227,17 @@ impl CopyFetcher<'_> {
             merged => merged.map(drop),
         }
     }
+}
+
+/// Returns the rules under which copied states need no fsync of their own. Clients' writes would wait for each of these.
+///
+/// A client's write that finds such a state still gets its fsync, but a vote would not. So `strong` keys keep theirs.
+fn unsynced(keyspace: Arc<Keyspace>) -> Arc<Keyspace> {
+    if keyspace.is_strong() {
+        return keyspace;
+    }
+    Arc::new(Keyspace {
+        durability: Durability::Async,
+        ..Arc::unwrap_or_clone(keyspace)
+    })
 }

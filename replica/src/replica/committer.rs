@@ -439,6 +439,9 @@ impl Committer {
         if inherits || matches!(change, StageChange::Rename(_)) {
             self.votes.forget(vnode.partition());
         }
+        // While a vnode is filled, this may be the only fsync by which a disk that hangs can be noticed.
+        let is_page = matches!(change, StageChange::Fill(_));
+        let _under_way = is_page.then(|| self.meter.begin(self.clock.now()));
         stage::make(self.engine.as_ref(), vnode, change).map_err(|error| {
             self.fatal.raise_for(&error);
             ReplicaError::LogFailed(error)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_proto::model::{ErrorCode, Outcome};
 use annulus_proto::peer::v1::{Request, ScanStates, reply, request};
 use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::storage::Persistence;
 use annulus_ring::{
     Change, Evidence, Move, MoveId, NodeIndex, NodeReport, PartitionId, Placement,
     PlacementDocument, PlannedMove, RingEpoch, Rules, Stage, Standing, advance,
@@ -352,6 +353,23 @@ async fn the_space_of_a_copy_that_has_left_is_given_back() {
     eventually("it takes space", || replica.taking_space() > 0).await;
     operator.enter(None).await;
     eventually("the space is given back", || replica.taking_space() == 0).await;
+}
+
+#[tokio::test]
+async fn the_states_of_a_page_share_the_fsync_of_its_position() {
+    let mut operator = Operator::start().await;
+    for ask in operator.keys("old", 20) {
+        let leaver = operator.node(operator.leaver);
+        leaver.put(&ask.w("all"), "value").await.unwrap();
+    }
+    operator.walk_to(Stage::Dual).await;
+    let engine = operator.node(operator.joiner).engine.clone();
+    let before = engine.syncs();
+    operator.walk_on(Stage::Stream).await;
+    let (states, persistences): (Vec<_>, Vec<_>) = engine.writes().into_iter().unzip();
+    assert_eq!(states.iter().sum::<usize>(), 20);
+    assert!(!persistences.contains(&Persistence::Synced));
+    assert!(engine.syncs() > before);
 }
 
 #[tokio::test]

@@ -135,6 +135,29 @@ async fn what_was_decided_for_an_earlier_memory_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_disk_that_hangs_at_the_end_of_a_page_is_noticed() {
+    let fixture = Fixture::new().await;
+    let (replica, key) = (fixture.replica.clone(), fixture.kv("k"));
+    give_up(&replica, &key).await;
+    let vnode = replica.unsound().remove(0);
+    let begun = fixture.engine.writes_begun();
+    fixture.engine.hold();
+    let filling = tokio::spawn(async move {
+        let progress = vnode.rebuilding.unwrap();
+        replica
+            .fill(vnode.partition, vnode.incarnation, progress)
+            .await
+    });
+    while fixture.engine.writes_begun() == begun {
+        tokio::task::yield_now().await;
+    }
+    let waits = fixture.replica.disk_waits();
+    fixture.engine.release();
+    assert!(!waits.is_zero());
+    filling.await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn a_vnode_that_began_empty_still_says_so_after_it_was_rebuilt() {
     let fixture = Fixture::new().await;
     let (replica, key) = (&fixture.replica, fixture.kv("k"));
