@@ -4,6 +4,7 @@
 //! The owner with the lower id begins the regular comparisons of each pair of owners, so that a pair is compared once
 //! per interval. A comparison on request can be begun by either.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -99,6 +100,8 @@ pub struct ComparisonStatus {
 pub(super) struct Schedule {
     timing: Timing,
     pairs: BTreeMap<PairId, Pair>,
+    /// For each peer, the times at which its pairs are due, in order. So finding the next one visits no other pair.
+    planned: BTreeMap<NodeId, BTreeSet<(Instant, PartitionId)>>,
     away: BTreeMap<NodeId, Instant>,
 }
 
@@ -107,6 +110,7 @@ impl Schedule {
         Self {
             timing,
             pairs: BTreeMap::new(),
+            planned: BTreeMap::new(),
             away: BTreeMap::new(),
         }
     }
@@ -119,24 +123,52 @@ impl Schedule {
         mut draw: impl FnMut() -> u64,
     ) {
         let mut old = std::mem::take(&mut self.pairs);
+        let (mut peers, mut fresh) = (BTreeSet::new(), Vec::new());
         for (id, is_regular) in pairs {
-            let pair = old.remove(&id).filter(|pair| pair.is_regular == is_regular);
-            let pair = pair.unwrap_or_else(|| Pair {
+            peers.insert(id.1);
+            match old.entry(id) {
+                Entry::Occupied(known) if known.get().is_regular == is_regular => {
+                    self.pairs.insert(id, known.remove());
+                }
+                _ => fresh.push((id, is_regular)),
+            }
+        }
+        for ((partition, peer), gone) in old {
+            if let (Some((at, _)), Some(planned)) = (gone.due, self.planned.get_mut(&peer)) {
+                planned.remove(&(at, partition));
+            }
+        }
+        self.planned.retain(|peer, _| peers.contains(peer));
+        self.away.retain(|peer, _| peers.contains(peer));
+        for (id, is_regular) in fresh {
+            let pair = Pair {
                 is_regular,
-                due: is_regular.then(|| (now + share(START_SPREAD, draw()), Reason::Interval)),
+                due: None,
                 known_since: now,
                 compared: None,
                 failures: 0,
-            });
+            };
             self.pairs.insert(id, pair);
+            let due = is_regular.then(|| (now + share(START_SPREAD, draw()), Reason::Interval));
+            self.plan(id, due);
         }
-        let peers: BTreeSet<NodeId> = self.pairs.keys().map(|(_, peer)| *peer).collect();
-        self.away.retain(|peer, _| peers.contains(peer));
     }
 
     /// Returns the other nodes that this node's replicas are compared with.
     pub(super) fn peers(&self) -> BTreeSet<NodeId> {
-        self.pairs.keys().map(|(_, peer)| *peer).collect()
+        self.planned.keys().copied().collect()
+    }
+
+    /// Sets when a pair is due, and why.
+    fn plan(&mut self, id @ (partition, peer): PairId, due: Option<(Instant, Reason)>) {
+        let Some(pair) = self.pairs.get_mut(&id) else {
+            return;
+        };
+        let planned = self.planned.entry(peer).or_default();
+        if let Some((at, _)) = std::mem::replace(&mut pair.due, due) {
+            planned.remove(&(at, partition));
+        }
+        planned.extend(due.map(|(at, _)| (at, partition)));
     }
 
     /// Notes whether a node can be reached now. If it returns after a long outage, its comparisons become due.
@@ -148,34 +180,51 @@ impl Schedule {
         let Some(since) = self.away.remove(&peer) else {
             return;
         };
-        let was_long = now.saturating_duration_since(since) >= self.timing.outage;
-        for ((_, of), pair) in &mut self.pairs {
-            if *of == peer && pair.is_regular && was_long {
+        if now.saturating_duration_since(since) < self.timing.outage {
+            return;
+        }
+        let mut returned = Vec::new();
+        for (id, pair) in &mut self.pairs {
+            if id.1 == peer && pair.is_regular {
                 pair.failures = 0;
-                pair.hurry(now, Reason::Returned);
+                returned.push(*id);
             }
+        }
+        for id in returned {
+            self.request(id, Reason::Returned, now);
         }
     }
 
     /// Makes a comparison due at once. Returns whether the pair exists.
     pub(super) fn request(&mut self, id: PairId, reason: Reason, now: Instant) -> bool {
-        let pair = self.pairs.get_mut(&id);
-        pair.map(|pair| pair.hurry(now, reason)).is_some()
+        let Some(pair) = self.pairs.get(&id) else {
+            return false;
+        };
+        if pair.due.is_none_or(|(at, _)| at > now) {
+            self.plan(id, Some((now, reason)));
+        }
+        true
     }
 
     /// Returns what to do now. A comparison that it returns counts as running until [`Self::ended`] is called.
     pub(super) fn next(&mut self, now: Instant) -> Next {
-        let here = |(_, peer): &PairId| !self.away.contains_key(peer);
-        let due = self.pairs.iter().filter(|(id, _)| here(id));
-        let due = due.filter_map(|(id, pair)| pair.due.map(|(at, reason)| (at, *id, reason)));
-        match due.min_by_key(|(at, id, _)| (*at, *id)) {
-            Some((at, id, reason)) if at <= now => {
-                if let Some(pair) = self.pairs.get_mut(&id) {
-                    pair.due = None;
-                }
+        let here = self
+            .planned
+            .iter()
+            .filter(|(peer, _)| !self.away.contains_key(peer));
+        let firsts = here.filter_map(|(peer, planned)| {
+            let (at, partition) = planned.first()?;
+            Some((*at, (*partition, *peer)))
+        });
+        let first = firsts
+            .min()
+            .and_then(|(_, id)| Some((id, self.pairs.get(&id)?.due?)));
+        match first {
+            Some((id, (at, reason))) if at <= now => {
+                self.plan(id, None);
                 Next::Compare(id, reason)
             }
-            next => Next::Rest(next.map(|(at, ..)| at)),
+            first => Next::Rest(first.map(|(_, (at, _))| at)),
         }
     }
 
@@ -192,20 +241,21 @@ impl Schedule {
         let Some(pair) = self.pairs.get_mut(&id) else {
             return;
         };
-        if well {
+        let due = if well {
             pair.compared = Some(now);
             pair.failures = 0;
             let later = interval.mul_f64(0.9) + share(interval.mul_f64(0.2), draw);
             let regular = pair.is_regular.then_some((now + later, Reason::Interval));
             // If it was requested again meanwhile, the request stays, since it may be about something newer than what
             // was compared.
-            pair.due = pair.due.or(regular);
+            pair.due.or(regular)
         } else {
             let wait = BACKOFF.pause(pair.failures).min(interval);
             pair.failures += 1;
             let wait = wait.mul_f64(0.5) + share(wait.mul_f64(0.5), draw);
-            pair.due = Some((now + wait, Reason::Again));
-        }
+            Some((now + wait, Reason::Again))
+        };
+        self.plan(id, due);
     }
 
     /// Returns the state of the regular comparisons.
@@ -221,14 +271,6 @@ impl Schedule {
             }
         };
         regular.map(status).collect()
-    }
-}
-
-impl Pair {
-    fn hurry(&mut self, now: Instant, reason: Reason) {
-        if self.due.is_none_or(|(at, _)| at > now) {
-            self.due = Some((now, reason));
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! fault in this program, or from damage below the engine's own checksums. Wrong checksums are corrected, counted and
 //! logged, and the vnode is compared with all other owners.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl Scrub {
     async fn next_due(&mut self) -> Option<(Arc<Placement>, PartitionId)> {
         let placement = self.parts.placement.current()?;
         let now_ms = self.parts.clock.wall_ms();
-        let owned: Vec<PartitionId> = self
+        let owned: BTreeSet<PartitionId> = self
             .parts
             .replica
             .vnodes()

@@ -30,6 +30,11 @@ impl Placement {
     }
 
     fn least_epochs_to(&self, later: &Self, partition: PartitionId) -> u64 {
+        // Nearly all partitions are like this, and each node checks all of them at each epoch.
+        let has_same_row = self.owner_ids(partition).eq(later.owner_ids(partition));
+        if has_same_row && self.move_of(partition).is_none() {
+            return 0;
+        }
         let owners = |set: OwnerSet<'_>| -> BTreeSet<NodeId> {
             set.iter().map(|owner| self.node(owner).id).collect()
         };

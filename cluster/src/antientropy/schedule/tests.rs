@@ -69,7 +69,7 @@ fn what_fails_is_tried_again_soon_and_then_more_rarely() {
         let due = schedule.pairs[&id].due.unwrap().0;
         waits.push(due.duration_since(now).as_secs());
         // The other pair is not due during this.
-        schedule.pairs.get_mut(&pair(0, 2)).unwrap().due = None;
+        schedule.plan(pair(0, 2), None);
         now = due;
     }
     assert_eq!(waits, [2, 4, 8, 16, 32, 60, 60, 60]);
@@ -159,4 +159,31 @@ fn a_new_placement_keeps_what_it_keeps() {
     let compared: Vec<_> = statuses.iter().map(|status| status.compared_ago).collect();
     assert_eq!(compared, [Some(seconds(6)), None]);
     assert_eq!(statuses[1].lag, seconds(1));
+}
+
+#[test]
+fn a_pair_that_has_left_or_changed_sides_is_not_due() {
+    let now = Instant::now();
+    let mut schedule = schedule(now);
+    schedule.set_pairs([(pair(0, 2), false)].into_iter(), now, || 0);
+    assert_eq!(schedule.peers(), [peer(2)].into());
+    assert_eq!(schedule.next(now + seconds(3600)), Next::Rest(None));
+}
+
+/// With a look at all pairs for each comparison, this would take 10¹⁰ steps, and the run of the tests would time out.
+#[test]
+fn finding_the_next_comparison_does_not_pass_all_pairs() {
+    let now = Instant::now();
+    let mut schedule = Schedule::new(TIMING);
+    let pairs =
+        (0..16_384).flat_map(|partition| [1, 2, 3, 4].map(|of| (pair(partition, of), true)));
+    schedule.set_pairs(pairs, now, || 0);
+    schedule.observe(peer(1), true, now);
+    let mut compared = 0;
+    while let Next::Compare(id, _) = schedule.next(now) {
+        assert_eq!(schedule.peers().len(), 4);
+        schedule.ended(id, true, now, 0);
+        compared += 1;
+    }
+    assert_eq!(compared, 3 * 16_384);
 }
