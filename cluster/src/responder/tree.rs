@@ -7,12 +7,12 @@ use annulus_replica::storage::Sum;
 use annulus_ring::Placement;
 use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{RETRY_AFTER, Responder, in_time};
 use crate::peer::{tree_wire, wire};
 
-/// Most reads of hash trees that run at a time. More are refused at once.
+/// Most reads of hash trees that run at a time. More wait for their turn.
 pub(super) const MAX_TREE_READS: usize = 4;
 
 impl Responder {
@@ -21,7 +21,7 @@ impl Responder {
         read: ReadTree,
         deadline: Instant,
     ) -> Result<reply::Body, RequestError> {
-        let _permit = self.tree_permit()?;
+        let _permit = self.tree_permit(deadline).await?;
         let partition = wire::read_partition(read.partition)?;
         let blocks = tree_wire::read_blocks(&read.blocks)?;
         if let Some(hash) = read.unless_hash {
@@ -49,7 +49,7 @@ impl Responder {
         placement: &Placement,
         deadline: Instant,
     ) -> Result<reply::Body, RequestError> {
-        let _permit = self.tree_permit()?;
+        let _permit = self.tree_permit(deadline).await?;
         let partition = wire::read_partition(read.partition)?;
         let leaves = tree_wire::read_leaf_numbers(&read.leaves)?;
         if let Some(part) = read.part {
@@ -74,8 +74,12 @@ impl Responder {
         Ok(reply::Body::Leaves(LeavesReply { leaves }))
     }
 
-    fn tree_permit(&self) -> Result<SemaphorePermit<'_>, RequestError> {
-        self.0.tree_reads.try_acquire().map_err(|_| {
+    /// Waits for a read's turn, for half of its time at most. A refusal ends a whole comparison, which may have taken
+    /// a thousand requests by then. And all owners begin theirs at once when this node returns.
+    async fn tree_permit(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, RequestError> {
+        let patience = deadline.saturating_duration_since(self.0.clock.now()) / 2;
+        let permit = timeout(patience, self.0.tree_reads.acquire()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| {
             let message = format!("{MAX_TREE_READS} reads of hash trees are under way here");
             RequestError::overloaded(message, RETRY_AFTER)
         })

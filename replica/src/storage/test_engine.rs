@@ -75,7 +75,7 @@ impl TestEngine {
         self.cold.store(false, Ordering::SeqCst);
     }
 
-    /// Sets whether reads of clients' keys from the disk are delayed.
+    /// Sets whether look-ups of clients' keys, of hash trees and of hints on the disk are delayed.
     pub fn hold_reads(&self, held: bool) {
         *self.reads_held.lock() = held;
         self.reads_released.notify_all();
@@ -175,7 +175,7 @@ impl Engine for TestEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.note_read(space);
         let mut held = self.reads_held.lock();
-        while *held && space == Space::Data {
+        while *held && matches!(space, Space::Data | Space::Tree | Space::Hints) {
             self.reads_released.wait(&mut held);
         }
         self.inner.get(space, key)

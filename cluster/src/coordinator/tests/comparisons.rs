@@ -1,10 +1,14 @@
-//! Single comparisons of two owners, of a collection in which more members differ than are gathered at a time.
+//! Single comparisons of two owners: of a collection in which more members differ than are gathered at a time, and
+//! many at once.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use annulus_proto::model::ErrorCode;
+use annulus_replica::hash_tree::Block;
 use annulus_replica::types::{Change, Kind, MemberChange, Only};
 use annulus_ring::PartitionId;
+use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::adds::change_key;
@@ -13,6 +17,7 @@ use super::hints::until;
 use crate::antientropy::exchange::{Outcome, RoundLimit};
 use crate::antientropy::{AntiEntropyMetrics, Comparison, Purpose};
 use crate::overload::Throttle;
+use crate::peer::PeerFailure;
 
 /// Number of members, enough for a leaf that is compared in parts.
 const MEMBERS: usize = 4_200;
@@ -100,4 +105,28 @@ async fn a_collection_is_left_after_the_first_piece_whose_repairs_fail() {
     let (outcome, _) = compared((whole, full), partition, UPKEEP, SMALL).await;
     assert_eq!(outcome.unfinished, 1);
     assert!((1..MEMBERS / 2).contains(&outcome.failed), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn reads_of_hash_trees_wait_for_their_turn_but_not_until_their_deadline() {
+    let cluster = Cluster::start(3).await;
+    let (node, asked) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let read = async |within| {
+        let (epoch, deadline) = (node.placement.epoch(), node.parts.clock.now() + within);
+        let (peers, block) = (&node.parts.peers, [Block::of_level_two(0).unwrap()]);
+        let read = peers.tree_blocks(asked.id, epoch, PartitionId(0), &block, None, deadline);
+        read.await.map(drop)
+    };
+    asked.engine.hold_reads(true);
+    let patient = join_all([Duration::from_secs(60); 9].map(&read));
+    let (patient, hasty) = tokio::join!(patient, async {
+        sleep(Duration::from_millis(100)).await; // paced: the others come first
+        let hasty = read(Duration::from_secs(8)).await;
+        asked.engine.hold_reads(false);
+        hasty
+    });
+    assert!(patient.iter().all(Result::is_ok), "{patient:?}");
+    let is_refused =
+        matches!(&hasty, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Overloaded);
+    assert!(is_refused, "{hasty:?}");
 }
