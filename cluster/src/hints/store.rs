@@ -19,7 +19,7 @@ use annulus_ring::{NodeId, PartitionId};
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
@@ -30,6 +30,9 @@ use super::marks::{MARK_PREFIX, MarkNumber, Marks, Place, mark_key, read_mark};
 use super::metrics::HintMetrics;
 use super::record::{self, Hint};
 use crate::overload::Overload;
+
+/// Most searches of the disk for earlier hints at a time. Thousands of waiting hints would take all places of clients' reads.
+const SEARCHES_AT_ONCE: usize = 8;
 
 /// Most hints, and most of their bytes, that are read at a time when the node starts.
 const LOAD_PAGE: ScanLimit = ScanLimit {
@@ -85,6 +88,8 @@ pub(super) struct Inner {
     pub(super) credit: Mutex<Credit>,
     /// Marks of partitions at other nodes that lack writes for which there is no hint.
     marks: Mutex<Marks>,
+    /// Permits to search the disk for an earlier hint.
+    searches: Semaphore,
     /// Grows when a target gets its first hint.
     changes: watch::Sender<u64>,
 }
@@ -161,6 +166,7 @@ impl Hints {
             is_all_counted,
             credit: Mutex::new(credit),
             marks: Mutex::new(marks),
+            searches: Semaphore::new(SEARCHES_AT_ONCE),
             changes: watch::Sender::new(0),
         })))
     }
@@ -248,11 +254,13 @@ impl Hints {
         let keyspace = address.keyspace().clone();
         let key = record::key(target, address.stored_bytes());
         let bytes = key.len() + hint.state.value_bytes();
-        let sloppy = hint.sloppy;
+        let (replica, sloppy) = (&self.0.replica, hint.sloppy);
+        let search = self.0.searches.acquire().await; // never closed
+        replica.warm_aside(Space::Hints, &key).await;
+        drop(search);
         let work = move |records: &mut SideRecords<'_>| {
             Ok(inner.put_in_turn(records, (target, partition), key, hint, &keyspace)?)
         };
-        let replica = &self.0.replica;
         replica.write_aside(partition, (bytes, true), work).await?;
         self.0.metrics.stored(sloppy);
         Ok(())

@@ -334,3 +334,23 @@ async fn a_new_epoch_reads_only_the_hints_of_partitions_that_have_moved() {
     let again = read() - before;
     assert!(again < STAYING, "{again} hints were read again");
 }
+
+#[tokio::test]
+async fn no_committer_waits_while_the_disk_is_searched_for_an_earlier_hint() {
+    let cluster = Cluster::start(3).await;
+    let (keeper, ask) = (&cluster.nodes[0], Ask::key("k").w("all"));
+    keeper.put(&ask, "value").await.unwrap();
+    let kept = KeepFor {
+        target: cluster.nodes[1].id,
+        address: keeper.address(&ask),
+        state: keeper.copy(&ask).await.unwrap(),
+    };
+    keeper.engine.make_cold();
+    keeper.engine.hold_reads(true);
+    keeper.parts.hints.keep_later(kept);
+    sleep(Duration::from_millis(100)).await; // paced: the search begins
+    let settled = timeout(Duration::from_secs(20), keeper.replica.settled()).await;
+    keeper.engine.hold_reads(false);
+    assert_eq!(settled, Ok(Ok(())));
+    until("it is kept", async || keeper.hints_pending() == 1).await;
+}

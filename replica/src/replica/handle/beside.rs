@@ -1,13 +1,14 @@
 //! Operations of a replica on records that are stored next to the data, such as hints.
 
 use annulus_ring::PartitionId;
+use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::Replica;
 use crate::replica::ReplicaError;
 use crate::replica::aside::{Aside, SideRecords};
 use crate::replica::committer::Operation;
-use crate::storage::{EngineError, Entry, KeyRange, ScanLimit, Space};
+use crate::storage::{EngineError, Entry, InMemory, KeyRange, ScanLimit, Space};
 
 impl Replica {
     /// Runs work on records next to the data, on the partition's committer, and returns its result once its changes
@@ -39,6 +40,14 @@ impl Replica {
         let written = written.await;
         self.shared.metrics.count("aside", &written);
         written
+    }
+
+    /// Reads a record next to the data into memory, so that the committer need not wait for the disk when work reads it.
+    pub async fn warm_aside(&self, space: Space, key: &Bytes) {
+        if let Ok(InMemory::NeedsDisk) = self.shared.engine.get_in_memory(space, key) {
+            let (engine, key) = (self.shared.engine.clone(), key.clone());
+            let _ = self.on_disk(move || engine.get(space, &key)).await; // the work reads it again, and reports any error
+        }
     }
 
     /// Returns records that are stored next to the data, in the order of their keys.
