@@ -15,7 +15,8 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Sizes of the pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IoPoolOptions {
-    /// Number of threads, and so of concurrent reads from the disk.
+    /// Number of threads, and so of concurrent reads from the disk. Once the data outgrows the caches, each request
+    /// needs one, so they limit the rate on a disk with high latency. Background work can take about a dozen.
     pub threads: usize,
     /// Number of jobs that may wait in the queue.
     pub queue_jobs: usize,
@@ -24,7 +25,7 @@ pub struct IoPoolOptions {
 impl Default for IoPoolOptions {
     fn default() -> Self {
         Self {
-            threads: 8,
+            threads: 32,
             queue_jobs: 1024,
         }
     }
