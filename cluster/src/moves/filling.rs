@@ -25,7 +25,7 @@ impl Moves {
             peers: &peers,
             keyspaces: &parts.keyspaces,
             clock: parts.clock.as_ref(),
-            page_bytes: self.0.pace.page_bytes(self.0.options.page_bytes),
+            page_bytes: self.0.pace.cap_page(self.0.options.page_bytes),
             counters: (&self.0.metrics.filled_keys, &self.0.metrics.filled_bytes),
         };
         let copy = CopyId {

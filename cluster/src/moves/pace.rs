@@ -103,7 +103,7 @@ impl MovePace {
 
     /// Returns the size limit for one page in bytes: at most `most`, and no more than the rate lets pass within
     /// `LONGEST_PAGE`.
-    pub fn page_bytes(&self, most: u64) -> u64 {
+    pub fn cap_page(&self, most: u64) -> u64 {
         let soon = self.bytes_per_second() / 1000 * milliseconds(LONGEST_PAGE);
         most.min(soon).max(1)
     }
@@ -207,9 +207,9 @@ mod tests {
 
     #[tokio::test]
     async fn pages_are_as_small_as_a_low_rate_needs_them() {
-        assert_eq!(pace(50_000_000).page_bytes(1 << 20), 1 << 20);
-        assert_eq!(pace(1000).page_bytes(1 << 20), 250);
-        assert_eq!(pace(1).page_bytes(1 << 20), 1);
+        assert_eq!(pace(50_000_000).cap_page(1 << 20), 1 << 20);
+        assert_eq!(pace(1000).cap_page(1 << 20), 250);
+        assert_eq!(pace(1).cap_page(1 << 20), 1);
         let pace = pace(1000);
         let given = pace.give();
         assert!(given.is_some() && pace.give().is_none());

@@ -81,7 +81,7 @@ impl Responder {
         // A page waits for the pages before it. If it waited for its own bytes, a large one would never be in time.
         let outgoing = pace.towards(Direction::Out);
         in_time(deadline, outgoing.spend(0)).await?;
-        let most = outgoing.page_bytes(pace.page_bytes(bytes as u64));
+        let most = outgoing.page_bytes(pace.cap_page(bytes as u64));
         let bytes = bytes.min(usize::try_from(most).unwrap_or(usize::MAX));
         let states = self.0.replica.states(partition, after, bytes);
         let mut page = in_time(deadline, states).await??;

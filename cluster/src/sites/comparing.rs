@@ -29,7 +29,7 @@ use super::link::LONGEST_READING;
 use super::record::{record, shared_keyspace};
 use super::way::{Check, Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
-use crate::overload::{BackgroundClass, RateLimiter};
+use crate::overload::{BackgroundClass, Pacer, Throttle as _};
 use crate::site_notes::{Obstacle, SiteLacks, can_be_shared};
 
 /// Time between two checks which partitions are due.
@@ -80,7 +80,7 @@ pub(super) struct Comparer {
     unwitnessed_start_ms: Option<u64>,
     /// The obstacle to removing tombstones as of the last answer, so that it is logged once.
     logged: Option<Obstacle>,
-    sending: RateLimiter,
+    sending: Pacer,
 }
 
 impl Comparer {
@@ -96,6 +96,7 @@ impl Comparer {
         let notes = parts.node.site_notes.clone();
         Self {
             changed: parts.node.replica.watch_leaves(move |it| notes.ships(it)),
+            sending: parts.node.pacer(BackgroundClass::AntiEntropy, rate, SAVES),
             parts,
             site,
             way,
@@ -108,7 +109,6 @@ impl Comparer {
             doubts: 0,
             unwitnessed_start_ms: None,
             logged: None,
-            sending: RateLimiter::new(rate, SAVES, now),
         }
     }
 
@@ -430,7 +430,7 @@ impl Comparer {
             let digests: Vec<_> = page.iter().map(|(_, digest)| digest.clone()).collect();
             let bytes: usize = digests.iter().map(size_of_digest).sum();
             let differing = self.way.compare(digests, check).await?.into_iter();
-            self.pay(bytes).await;
+            self.sending.spend(bytes).await;
             let differing = differing.map(|(at, is_absent)| (&page[at].0, is_absent));
             refusals.append(&mut self.send(differing.collect()).await?);
         }
@@ -538,15 +538,8 @@ impl Comparer {
         for (_, code) in &refusals {
             metrics.refused(site, code);
         }
-        self.pay(bytes).await;
+        self.sending.spend(bytes).await;
         Ok(refusals)
-    }
-
-    async fn pay(&mut self, bytes: usize) {
-        let (overload, class) = (&self.parts.node.overload, BackgroundClass::AntiEntropy);
-        let (share, now) = (overload.share(class), self.parts.node.clock.now());
-        self.sending.spend(bytes as u64, share, now);
-        overload.pause(class, self.sending.owed(now)).await;
     }
 }
 

@@ -36,6 +36,16 @@ impl Fatal {
         self.raise(&error.to_string());
     }
 
+    /// Stops all acknowledgements if a write has failed that no client waits for, unless the reason is damage.
+    ///
+    /// Damage stops writes again after each start. Until a client's write needs the end, data can be read and saved.
+    pub(super) fn raise_unless_damaged(&self, written: Result<(), EngineError>) {
+        match written {
+            Ok(()) | Err(EngineError::Corruption { .. }) => {}
+            Err(error) => self.raise_for(&error),
+        }
+    }
+
     pub(super) fn is_damage(&self) -> bool {
         self.damage.get().is_some()
     }

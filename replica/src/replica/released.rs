@@ -14,7 +14,7 @@ use super::handle::Replica;
 use super::operation::VnodeStatus;
 use super::stage;
 use crate::hash_tree::tree_range;
-use crate::storage::{EngineError, KeyRange, ScanLimit, Space, key_encoding};
+use crate::storage::{KeyRange, ScanLimit, Space, key_encoding};
 
 impl Replica {
     /// Returns the status of a vnode that this node holds; `None`: it does not hold it.
@@ -80,11 +80,8 @@ impl Replica {
         let erased = std::mem::take(&mut *self.shared.erased.lock());
         let (shared, marked) = (self.shared.clone(), erased.clone());
         let unmarked = self.on_disk(move || {
-            match stage::unmark_erased(shared.engine.as_ref(), &marked) {
-                // Until a client's write needs the end, a damaged database can be read and saved.
-                Ok(()) | Err(EngineError::Corruption { .. }) => {}
-                Err(error) => shared.fatal.raise_for(&error),
-            }
+            let written = stage::unmark_erased(shared.engine.as_ref(), &marked);
+            shared.fatal.raise_unless_damaged(written);
         });
         let _ = unmarked.await; // marks that stay cost one more attempt after the next start
         let engine = self.shared.engine.clone();

@@ -51,11 +51,8 @@ impl Shared {
         if self.engine.estimates().background_errors == 0 {
             return;
         }
-        match self.engine.write(&Batch::new(), Persistence::Buffered) {
-            // Damage stops writes again after each start. Until a write needs the end, data can be read and saved.
-            Ok(()) | Err(EngineError::Corruption { .. }) => {}
-            Err(error) => self.fatal.raise_for(&error),
-        }
+        let written = self.engine.write(&Batch::new(), Persistence::Buffered);
+        self.fatal.raise_unless_damaged(written);
     }
 }
 

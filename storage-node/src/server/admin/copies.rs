@@ -98,7 +98,7 @@ impl CopiesService {
         self.check(epoch, partition)?;
         let partitions = self.status.placement().require()?.partitions();
         let pace = self.status.moves().pace();
-        let most = pace.page_bytes(asked.limit_bytes.min(MAX_PAGE_BYTES));
+        let most = pace.cap_page(asked.limit_bytes.min(MAX_PAGE_BYTES));
         let wanted = SlicesWanted {
             slices: asked.first_slice..asked.end_slice,
             after: Some(asked.after).filter(|after| !after.is_empty()),
