@@ -8,6 +8,7 @@
 //! | [`phases`] | what the owners' answers permit, and when (pure) |
 //! | [`waiting`] | the rounds between their two phases (pure) |
 //! | [`unfinished`] | continues partitions with much to do, without keeping the others waiting (pure) |
+//! | [`whole_passes`] | which passes read all data, and not only where something may be found (pure) |
 //! | [`tally`] | counts what could be removed, and what prevents it |
 //! | [`reaper`] | the driver: scans this node's vnodes, and carries out the two phases |
 //! | [`emptied`] | deletes keys whose members are all removed |
@@ -38,6 +39,7 @@ mod tally;
 pub mod turn;
 mod unfinished;
 mod waiting;
+mod whole_passes;
 mod with_sites;
 
 #[cfg(test)]

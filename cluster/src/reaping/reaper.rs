@@ -31,6 +31,7 @@ use super::tally::{Blocked, PartitionTally, ReapingStatus};
 use super::turn;
 use super::unfinished::{Progress, Unfinished};
 use super::waiting::Waiting;
+use super::whole_passes::WholePasses;
 use crate::coordinator::Coordinator;
 use crate::overload::{BackgroundClass, RateLimiter, ScanRate};
 use crate::parts::NodeParts;
@@ -66,8 +67,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Settings for the speed of reaping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Pause between two passes over all data, while the disk has plenty of room.
+    /// Pause between two passes over all vnodes, while the disk has plenty of room.
     pub interval: Duration,
+    /// Number of passes from one that reads all data to the next. Those between skip lasting values.
+    pub whole_every: u32,
     /// Time between the two phases. No request takes longer than this.
     pub settle: Duration,
     /// Time between the two phases in shared keyspaces. It also covers states on their way between sites.
@@ -97,6 +100,7 @@ pub struct Reaper {
     /// Number of vnodes that each pass leaves to its end, modulo their count.
     rotation: usize,
     unfinished: Unfinished,
+    whole_passes: WholePasses,
     /// Number of vnodes in the latest pass.
     vnodes: u64,
     rate: ScanRate,
@@ -180,6 +184,7 @@ impl Reaper {
             rounds: Waiting::default(),
             rotation: 0,
             unfinished: Unfinished::default(),
+            whole_passes: WholePasses::new(pace.whole_every, parts.keyspaces.deletions()),
             vnodes: 0,
             rate: ScanRate::new(pace.scan_bytes_per_second.max(1), pace.scan_within),
             scanning: RateLimiter::new(pace.scan_bytes_per_second, SAVES, now),
@@ -253,6 +258,9 @@ impl Reaper {
 
     /// Makes one pass over all vnodes. Those with much to do are left unfinished.
     async fn pass(&mut self) {
+        if self.whole_passes.begin(self.parts.keyspaces.deletions()) {
+            self.parts.replica.scan_everywhere();
+        }
         let vnodes = self.parts.replica.vnodes();
         let partitions: Vec<_> = vnodes.iter().map(|vnode| vnode.partition).collect();
         self.vnodes = partitions.len() as u64;
@@ -306,16 +314,13 @@ impl Reaper {
         self.scanning.set_rate(rate);
         // The share of that rate which is the configured one.
         let configured = self.pace.scan_bytes_per_second.max(1) as f64 / rate as f64;
-        let mut changing = Duration::ZERO;
+        let (partitions, mut changing) = (scan.placement.partitions(), Duration::ZERO);
         loop {
             let now_ms = self.parts.clock.wall_ms();
-            let keyspaces = self.parts.keyspaces.clone();
-            let is_deleted = move |name: &KeyspaceName| keyspaces.is_deleted(name);
-            let replica = &self.parts.replica;
-            let (partition, after) = (scan.partition, scan.cursor.take());
+            let (replica, keyspaces) = (&self.parts.replica, &self.parts.keyspaces);
+            let (vnode, after) = ((partitions, scan.partition), scan.cursor.take());
             let page = patiently(|| {
-                let (after, is_deleted) = (after.clone(), is_deleted.clone());
-                replica.scan_for_reclaiming(partition, after, PAGE, now_ms, is_deleted)
+                replica.scan_for_reclaiming(vnode, after.clone(), PAGE, now_ms, keyspaces.clone())
             });
             let mut page = match page.await {
                 Ok(page) => page,

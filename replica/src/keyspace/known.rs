@@ -191,6 +191,11 @@ impl Keyspaces {
         name.and_then(|name| name.made()).unwrap_or(1) > self.known.load().version
     }
 
+    /// Returns whether the document has a keyspace with this stored name. If it is deleted, [`Self::deletions`] changes.
+    pub fn knows(&self, name: &KeyspaceName) -> bool {
+        self.known.load().has(name)
+    }
+
     /// Returns whether the keyspace was deleted. Its remaining data may be removed, and must not be restored from
     /// anywhere.
     pub fn is_deleted(&self, name: &KeyspaceName) -> bool {
@@ -235,8 +240,12 @@ impl Known {
         self.stored.keys().chain(self.unread.keys())
     }
 
+    fn has(&self, name: &KeyspaceName) -> bool {
+        self.stored.contains_key(name) || self.unread.contains_key(name)
+    }
+
     fn is_deleted(&self, name: &KeyspaceName) -> bool {
-        if self.stored.contains_key(name) || self.unread.contains_key(name) {
+        if self.has(name) {
             return false;
         }
         match name.made() {

@@ -22,11 +22,11 @@ use super::changed_leaves::LeafWatch;
 use super::crowds::Unwritten;
 use super::error::ReplicaError;
 use super::operation::Merged;
-use super::tombstones::Reclaimed;
+use super::tombstones::{self, Reclaimed};
 use super::vnode::Vnode;
 use super::voting::Vote;
 use super::{caches, deleted};
-use crate::hash_tree::Changes;
+use crate::hash_tree::{Changes, Leaf};
 use crate::keyspace::{Durability, Keyspace};
 use crate::mistake::{self, Mistake};
 use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
@@ -136,6 +136,8 @@ struct OfVnode {
     tree: Changes,
     /// Keys that become tombstones or stop being ones.
     deleted: Vec<deleted::Change>,
+    /// Leaves in which something may be reclaimed after this log write, now or later.
+    reclaimable: Vec<Leaf>,
     unwritten: Unwritten,
     /// Stored keys of the members that may exist after this log write.
     members: Vec<Bytes>,
@@ -147,6 +149,7 @@ impl OfVnode {
             vnode,
             tree: Changes::default(),
             deleted: Vec::new(),
+            reclaimable: Vec::new(),
             unwritten: Unwritten::default(),
             members: Vec::new(),
         }
@@ -172,6 +175,9 @@ impl LogWrite {
             .changed(address, before, after, &mut of_vnode.unwritten);
         let deleted = deleted::Change::of(key, before, after);
         of_vnode.deleted.extend(deleted);
+        if tombstones::may_leave_garbage(address, after) {
+            of_vnode.reclaimable.push(address.leaf());
+        }
         let mut siblings = after.iter().flat_map(|after| after.siblings());
         if address.member().is_some() && siblings.any(|it| it.content != Content::Tombstone) {
             of_vnode.members.push(key.clone());
@@ -199,6 +205,10 @@ impl LogWrite {
         for changed in self.vnodes.values() {
             let tree = &changed.tree;
             changed.vnode.change_root(|root| tree.add_to_root(root));
+            // Marks come before the count: a scan that counts must either read a new tombstone, or be told of it.
+            for leaf in &changed.reclaimable {
+                changed.vnode.reclaimable.lock().mark(*leaf);
+            }
             changed.vnode.deleted().changed(&changed.deleted);
             // Gaps come first: a scan that skipped a new element must still be told that it came.
             for member in &changed.members {

@@ -4,7 +4,7 @@
 //! A new vnode has none, and its committer counts from then on. After a restart the first scan of the whole vnode
 //! counts them; keys that are written meanwhile are counted if the scan has already passed them. Only if a write
 //! falls into the page that is being read, nobody can tell whether the page contains it: such a count is marked as
-//! rough until the next scan, and does not replace an exact one.
+//! rough until the next scan, and does not replace an exact one. Scans skip no tombstone (`reclaimable`).
 
 use annulus_causality::KeyState;
 use bytes::Bytes;

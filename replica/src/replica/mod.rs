@@ -23,6 +23,7 @@
 //! | [`gaps`] | pure: runs of deleted members, which reads skip |
 //! | [`deleted`] | pure: the number of tombstones that are still kept |
 //! | [`tombstones`], [`reclaiming`], [`together`] | when tombstones and expired values may go (pure); their removal |
+//! | [`reclaimable`] | pure: where a vnode has such records, so that scans skip the rest |
 //! | [`workers`] | whether a committer is a thread or a task of a simulation |
 //! | [`voting`], [`round_lease`], [`unsettled`] | how a committer votes on a ballot; its lease; keys that need a new agreement |
 //! | [`vnode`], [`vnode_record`] | the vnodes: identity, supply of key epochs, the epoch fence; their records on disk |
@@ -73,6 +74,7 @@ mod mistaken;
 mod operation;
 mod rebuilding;
 mod recent;
+mod reclaimable;
 mod reclaiming;
 mod record;
 mod released;

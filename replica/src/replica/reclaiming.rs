@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use annulus_causality::Cut;
-use annulus_proto::model::KeyspaceName;
-use annulus_ring::PartitionId;
+use annulus_ring::{PartitionCount, PartitionId, Token};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::oneshot;
@@ -17,13 +16,15 @@ use super::damage::{decode_read, intact};
 use super::deleted::Amount;
 use super::error::ReplicaError;
 use super::handle::Replica;
+use super::reclaimable::Reclaimable;
 use super::record::{self, Record};
 use super::tombstones::{
     self, Decision, Finding, Reclaim, ReclaimStep, Reclaimed, ScanPage, TombstoneFound,
     TombstoneRule, TombstonesFound,
 };
 use super::vnode::Vnode;
-use crate::keyspace::{ConflictPolicy, Durability};
+use crate::hash_tree::Leaf;
+use crate::keyspace::{ConflictPolicy, Durability, Keyspaces};
 use crate::mistake::Mistake;
 use crate::storage::{Engine, EngineError, Entry, KeyRange, ScanLimit, Space, key_encoding};
 
@@ -80,28 +81,66 @@ impl Replica {
     }
 
     /// Scans a part of a vnode for records that may be removed, in the order of the keys' hashes. Begin with `None`,
-    /// continue with [`ScanPage::next`]. `now_ms` is the wall time; `is_deleted` tells which keyspaces were deleted.
+    /// continue with [`ScanPage::next`]. `now_ms` is the wall time.
+    ///
+    /// It skips parts in which an earlier scan found only lasting values, unless a write may have changed that. So
+    /// call [`Self::scan_everywhere`] after a keyspace was deleted.
     pub async fn scan_for_reclaiming(
         &self,
-        partition: PartitionId,
+        (partitions, partition): (PartitionCount, PartitionId),
         after: Option<Bytes>,
         limit: ScanLimit,
         now_ms: u64,
-        is_deleted: impl Fn(&KeyspaceName) -> bool + Send + 'static,
+        keyspaces: Arc<Keyspaces>,
     ) -> Result<ScanPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         vnode.deleted().page_begins(after.is_none());
+        if after.is_none() {
+            vnode.reclaimable.lock().scan_begins();
+        }
         let (engine, rule) = (self.shared.engine.clone(), self.shared.tombstones);
         let look =
-            move |found: Vec<Entry>| page_of(engine.as_ref(), &found, (rule, now_ms), is_deleted);
-        let page = self.scan(&vnode, after, limit, look).await?;
+            move |found: Vec<Entry>| page_of(engine.as_ref(), &found, (rule, now_ms), &keyspaces);
+        let page = match skip_unmarked(&vnode, partitions, after) {
+            Some(after) => self.scan(&vnode, Some(after), limit, look).await?,
+            None => ScanPage::default(),
+        };
         if page.damaged > 0 {
             vnode.note_damage();
         }
         let found = deleted_in(&page);
         vnode.deleted().page_read(found, page.next.as_ref());
+        let mut reclaimable = vnode.reclaimable.lock();
+        for token in &page.watched {
+            reclaimable.mark(Leaf::of(partitions, *token));
+        }
+        if page.next.is_none() {
+            reclaimable.scan_ends();
+        }
         Ok(page)
     }
+
+    /// Makes the next scan of each vnode read all of it, as after a start.
+    pub fn scan_everywhere(&self) {
+        for vnode in self.shared.vnodes.all() {
+            *vnode.reclaimable.lock() = Reclaimable::anywhere();
+        }
+    }
+}
+
+/// Returns the stored key after which a scan goes on; `None`: nothing is marked in the rest of the vnode.
+///
+/// A page then reads on, whatever is marked. So a scan never takes more pages than one of all records.
+fn skip_unmarked(vnode: &Vnode, partitions: PartitionCount, after: Option<Bytes>) -> Option<Bytes> {
+    let token = after.as_deref().and_then(token_of).unwrap_or(Token(0));
+    let marked = vnode.reclaimable.lock().next(Leaf::of(partitions, token))?;
+    // No record has this key: it names no keyspace.
+    let before = marked.range(partitions, vnode.partition()).start;
+    after.max(Some(before.into()))
+}
+
+fn token_of(stored: &[u8]) -> Option<Token> {
+    key_encoding::place_of(stored).map(|(_, token)| token)
 }
 
 fn deleted_in(page: &ScanPage) -> Amount {
@@ -120,7 +159,7 @@ fn page_of(
     engine: &dyn Engine,
     found: &[Entry],
     (rule, now_ms): (TombstoneRule, u64),
-    is_deleted: impl Fn(&KeyspaceName) -> bool,
+    keyspaces: &Keyspaces,
 ) -> ScanPage {
     let expired_before_ms = rule.expired_before_ms(now_ms);
     let mut page = ScanPage {
@@ -134,28 +173,45 @@ fn page_of(
             // A newer program's record is no reason to give up the vnode's data.
             let read = record::decode(&entry.key, &entry.value);
             page.damaged += usize::from(!matches!(read, Err(EngineError::Newer { .. })));
+            page.watched.extend(token_of(&entry.key));
             continue;
         };
-        let is_wanted = if is_deleted(&finding.keyspace) {
+        let is_wanted = if keyspaces.is_deleted(&finding.keyspace) {
             true
         } else if finding.member.is_some() {
             let cut = cuts.of(engine, &entry.key, expired_before_ms);
             is_of_interest(&finding, expired_before_ms) || holds_gone(&finding, cut)
         } else {
             finding.has_members = has_members(engine, found, at);
-            if !finding.has_members && rule.is_old_collection(&finding.state, now_ms) {
-                page.emptied.push((finding.keyspace, finding.key));
-                continue;
-            }
             is_of_interest(&finding, expired_before_ms)
         };
-        if is_wanted {
+        if is_wanted || may_be_wanted(&finding, rule, keyspaces) {
+            page.watched.extend(token_of(&entry.key));
+        }
+        if is_emptied(&finding, rule, now_ms) && !keyspaces.is_deleted(&finding.keyspace) {
+            page.emptied.push((finding.keyspace, finding.key));
+        } else if is_wanted {
             finding.follows = last_found.is_some_and(|last| last + 1 == at);
             last_found = Some(at);
             page.findings.push(finding);
         }
     }
     page
+}
+
+/// Returns whether this is the own record of an old collection whose members' records are all gone.
+fn is_emptied(finding: &Finding, rule: TombstoneRule, now_ms: u64) -> bool {
+    finding.member.is_none()
+        && !finding.has_members
+        && rule.is_old_collection(&finding.state, now_ms)
+}
+
+/// Returns whether a later scan may want a record although nobody writes its key: because time passes, or because a
+/// keyspace that this node does not know turns out to be deleted.
+fn may_be_wanted(finding: &Finding, rule: TombstoneRule, keyspaces: &Keyspaces) -> bool {
+    tombstones::ends(&finding.state)
+        || is_emptied(finding, rule, u64::MAX)
+        || !keyspaces.knows(&finding.keyspace)
 }
 
 /// Returns whether member records follow the key's own record, which is at this place of a page.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use annulus_causality::{Cut, HlcStamp, KeyState, VnodeId};
 use annulus_proto::model::{Key, KeyspaceName};
-use annulus_ring::RingEpoch;
+use annulus_ring::{RingEpoch, Token};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -59,20 +59,36 @@ impl TombstoneRule {
     /// Returns whether this is the own record of a key with members that does not expire, and was last written as long
     /// ago as tombstones are kept.
     pub(super) fn is_old_collection(&self, state: &KeyState, now_ms: u64) -> bool {
+        // A plain value may have the same bytes, but it has no cut.
+        if state.cut(now_ms).is_none() {
+            return false;
+        }
         let Some(Whole::Members(_)) = Whole::of(state, now_ms) else {
             return false;
         };
-        // A plain value may have the same bytes, but it has no cut.
-        let has_cut = state.cut(now_ms).is_some();
         let expires = Whole::ends_at_ms(state, now_ms).is_some();
         let written_ms = state.max_stamp().map_or(now_ms, HlcStamp::ms);
-        has_cut && !expires && written_ms.saturating_add(milliseconds(self.age)) <= now_ms
+        !expires && written_ms.saturating_add(milliseconds(self.age)) <= now_ms
     }
 
     /// Returns the time before which a value must have expired to be dropped, in milliseconds since 1970.
     pub fn expired_before_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(milliseconds(self.max_clock_skew))
     }
+}
+
+/// Returns whether a record has no value, or one with a time to live.
+pub(super) fn ends(state: &KeyState) -> bool {
+    let mut siblings = state.siblings().iter();
+    state.ended_at_ms().is_some() || siblings.any(|it| it.expires_at_ms.is_some())
+}
+
+/// Returns whether anything of a key may have to be reclaimed after a write of one of its records; `after` is `None`
+/// for a removal.
+///
+/// With collections, the written record can't tell. A key's cut may delete a member, and a member may be the last one.
+pub(super) fn may_leave_garbage(address: &KeyAddress, after: Option<&KeyState>) -> bool {
+    address.member().is_some() || after.is_some_and(|it| ends(it) || it.cut(0).is_some())
 }
 
 /// A request to remove a key's tombstone or expired values.
@@ -262,6 +278,8 @@ pub struct ScanPage {
     pub findings: Vec<Finding>,
     /// Keys whose own record has said for long that they have members, although none are left.
     pub emptied: Vec<(KeyspaceName, Key)>,
+    /// Tokens of the records that a later scan has to read again, even if nobody writes them.
+    pub(super) watched: Vec<Token>,
     /// Number of damaged records.
     pub damaged: usize,
     /// Number of bytes that were read.

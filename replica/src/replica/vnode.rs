@@ -24,6 +24,7 @@ use super::error::ReplicaError;
 use super::gaps::GapMemory;
 use super::operation::HeldPartition;
 use super::rebuilding::Rebuilding;
+use super::reclaimable::Reclaimable;
 use super::stage::NewVnode;
 use super::vnode_record::{leave_out_rule, put_record};
 use crate::mistake::{self, Mistake};
@@ -42,6 +43,8 @@ pub(super) struct Vnode {
     /// The root block of the hash tree, as on disk; `None`: not read yet. Only the partition's committer changes it.
     root: Mutex<Option<SumBlock>>,
     deleted: Mutex<DeletedKeys>,
+    /// Where the next scan for tombstones and expired values has to read.
+    pub(super) reclaimable: Mutex<Reclaimable>,
     /// Member counts of keys.
     pub(super) crowds: Mutex<Crowds>,
     state: Mutex<VnodeState>,
@@ -95,6 +98,7 @@ impl Vnode {
             clock: Mutex::new(clock),
             root: Mutex::default(),
             deleted: Mutex::default(),
+            reclaimable: Mutex::new(Reclaimable::anywhere()),
             crowds: Mutex::new(Crowds::new(node.gap_memory.clone())),
             serving: AtomicU64::new(state.serving().unwrap_or(SERVES_NOT)),
             state: Mutex::new(state),

@@ -24,6 +24,9 @@ const LEAST_SCAN_RATE: u64 = 8 << 20;
 /// Time in which the scan should read all data if no rate is configured.
 const SCAN_WITHIN: Duration = Duration::from_hours(24);
 
+/// Number of scans from one that reads all data to the next: about one a day, at the default interval.
+const WHOLE_EVERY: u32 = 24;
+
 /// When and how fast tombstones of deleted keys and expired values are removed. Must be the same on every node of a
 /// cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -37,7 +40,7 @@ pub struct Reaping {
     /// long. Default 10m.
     #[serde(deserialize_with = "fields::duration")]
     pub max_clock_skew: Duration,
-    /// Pause between two scans of all this node's data; a sixtieth of it while the disk is short of room. Default 1h.
+    /// Pause between two scans of this node's data; a sixtieth of it while the disk is short of room. Default 1h.
     #[serde(deserialize_with = "fields::duration")]
     pub interval: Duration,
     /// Bytes per second that the scan reads. Default: what reads all data in a day, from 8 MiB to 64 MB.
@@ -109,6 +112,7 @@ impl Reaping {
         let longest = limits.max_request_timeout.max(BACKGROUND_DEADLINE);
         Pace {
             interval: self.interval,
+            whole_every: WHOLE_EVERY,
             settle: longest + limits.max_request_timeout,
             settle_sites: longest.max(STATE_LIFETIME) + limits.max_request_timeout,
             request_timeout: REQUEST_TIMEOUT.min(limits.max_request_timeout),

@@ -21,9 +21,11 @@ pub(super) fn rule() -> TombstoneRule {
     }
 }
 
-pub(super) fn pace() -> Pace {
+/// Returns the pace of the reaper. Without scrubs, only its scans meet damage that no client reads, so they skip nothing.
+pub(super) fn pace(has_scrubs: bool) -> Pace {
     Pace {
         interval: Duration::from_secs(1),
+        whole_every: if has_scrubs { 8 } else { 1 },
         settle: Duration::from_secs(11),
         settle_sites: Duration::ZERO, // simulated clusters have no other sites
         request_timeout: Duration::from_secs(1),

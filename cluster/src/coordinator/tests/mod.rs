@@ -18,6 +18,8 @@ mod costs;
 #[cfg(test)]
 mod damage;
 #[cfg(test)]
+mod deleted_keyspaces;
+#[cfg(test)]
 mod deletes;
 #[cfg(test)]
 mod dropped_hints;

@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::convert::identity;
-use std::future::poll_fn;
 use std::time::Duration;
 
-use annulus_proto::model::{Consistency, KeyspaceName, TimeToLive};
+use annulus_proto::model::{Consistency, TimeToLive};
 use annulus_replica::clock::{Clock as _, SystemClock};
-use annulus_replica::keyspace::change::{Change, Ring};
-use annulus_replica::keyspace::document::Document;
-use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_ring::{PartitionId, Stage};
 
 use super::ask::put_of;
@@ -22,8 +18,9 @@ use crate::reaping::Pace;
 use crate::site_notes::{Gate, SiteNotes};
 
 /// The pace of a reaper that waits for nothing.
-const AT_ONCE: Pace = Pace {
+pub(super) const AT_ONCE: Pace = Pace {
     interval: Duration::from_millis(50),
+    whole_every: u32::MAX,
     settle: Duration::ZERO,
     settle_sites: Duration::ZERO,
     request_timeout: Duration::from_secs(5),
@@ -34,7 +31,7 @@ const AT_ONCE: Pace = Pace {
 };
 
 /// A key that was deleted on all nodes.
-async fn deleted(cluster: &Cluster, ask: &Ask) -> annulus_causality::VersionVector {
+pub(super) async fn deleted(cluster: &Cluster, ask: &Ask) -> annulus_causality::VersionVector {
     let all = ask.clone().w("all");
     cluster.nodes[0].put(&all, "value").await.unwrap();
     cluster.nodes[0].delete(&all).await.unwrap();
@@ -202,7 +199,7 @@ fn asks_in(
 }
 
 /// Returns this many keys of a partition.
-fn keys_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
+pub(super) fn keys_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> Vec<Ask> {
     asks_in(cluster, partition, identity).take(keys).collect()
 }
 
@@ -216,7 +213,7 @@ async fn deleted_in(cluster: &Cluster, partition: PartitionId, keys: usize) -> V
 }
 
 /// Returns whether the first node still has any of these keys.
-async fn keeps_any(cluster: &Cluster, asks: &[Ask]) -> bool {
+pub(super) async fn keeps_any(cluster: &Cluster, asks: &[Ask]) -> bool {
     for ask in asks {
         if cluster.nodes[0].copy(ask).await.is_some() {
             return true;
@@ -342,42 +339,6 @@ async fn a_scan_is_as_fast_as_the_amount_of_data_needs() {
         ..AT_ONCE
     };
     one_pass(&cluster, pace).await;
-}
-
-/// Returns a document with `kv` and another keyspace, and the one that deletes the other.
-fn before_and_after_a_deletion(cluster: &Cluster) -> [Document; 2] {
-    let name = KeyspaceName::new("scratch").unwrap();
-    let both = [KeyspaceName::kv(), name.clone()].map(|it| (it, KeyspaceRules::default()));
-    let before = Document::first([cluster.nodes[0].id].into(), both);
-    let manager = String::new();
-    let ring = Ring::of(&cluster.placement(1), Levels::QUORUM);
-    let after = before.after(&Change::Delete { name, manager }, &ring);
-    [before, after.unwrap().unwrap()]
-}
-
-#[tokio::test]
-async fn a_scan_reaches_the_end_of_its_partition_however_often_keyspaces_are_deleted() {
-    let cluster = Cluster::start_forgetful(3).await;
-    // The keys fill two pages of the scan, which is left after each page. Both have some of the deleted ones.
-    let asks = keys_in(&cluster, PartitionId(0), 900);
-    let (gone, live) = asks.split_at(30);
-    for ask in live {
-        cluster.nodes[0].put(ask, "value").await.unwrap();
-    }
-    for ask in gone {
-        deleted(&cluster, ask).await;
-    }
-    let documents = before_and_after_a_deletion(&cluster);
-    let keyspaces = cluster.nodes[0].keyspaces.clone();
-    let mut reaping = Box::pin(cluster.reaper(0, AT_ONCE).run());
-    // A keyspace is deleted whenever the reaper has waited, and so during each pass.
-    tokio::spawn(poll_fn(move |context| {
-        for document in &documents {
-            keyspaces.follow(document, Levels::QUORUM);
-        }
-        reaping.as_mut().poll(context)
-    }));
-    until("all keys go", async || !keeps_any(&cluster, gone).await).await;
 }
 
 #[tokio::test]

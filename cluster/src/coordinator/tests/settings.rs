@@ -51,6 +51,7 @@ pub(super) fn settings() -> ComponentSettings {
         move_rate: UNLIMITED,
         reaping: Pace {
             interval: 10 * MS,
+            whole_every: 24,
             settle: MS,
             settle_sites: Duration::ZERO,
             request_timeout: 5000 * MS,

@@ -17,11 +17,11 @@ use super::one_node;
 use crate::clock::{Clock, ClockDoubt};
 use crate::entropy::SystemRandomness;
 use crate::keyspace::{ConflictPolicy, Durability, Keyspace};
-use crate::replica::{KeyAddress, Merge, Replica, ReplicaOptions, Write};
+use crate::replica::{KeyAddress, Merge, Replica, ReplicaOptions, ScanPage, Write};
 use crate::storage::free_space::{FreeSpace, Room};
 use crate::storage::pace::Pace;
 use crate::storage::test_engine::TestEngine;
-use crate::storage::{Batch, Persistence, Store};
+use crate::storage::{Batch, Persistence, ScanLimit, Store};
 
 pub(super) const EPOCH: RingEpoch = RingEpoch(5);
 
@@ -252,6 +252,40 @@ impl Fixture {
         let clock = minted.clock.clone();
         minted.durable.await.unwrap();
         clock
+    }
+
+    /// Scans a page of a partition for what may be reclaimed, on a node that knows only the built-in keyspaces.
+    pub(super) async fn scan(
+        &self,
+        partition: PartitionId,
+        after: Option<Bytes>,
+        entries: usize,
+    ) -> ScanPage {
+        let (vnode, now_ms) = (
+            (self.placement.partitions(), partition),
+            self.clock.wall_ms(),
+        );
+        let limit = ScanLimit {
+            entries,
+            ..ScanLimit::ALL
+        };
+        let page = self
+            .replica
+            .scan_for_reclaiming(vnode, after, limit, now_ms, Arc::default());
+        page.await.unwrap()
+    }
+
+    /// Scans all partitions like [`Self::scan`], and returns the pages that have records.
+    pub(super) async fn scan_all(&self, entries: usize) -> Vec<ScanPage> {
+        let mut pages = Vec::new();
+        for partition in partitions() {
+            let mut page = self.scan(partition, None, entries).await;
+            while let Some(after) = page.next.clone() {
+                pages.push(page);
+                page = self.scan(partition, Some(after), entries).await;
+            }
+        }
+        pages
     }
 
     /// Waits until the replica has noticed that its disk takes no values.

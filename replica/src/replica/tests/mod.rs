@@ -11,6 +11,7 @@ mod one_node;
 mod rebuilding;
 mod reclaiming;
 mod restarting;
+mod skipping;
 mod trees;
 mod types;
 mod versions;

@@ -15,7 +15,7 @@ use crate::replica::{
     Applied, Apply, Crowd, KeyAddress, Merge, PlacedStep, Reclaim, ReclaimStep, Reclaimed,
     ReplicaError, Seen, TombstoneFound, Write,
 };
-use crate::storage::{Batch, Engine as _, Persistence, ScanLimit, Space};
+use crate::storage::{Batch, Engine as _, Persistence, Space};
 use crate::types::{
     Change, Expiry, Kind, MemberChange, MemberWrite, Only, Refusal, Scalar, Step, Whole,
     member_named,
@@ -23,7 +23,8 @@ use crate::types::{
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-const ALL: ScanLimit = ScanLimit::ALL;
+/// Number of records in a page that holds a whole partition.
+const ALL: usize = usize::MAX;
 
 fn reclaim(address: &KeyAddress, step: ReclaimStep) -> Reclaim {
     Reclaim {
@@ -64,30 +65,15 @@ impl Fixture {
 
     /// Scans the next page of a partition. Returns the key after which the next one begins.
     async fn page(&self, partition: PartitionId, after: Option<Bytes>) -> Option<Bytes> {
-        let page = self
-            .replica
-            .scan_for_reclaiming(partition, after, ALL, NOW_MS, |_| false);
-        page.await.unwrap().next
+        self.scan(partition, after, ALL).await.next
     }
 
     /// Returns the keys without members that a scan finds at this time, in pages of at most `entries` records.
     async fn emptied(&self, now_ms: u64, entries: usize) -> Vec<Key> {
-        let (limit, mut emptied) = (ScanLimit { entries, ..ALL }, Vec::new());
-        for partition in partitions() {
-            let mut after = None;
-            loop {
-                let page =
-                    self.replica
-                        .scan_for_reclaiming(partition, after, limit, now_ms, |_| false);
-                let page = page.await.unwrap();
-                emptied.extend(page.emptied.into_iter().map(|(_, key)| key));
-                after = page.next;
-                if after.is_none() {
-                    break;
-                }
-            }
-        }
-        emptied
+        self.clock.set_wall_ms(now_ms);
+        let pages = self.scan_all(entries).await.into_iter();
+        let emptied = pages.flat_map(|page| page.emptied);
+        emptied.map(|(_, key)| key).collect()
     }
 
     fn vnode(&self, address: &KeyAddress) -> VnodeId {
@@ -342,11 +328,7 @@ async fn a_scan_finds_what_can_be_reclaimed_page_by_page() {
     }
     let (mut found, mut pages, mut cursor) = (0, 0, None);
     loop {
-        let limit = ScanLimit { entries: 2, ..ALL };
-        let page = fixture
-            .replica
-            .scan_for_reclaiming(partition, cursor, limit, NOW_MS, |_| false);
-        let page = page.await.unwrap();
+        let page = fixture.scan(partition, cursor, 2).await;
         found += page.findings.len();
         pages += 1;
         cursor = page.next;
@@ -557,10 +539,7 @@ async fn damage_that_the_scan_meets_is_noted() {
     let key = fixture.kv("k");
     fixture.put(&key, "v").await;
     fixture.engine.damage_the_only_record();
-    let scan = fixture
-        .replica
-        .scan_for_reclaiming(key.partition(), None, ALL, NOW_MS, |_| false);
-    assert_eq!(scan.await.unwrap().damaged, 1);
+    assert_eq!(fixture.scan(key.partition(), None, ALL).await.damaged, 1);
     assert_eq!(fixture.replica.unsound().len(), 1);
 }
 
@@ -574,9 +553,6 @@ async fn the_scan_does_not_take_a_newer_programs_record_for_damage() {
     let mut batch = Batch::new();
     batch.put(Space::Data, stored.clone(), record);
     fixture.engine.write(&batch, Persistence::Synced).unwrap();
-    let scan = fixture
-        .replica
-        .scan_for_reclaiming(key.partition(), None, ALL, NOW_MS, |_| false);
-    assert_eq!(scan.await.unwrap().damaged, 0);
+    assert_eq!(fixture.scan(key.partition(), None, ALL).await.damaged, 0);
     assert!(fixture.replica.unsound().is_empty());
 }

@@ -23,7 +23,6 @@ use crate::replica::recent::MOST_KEYS;
 use crate::replica::{
     Applied, Apply, Crowd, Elements, KeyAddress, MembersWanted, PlacedStep, Seen, Unsure,
 };
-use crate::storage::ScanLimit;
 use crate::types::{
     Answer, Change, End, Expiry, Field, Kind, MemberAnswer, MemberChange, MemberWrite, Only,
     Refusal, Scalar, Whole, member_named,

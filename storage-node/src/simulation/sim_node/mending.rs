@@ -64,7 +64,7 @@ impl SimNode {
             scrub: SCRUBS,
             moves: MOVES,
             move_rate: MOVE_RATE,
-            reaping: reclaiming::pace(),
+            reaping: reclaiming::pace(self.anti_entropy.is_some()),
             ..defaults
         }
     }

@@ -1,9 +1,11 @@
 //! Tests of the removal of what deleted keys and members leave behind.
 
 use annulus_causality::Sight;
+use annulus_proto::model::Key;
+use proptest::prelude::*;
 
 use super::*;
-use crate::replica::{Reclaim, ReclaimStep, Reclaimed, digest_together};
+use crate::replica::{Finding, Reclaim, ReclaimStep, Reclaimed, digest_together};
 
 /// Removes the owner's present record of a key in both phases, if that is allowed.
 async fn reap(owner: &Fixture, address: &KeyAddress) -> Reclaimed {
@@ -94,16 +96,8 @@ async fn a_field_that_counts_again_after_each_deletion_of_its_key_does_not_grow(
 async fn what_a_queue_leaves_behind_goes_at_once() {
     let (one, _, list) = two(vec![push(End::Right, &["a", "b", "c"])]).await;
     assert_eq!(pop(&one, &list, End::Left, 3).await, ["a", "b", "c"]);
-    let now_ms = NOW_MS + 2 * 24 * 3600 * 1000;
-    one.clock.set_wall_ms(now_ms);
-    let all = ScanLimit {
-        entries: 100,
-        bytes: 1 << 20,
-    };
-    let page = one
-        .replica
-        .scan_for_reclaiming(list.partition(), None, all, now_ms, |_| false);
-    let page = page.await.unwrap();
+    one.clock.set_wall_ms(NOW_MS + 2 * 24 * 3600 * 1000);
+    let page = one.scan(list.partition(), None, 100).await;
     let gone = page.findings.iter();
     let gone = gone.filter_map(|it| Some((it.member.as_ref()?, it.state.record_digest())));
     let gone: Vec<_> = gone.collect();
@@ -127,4 +121,94 @@ async fn what_a_queue_leaves_behind_goes_at_once() {
     let remove = ReclaimStep::Remove { digest, vnode };
     assert_eq!(step(remove).await, Ok(confirmed));
     assert_eq!(step(remove).await, Ok(Reclaimed::Absent { vnode }));
+}
+
+/// What happens to a key, as one of its two owners sees it.
+#[derive(Debug, Clone)]
+enum Event {
+    Here(Change, Expiry),
+    /// The other owner makes a change, which this one learns with the next exchange.
+    There(Change, Expiry),
+    Exchange,
+    /// Time passes, in hours.
+    Wait(u64),
+    /// This owner reclaims the record with this number among those that a scan finds.
+    Reclaim(usize),
+}
+
+fn events() -> impl Strategy<Value = Vec<Event>> {
+    let changes = vec![
+        members(Kind::Set, [put("a")]),
+        members(Kind::Set, [put("b")]),
+        members(Kind::Set, [remove("a"), remove("b")]),
+        set(text("value")),
+        Change::Add(1),
+        Change::Delete,
+    ];
+    let soon = Expiry::In(Duration::from_hours(2));
+    let expiries = vec![Expiry::Keep, Expiry::Keep, Expiry::Never, soon];
+    let change = (
+        prop::sample::select(changes),
+        prop::sample::select(expiries),
+    );
+    let event = prop_oneof![
+        2 => change.clone().prop_map(|(change, expiry)| Event::Here(change, expiry)),
+        2 => change.prop_map(|(change, expiry)| Event::There(change, expiry)),
+        2 => Just(Event::Exchange),
+        2 => prop::sample::select(vec![1, 3, 25]).prop_map(Event::Wait),
+        3 => (0..3_usize).prop_map(Event::Reclaim),
+    ];
+    prop::collection::vec(event, 0..40)
+}
+
+/// Returns the findings of a scan, and the emptied collections.
+async fn found(owner: &Fixture) -> (Vec<Finding>, Vec<(KeyspaceName, Key)>) {
+    let pages = owner.scan_all(1).await.into_iter();
+    let (findings, emptied): (Vec<_>, Vec<_>) = pages.map(|it| (it.findings, it.emptied)).unzip();
+    (findings.concat(), emptied.concat())
+}
+
+/// Scans after each event: first as the marks say, then everywhere.
+async fn compare_scans(events: Vec<Event>) {
+    let (one, other, address) = two(Vec::new()).await;
+    let change = async |owner, change, expiry| {
+        let step = PlacedStep {
+            expiry,
+            ..step(&address, change)
+        };
+        let _ = try_update(owner, vec![step]).await; // the key may have another type
+    };
+    let mut findings: Vec<Finding> = Vec::new();
+    for event in events {
+        match event {
+            Event::Here(to, expiry) => change(&one, to, expiry).await,
+            Event::There(to, expiry) => change(&other, to, expiry).await,
+            Event::Exchange => exchange(&one, &other).await,
+            Event::Wait(hours) => {
+                let now_ms = one.clock.wall_ms() + hours * 3_600_000;
+                one.clock.set_wall_ms(now_ms);
+                other.clock.set_wall_ms(now_ms);
+            }
+            Event::Reclaim(at) if at < findings.len() => {
+                let record = address.clone().with_member(findings[at].member.clone());
+                reclaim(&one, &record, ReclaimStep::DropExpired).await;
+                reap(&one, &record).await;
+            }
+            Event::Reclaim(_) => {}
+        }
+        let marked = found(&one).await;
+        one.replica.scan_everywhere();
+        assert_eq!(marked, found(&one).await);
+        findings = marked.0;
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn a_scan_that_skips_finds_all_that_a_whole_one_does(events in events()) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(compare_scans(events));
+    }
 }
