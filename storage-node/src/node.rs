@@ -439,7 +439,7 @@ fn agree(config: &Config, parts: &NodeParts, data: &Data, secret: &ContextKey) -
         configured: config
             .first_keyspaces()
             .expect("the configuration was validated before anything was started"),
-        levels: config.consistency.levels(),
+        levels: config.consistency,
         secret: secret.clone(),
     };
     Agreement::new(parts, settings, data.agreed.1.clone())

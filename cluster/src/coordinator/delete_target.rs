@@ -9,7 +9,6 @@ use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::get::Read;
-use super::owners::OwnerFailure;
 use super::{Coordinator, RoundError};
 use crate::peer::QuorumWrite;
 
@@ -55,7 +54,7 @@ impl Coordinator {
                 Box::pin(self.catch_up(placement, address, write, deadline)).await?;
                 local = self.0.replica.read(address).await;
             }
-            let local = local.map_err(|error| OwnerFailure::of_own(error, placement))?;
+            let local = local.map_err(|error| RoundError::of_own(error, placement))?;
             if sees_victim(local.as_ref(), write, now_ms) {
                 let has_siblings = local.is_some_and(|local| !local.siblings().is_empty());
                 let may_lack_newer = is_lww && !is_behind && has_siblings;

@@ -11,7 +11,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::hot_keys::Use;
-use super::owners::{OwnerFailure, are_up, too_few};
+use super::owners::{are_up, too_few};
 use super::read_plan::{Answer, Ask, Finding, Question, ReadPlan, Step};
 use super::request::{Found, Get};
 use super::strong::may_be_old;
@@ -214,8 +214,8 @@ impl Coordinator {
                         return Ok(Attempt::NoRoom(state.value_bytes()));
                     }
                     Ok(answer) => plan.answered(question.0, answer),
-                    Err(OwnerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
-                    Err(OwnerFailure::Failed(error)) => {
+                    Err(RoundError::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
+                    Err(RoundError::Failed(error)) => {
                         last_failure = Some(error);
                         plan.answered(question.0, Answer::Failed(question.1))
                     }
@@ -240,7 +240,7 @@ impl Coordinator {
         owner: NodeIndex,
         question: Question,
         read: &Read,
-    ) -> (Question, Result<Answer, OwnerFailure>) {
+    ) -> (Question, Result<Answer, RoundError>) {
         let (address, deadline) = (&read.address, read.deadline);
         let answer = match question.1 {
             Ask::State => self

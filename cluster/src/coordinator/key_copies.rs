@@ -8,8 +8,7 @@ use annulus_ring::{NodeIndex, PartitionId, Placement};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::owners::OwnerFailure;
-use super::{Coordinator, merge_replies};
+use super::{Coordinator, RoundError, merge_replies};
 
 /// Copies of one key at all its owners.
 #[derive(Debug)]
@@ -99,10 +98,10 @@ impl Coordinator {
         } else {
             let state = self.read_state(placement, owner, address, deadline).await;
             state.map_err(|failure| match failure {
-                OwnerFailure::Stale(_) => {
+                RoundError::Stale(_) => {
                     "the placement has just changed; ask again in a moment".to_owned()
                 }
-                OwnerFailure::Failed(error) => error.message,
+                RoundError::Failed(error) => error.message,
             })
         };
         KeyCopy {

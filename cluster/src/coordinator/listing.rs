@@ -34,7 +34,7 @@ use tokio::time::Instant;
 pub use self::cursor::Cursor;
 use self::merged::{Head, Known, Part, merge};
 use self::walk::Walk;
-use super::owners::{OwnerFailure, in_time};
+use super::owners::in_time;
 use super::{Coordinator, RoundError, quorum_of};
 
 /// Most listings that this node works on at once; one more is answered `overloaded`.
@@ -152,7 +152,7 @@ impl Coordinator {
         owner: NodeIndex,
         partition: PartitionId,
         wanted: &Wanted,
-    ) -> Result<Known, OwnerFailure> {
+    ) -> Result<Known, RoundError> {
         let end = |token| key_encoding::end_of_token(partition, token);
         let question = HeadsWanted {
             keyspace: wanted.keyspace.name.clone(),
@@ -170,11 +170,11 @@ impl Coordinator {
             let question = (partition, &question);
             let page = self.0.peers.heads(owner.id, epoch, question, deadline);
             page.await
-                .map_err(|failure| OwnerFailure::of_peer(failure, owner))?
+                .map_err(|failure| RoundError::of_peer(failure, owner))?
         };
         read_page(placement, page).ok_or_else(|| {
             let message = format!("{} sent no page of keys", placement.node(owner).name);
-            OwnerFailure::Failed(RequestError::rejected(ErrorCode::Internal, message))
+            RoundError::Failed(RequestError::rejected(ErrorCode::Internal, message))
         })
     }
 }

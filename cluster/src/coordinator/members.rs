@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::compared::{Compared, compare};
 use super::get::Read;
-use super::owners::{OwnerFailure, in_time};
+use super::owners::in_time;
 use super::{Coordinator, RoundError};
 
 /// Most members that an owner sends in one page.
@@ -110,7 +110,7 @@ impl Coordinator {
         {
             let settled = self.0.replica.settled_in(read.address.partition());
             let settled = in_time(read.deadline, settled).await?;
-            settled.map_err(|error| OwnerFailure::of_own(error, placement))?;
+            settled.map_err(|error| RoundError::of_own(error, placement))?;
             pages[at] = self
                 .members_of(placement, pages[at].0, read, (wanted, true))
                 .await?;
@@ -308,8 +308,8 @@ impl Coordinator {
                     return Some(crowd);
                 }
                 Ok(crowd) => crowds.push(crowd),
-                Err(OwnerFailure::Stale(_)) => return None,
-                Err(OwnerFailure::Failed(_)) => {}
+                Err(RoundError::Stale(_)) => return None,
+                Err(RoundError::Failed(_)) => {}
             }
         }
     }
@@ -411,7 +411,7 @@ impl Coordinator {
         owner: NodeIndex,
         read: &Read,
         (wanted, states): (&Wanted, bool),
-    ) -> Result<OwnerPage, OwnerFailure> {
+    ) -> Result<OwnerPage, RoundError> {
         let (address, deadline) = (&read.address, read.deadline);
         let question = MembersWanted {
             kind: wanted.kind,
@@ -430,7 +430,7 @@ impl Coordinator {
         let question = (address, &question);
         let page = self.0.peers.members(peer.id, epoch, question, deadline);
         let page = page.await;
-        let page = page.map_err(|failure| OwnerFailure::of_peer(failure, peer))?;
+        let page = page.map_err(|failure| RoundError::of_peer(failure, peer))?;
         Ok((owner, page))
     }
 
@@ -440,7 +440,7 @@ impl Coordinator {
         owner: NodeIndex,
         read: &Read,
         (cut, readable): (&Cut, bool),
-    ) -> Result<Crowd, OwnerFailure> {
+    ) -> Result<Crowd, RoundError> {
         let (address, deadline) = (&read.address, read.deadline);
         if self.is_self(placement, owner) {
             let crowd = in_time(deadline, self.0.replica.crowd(address, cut, readable)).await?;
@@ -451,7 +451,7 @@ impl Coordinator {
         let crowd = self.0.peers.crowd(owner.id, epoch, question, deadline);
         crowd
             .await
-            .map_err(|failure| OwnerFailure::of_peer(failure, owner))
+            .map_err(|failure| RoundError::of_peer(failure, owner))
     }
 }
 

@@ -99,7 +99,6 @@ use tokio_util::task::TaskTracker;
 use self::ends::Ends;
 use self::gathering::Gathering;
 use self::hot_keys::Heat;
-use self::owners::OwnerFailure;
 use self::speculation::SpeculationBudget;
 use self::together::Waiting;
 use self::unchanged::Replicated;
@@ -234,7 +233,7 @@ impl Coordinator {
     /// Returns the wall time for an owner's decision. While the clock is in doubt, the error leaves it to the next owner.
     fn trusted_ms(&self, placement: &Placement) -> Result<u64, RoundError> {
         let trusted = self.0.clock.trusted_ms();
-        trusted.map_err(|doubt| OwnerFailure::of_own(doubt.into(), placement).into())
+        trusted.map_err(|doubt| RoundError::of_own(doubt.into(), placement))
     }
 
     /// Waits briefly until the placement of at least this epoch arrives, under which the request is to start over.
@@ -248,23 +247,15 @@ impl Coordinator {
     }
 }
 
-/// Reason why one round of a request, which is one attempt under one placement, ended without a result.
-#[derive(Debug)]
+/// Reason why one round of a request, which is one attempt under one placement, ended without a result, or why an
+/// owner did not do its part of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum RoundError {
     /// Another node already uses a newer placement, of this epoch: start over under that one. This round has had no
     /// effect that counts.
     Stale(RingEpoch),
-    /// The request failed, and is not to start over.
+    /// The request or the owner failed; the error's outcome says whether there may have been an effect.
     Failed(RequestError),
-}
-
-impl From<OwnerFailure> for RoundError {
-    fn from(failure: OwnerFailure) -> Self {
-        match failure {
-            OwnerFailure::Stale(epoch) => Self::Stale(epoch),
-            OwnerFailure::Failed(error) => Self::Failed(error),
-        }
-    }
 }
 
 impl From<RequestError> for RoundError {

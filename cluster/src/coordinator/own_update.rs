@@ -19,7 +19,6 @@ use super::ends::may_leave_given;
 use super::last_moment::missed_turn;
 use super::members::Wanted;
 use super::own_write::verdict_in_time;
-use super::owners::OwnerFailure;
 use super::unchanged::Holding;
 use super::update::Placed;
 use super::update_reads::{AT_ONCE, as_read, surely_unsure};
@@ -83,7 +82,7 @@ impl Coordinator {
             };
             let applied = self.0.replica.apply(apply).await;
             let applied = applied.map_err(|error| match error.outcome() {
-                Outcome::Rejected => OwnerFailure::of_own(error, placement).into(),
+                Outcome::Rejected => RoundError::of_own(error, placement),
                 // The update may have been made, so it must not start over: that would claim that nothing was
                 // changed.
                 Outcome::Unknown => RoundError::Failed(error.into()),

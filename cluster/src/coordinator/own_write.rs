@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::delete_target::DeleteTarget;
 use super::get::{Read, context_not_reached};
-use super::owners::{OwnerFailure, are_up, too_few};
+use super::owners::{are_up, too_few};
 use super::{Coordinator, RoundError};
 use crate::peer::{Quorum, QuorumWrite, Reachability, Written};
 
@@ -95,7 +95,7 @@ impl Coordinator {
             first => first,
         };
         minted.map_err(|error| match error.outcome() {
-            Outcome::Rejected => OwnerFailure::of_own(error, placement).into(),
+            Outcome::Rejected => RoundError::of_own(error, placement),
             // The write may have its dot, so it must not start over: that would claim that nothing was minted.
             Outcome::Unknown => RoundError::Failed(error.into()),
         })
@@ -153,13 +153,13 @@ impl Coordinator {
         let merged = self.0.replica.merge(merge).await;
         merged
             .map(|_| ())
-            .map_err(|error| match OwnerFailure::of_own(error, placement) {
+            .map_err(|error| match RoundError::of_own(error, placement) {
                 // Even if the merge may have happened, the client's own write was not made.
-                OwnerFailure::Failed(error) => RoundError::Failed(RequestError {
+                RoundError::Failed(error) => RoundError::Failed(RequestError {
                     outcome: Outcome::Rejected,
                     ..error
                 }),
-                stale @ OwnerFailure::Stale(_) => stale.into(),
+                stale @ RoundError::Stale(_) => stale,
             })
     }
 

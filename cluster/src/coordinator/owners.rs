@@ -8,25 +8,16 @@ use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_proto::peer::v1::MergeReason;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError};
-use annulus_ring::{Node, NodeIndex, OwnerSet, PartitionId, Placement, RingEpoch};
+use annulus_ring::{Node, NodeIndex, OwnerSet, PartitionId, Placement};
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::Coordinator;
 use super::quorum::Tally;
+use super::{Coordinator, RoundError};
 use crate::membership::Liveness;
 use crate::peer::{PeerFailure, Quorum, Reachability};
 
-/// Reason why an owner did not do what it was asked.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum OwnerFailure {
-    /// The owner already uses a newer placement, of this epoch.
-    Stale(RingEpoch),
-    /// The owner failed; the error's outcome says whether the request may have had an effect.
-    Failed(RequestError),
-}
-
-impl OwnerFailure {
+impl RoundError {
     /// Converts an error of this node's own replica, which is an owner under `placement`. If the replica says that it
     /// is no owner, a newer placement is just being installed.
     pub(super) fn of_own(error: ReplicaError, placement: &Placement) -> Self {
@@ -162,14 +153,14 @@ impl Coordinator {
         owner: NodeIndex,
         address: &KeyAddress,
         deadline: Instant,
-    ) -> Result<Option<KeyState>, OwnerFailure> {
+    ) -> Result<Option<KeyState>, RoundError> {
         if self.is_self(placement, owner) {
             let state = in_time(deadline, self.0.replica.read(address)).await?;
             return self.still_own(placement, address.partition(), state);
         }
         let (owner, epoch) = (placement.node(owner), placement.epoch());
         let read = self.0.peers.read(owner.id, epoch, address, deadline).await;
-        read.map_err(|failure| OwnerFailure::of_peer(failure, owner))
+        read.map_err(|failure| RoundError::of_peer(failure, owner))
     }
 
     /// Reads the digest of an owner's state of a key; `None`: it has no record.
@@ -179,7 +170,7 @@ impl Coordinator {
         owner: NodeIndex,
         address: &KeyAddress,
         deadline: Instant,
-    ) -> Result<Option<u64>, OwnerFailure> {
+    ) -> Result<Option<u64>, RoundError> {
         if self.is_self(placement, owner) {
             let digest = in_time(deadline, self.0.replica.digest(address)).await?;
             return self.still_own(placement, address.partition(), digest);
@@ -187,7 +178,7 @@ impl Coordinator {
         let (owner, epoch) = (placement.node(owner), placement.epoch());
         let digest = self.0.peers.digest(owner.id, epoch, address, deadline);
         let digest = digest.await;
-        digest.map_err(|failure| OwnerFailure::of_peer(failure, owner))
+        digest.map_err(|failure| RoundError::of_peer(failure, owner))
     }
 
     /// Returns what this node's replica has read, if it still counts under the placement of the request. Otherwise
@@ -197,10 +188,10 @@ impl Coordinator {
         placement: &Placement,
         partition: PartitionId,
         read: Result<T, ReplicaError>,
-    ) -> Result<T, OwnerFailure> {
+    ) -> Result<T, RoundError> {
         let counts = || self.0.replica.check_fence(partition, placement.epoch());
         let read = read.and_then(|read| counts().map(|()| read));
-        read.map_err(|error| OwnerFailure::of_own(error, placement))
+        read.map_err(|error| RoundError::of_own(error, placement))
     }
 
     /// Merges a state into an owner's copy. Once this succeeds, the owner holds the state as durably as the keyspace
@@ -213,7 +204,7 @@ impl Coordinator {
         state: &SharedState,
         reason: MergeReason,
         deadline: Instant,
-    ) -> Result<(), OwnerFailure> {
+    ) -> Result<(), RoundError> {
         if self.is_self(placement, owner) {
             let merge = Merge {
                 address: address.clone(),
@@ -224,7 +215,7 @@ impl Coordinator {
             let merged = self.0.replica.merge(merge).await;
             return merged
                 .map(|_| ())
-                .map_err(|error| OwnerFailure::of_own(error, placement));
+                .map_err(|error| RoundError::of_own(error, placement));
         }
         let (owner, epoch) = (placement.node(owner), placement.epoch());
         let merged = self
@@ -239,7 +230,7 @@ impl Coordinator {
                 deadline,
             )
             .await;
-        merged.map_err(|failure| OwnerFailure::of_peer(failure, owner))
+        merged.map_err(|failure| RoundError::of_peer(failure, owner))
     }
 }
 
@@ -256,10 +247,10 @@ pub(super) struct SharedState {
 pub(super) async fn in_time<T>(
     deadline: Instant,
     work: impl Future<Output = T>,
-) -> Result<T, OwnerFailure> {
+) -> Result<T, RoundError> {
     timeout_at(deadline, work).await.map_err(|_| {
         let message = "this node's replica did not read within the deadline";
-        OwnerFailure::Failed(RequestError::rejected(ErrorCode::Timeout, message))
+        RoundError::Failed(RequestError::rejected(ErrorCode::Timeout, message))
     })
 }
 

@@ -16,7 +16,7 @@ use tokio::time::timeout_at;
 
 use super::get::{LONGEST_PATIENCE, Read};
 use super::metrics::{RepairKind, RepairLabels};
-use super::owners::{OwnerFailure, SharedState, too_few};
+use super::owners::{SharedState, too_few};
 use super::quorum::Tally;
 use super::read_plan::Finding;
 use super::read_repair::{Repair, Spread, decide};
@@ -57,7 +57,7 @@ impl Coordinator {
             self.read_state(placement, owner, address, until)
         });
         let copies = join_all(copies).await;
-        let is_harmless = |copy: &Result<Option<KeyState>, OwnerFailure>| match copy {
+        let is_harmless = |copy: &Result<Option<KeyState>, RoundError>| match copy {
             Ok(copy) => copy.as_ref().is_none_or(|copy| merged.dominated_by(copy)),
             Err(_) => false,
         };
@@ -164,8 +164,8 @@ impl Coordinator {
                     Ok(()) => {
                         tally.ack(owner);
                     }
-                    Err(OwnerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
-                    Err(OwnerFailure::Failed(error)) => last = Some(error),
+                    Err(RoundError::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
+                    Err(RoundError::Failed(error)) => last = Some(error),
                 }
             } else if waiting > 0 && until == read.deadline {
                 return Err(late(read));
@@ -189,7 +189,7 @@ impl Coordinator {
         read: &Read,
         state: SharedState,
         targets: Vec<NodeIndex>,
-        sender: mpsc::Sender<(NodeIndex, Result<(), OwnerFailure>)>,
+        sender: mpsc::Sender<(NodeIndex, Result<(), RoundError>)>,
     ) {
         let (coordinator, placement, read) = (self.clone(), placement.clone(), read.clone());
         self.0.tasks.spawn(async move {

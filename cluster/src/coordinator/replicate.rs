@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::own_write::{OwnWrite, verdict_in_time};
-use super::owners::{OwnerFailure, SharedState, too_few};
+use super::owners::{SharedState, too_few};
 use super::quorum::{Tally, Verdict};
 use super::sloppy::{Holder, StandingIn};
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
@@ -184,8 +184,8 @@ impl Coordinator {
                     tally.ack(owner)
                 }
                 Ok(Holder::Fallback) => tally.ack(owner),
-                Err(OwnerFailure::Stale(epoch)) => return Some(epoch),
-                Err(OwnerFailure::Failed(error)) => {
+                Err(RoundError::Stale(epoch)) => return Some(epoch),
+                Err(RoundError::Failed(error)) => {
                     self.0.metrics.replica_write_failures.inc();
                     self.keep_for(round, owner);
                     last = Some(error);
@@ -215,7 +215,7 @@ impl Coordinator {
         owner: NodeIndex,
         durable: Option<Durable>,
         standing_in: &StandingIn,
-    ) -> (NodeIndex, Result<Holder, OwnerFailure>) {
+    ) -> (NodeIndex, Result<Holder, RoundError>) {
         let deadline = round.job.deadline;
         if !round.job.write.sloppy || self.is_self(round.placement, owner) {
             let given = self.give_to_owner(round, owner, durable, deadline).await;
@@ -225,7 +225,7 @@ impl Coordinator {
         let left = deadline.saturating_duration_since(self.0.clock.now());
         let given = self.give_to_owner(round, owner, durable, deadline - left / 2);
         let given = match given.await {
-            Err(OwnerFailure::Failed(error)) => {
+            Err(RoundError::Failed(error)) => {
                 // On the heap: otherwise a write would have room for this once for each owner.
                 Box::pin(self.give_to_fallback(round, owner, standing_in, error)).await
             }
@@ -255,7 +255,7 @@ impl Coordinator {
         owner: NodeIndex,
         durable: Option<Durable>,
         deadline: Instant,
-    ) -> Result<(), OwnerFailure> {
+    ) -> Result<(), RoundError> {
         let ReplicationRound {
             placement,
             job,
@@ -266,7 +266,7 @@ impl Coordinator {
             if let Some(durable) = durable {
                 return durable
                     .await
-                    .map_err(|error| OwnerFailure::of_own(error, placement));
+                    .map_err(|error| RoundError::of_own(error, placement));
             }
             if self.is_down(placement, owner) {
                 return Err(passed_over(placement, owner));
@@ -277,7 +277,7 @@ impl Coordinator {
         };
         timeout_at(deadline, given).await.unwrap_or_else(|_| {
             let message = "an owner did not confirm the write in time";
-            Err(OwnerFailure::Failed(RequestError::unknown(
+            Err(RoundError::Failed(RequestError::unknown(
                 ErrorCode::Timeout,
                 message,
             )))
@@ -301,9 +301,9 @@ impl Coordinator {
 }
 
 /// Returns the failure of an owner that is down: it misses the write, and nobody waits for it.
-pub(super) fn passed_over(placement: &Placement, owner: NodeIndex) -> OwnerFailure {
+pub(super) fn passed_over(placement: &Placement, owner: NodeIndex) -> RoundError {
     let message = format!("{} is down", placement.node(owner).name);
-    OwnerFailure::Failed(RequestError::rejected(ErrorCode::Unavailable, message))
+    RoundError::Failed(RequestError::rejected(ErrorCode::Unavailable, message))
 }
 
 #[derive(Clone, Copy)]

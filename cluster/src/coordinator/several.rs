@@ -8,7 +8,7 @@ use annulus_ring::{NodeIndex, PartitionId, Placement};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 
-use super::owners::{OwnerFailure, are_up, too_few};
+use super::owners::{are_up, too_few};
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
 use crate::peer::Quorum;
 
@@ -45,7 +45,7 @@ impl Coordinator {
         ask: impl Fn(NodeIndex, bool) -> F,
     ) -> Result<Vec<T>, RoundError>
     where
-        F: Future<Output = Result<T, OwnerFailure>>,
+        F: Future<Output = Result<T, RoundError>>,
     {
         let owners = self.by_preference(placement, partition);
         let count = owners.len();
@@ -65,8 +65,8 @@ impl Coordinator {
                 biased; // answers that are there count first
                 answer = answers.next() => match answer {
                     Some(Ok(answer)) => known.push(answer),
-                    Some(Err(OwnerFailure::Stale(epoch))) => return Err(RoundError::Stale(epoch)),
-                    Some(Err(OwnerFailure::Failed(error))) => {
+                    Some(Err(RoundError::Stale(epoch))) => return Err(RoundError::Stale(epoch)),
+                    Some(Err(RoundError::Failed(error))) => {
                         last_failure = Some(error);
                         answers.extend(more.next());
                     }

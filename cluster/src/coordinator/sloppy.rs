@@ -11,9 +11,9 @@ use annulus_ring::{NodeIndex, Placement};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Coordinator;
-use super::owners::{OwnerFailure, too_few};
+use super::owners::too_few;
 use super::replicate::ReplicationRound;
+use super::{Coordinator, RoundError};
 use crate::hints::fallbacks;
 use crate::peer::{PeerFailure, QuorumWrite, Reachability};
 
@@ -55,7 +55,7 @@ impl Coordinator {
         owner: NodeIndex,
         standing_in: &StandingIn,
         why: RequestError,
-    ) -> Result<Holder, OwnerFailure> {
+    ) -> Result<Holder, RoundError> {
         let ReplicationRound {
             placement,
             job,
@@ -76,11 +76,11 @@ impl Coordinator {
                     self.0.metrics.sloppy_writes.inc();
                     return Ok(Holder::Fallback);
                 }
-                Err(PeerFailure::Stale(epoch)) => return Err(OwnerFailure::Stale(epoch)),
+                Err(PeerFailure::Stale(epoch)) => return Err(RoundError::Stale(epoch)),
                 Err(failure) => tracing::debug!(%failure, "a fallback did not keep a write"),
             }
         }
-        Err(OwnerFailure::Failed(why))
+        Err(RoundError::Failed(why))
     }
 
     /// Checks that there are as many fallbacks with room for the write as owners are missing, before anything is

@@ -17,7 +17,6 @@ use tokio::time::timeout_at;
 use super::ends::EndFound;
 use super::get::Read;
 use super::members::ALL_MEMBERS;
-use super::owners::OwnerFailure;
 use super::update::Placed;
 use super::{Coordinator, RoundError};
 
@@ -180,7 +179,7 @@ impl Coordinator {
         address: &KeyAddress,
     ) -> Result<Option<KeyState>, RoundError> {
         let own = self.0.replica.read(address).await;
-        Ok(own.map_err(|error| OwnerFailure::of_own(error, placement))?)
+        own.map_err(|error| RoundError::of_own(error, placement))
     }
 
     /// Brings one record of this node's copy up to what a read quorum knows.
@@ -196,7 +195,7 @@ impl Coordinator {
         };
         let (bytes, digest) = (state.value_bytes(), Some(state.digest()));
         let own = self.0.replica.digest(address).await;
-        let own = own.map_err(|error| OwnerFailure::of_own(error, placement))?;
+        let own = own.map_err(|error| RoundError::of_own(error, placement))?;
         if own != digest {
             self.learn(placement, address, state, placed.deadline)
                 .await?;
@@ -213,7 +212,7 @@ impl Coordinator {
         cut: &Cut,
     ) -> Result<(), RoundError> {
         let (replica, failed) = (&self.0.replica, |error| {
-            OwnerFailure::of_own(error, placement)
+            RoundError::of_own(error, placement)
         });
         let own = replica.crowd(key, cut, false).await.map_err(failed)?;
         for kind in Kind::OF_MEMBERS {

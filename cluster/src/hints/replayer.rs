@@ -1,7 +1,6 @@
 //! Delivers hints when their targets are back, with one task for each target that has any (the driver).
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,14 +56,6 @@ pub(super) struct Inner {
     pub(super) parts: ReplayerParts,
     /// The targets that have a running task.
     served: Mutex<BTreeSet<NodeId>>,
-}
-
-impl fmt::Debug for Replayer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replayer")
-            .field("served", &self.0.served.lock().len())
-            .finish_non_exhaustive()
-    }
 }
 
 impl Replayer {

@@ -5,7 +5,6 @@
 mod own_copy;
 mod rounds;
 
-use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,12 +105,6 @@ pub struct Reaper {
     rate: ScanRate,
     scanning: RateLimiter,
     changing: RateLimiter,
-}
-
-impl fmt::Debug for Reaper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reaper").finish_non_exhaustive()
-    }
 }
 
 /// Waits for a short pause, and until the disk is short of room: expired values may be what fills it.

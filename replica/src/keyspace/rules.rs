@@ -59,12 +59,21 @@ pub struct KeyspaceRules {
 }
 
 /// Default consistency levels, for requests and keyspaces that set none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Levels {
-    /// Number of replicas that must answer a read.
+    /// Number of replicas that must answer a read. Default `quorum`.
+    #[serde(deserialize_with = "fields::consistency")]
     pub read: Consistency,
-    /// Number of replicas that must hold a write.
+    /// Number of replicas that must hold a write. Default `quorum`.
+    #[serde(deserialize_with = "fields::consistency")]
     pub write: Consistency,
+}
+
+impl Default for Levels {
+    fn default() -> Self {
+        Self::QUORUM
+    }
 }
 
 impl Levels {

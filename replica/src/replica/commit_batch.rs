@@ -65,51 +65,35 @@ impl Waiter {
     pub(super) fn held(self) {
         // A caller that no longer waits is not told; the data stays written.
         match self {
-            Self::Minted(done) | Self::Aside(done) => {
-                let _ = done.send(Ok(()));
-            }
+            Self::Minted(done) | Self::Aside(done) => _ = done.send(Ok(())),
             Self::Merged {
                 reply,
                 merged,
                 vnode,
                 epoch,
-            } => {
-                let _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(merged)));
-            }
+            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(merged))),
             Self::Reclaimed {
                 reply,
                 reclaimed,
                 vnode,
                 epoch,
-            } => {
-                let _ = reply.send(vnode.check_fence(epoch, true).map(|()| reclaimed));
-            }
+            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| reclaimed)),
             Self::Voted {
                 reply,
                 vote,
                 vnode,
                 epoch,
-            } => {
-                let _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(vote)));
-            }
+            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(vote))),
         }
     }
 
     /// Answers the caller after a failed log write: nobody knows whether the data is on disk.
     pub(super) fn failed(self, error: ReplicaError) {
         match self {
-            Self::Minted(done) | Self::Aside(done) => {
-                let _ = done.send(Err(error));
-            }
-            Self::Merged { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::Reclaimed { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::Voted { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
+            Self::Minted(done) | Self::Aside(done) => _ = done.send(Err(error)),
+            Self::Merged { reply, .. } => _ = reply.send(Err(error)),
+            Self::Reclaimed { reply, .. } => _ = reply.send(Err(error)),
+            Self::Voted { reply, .. } => _ = reply.send(Err(error)),
         }
     }
 }

@@ -142,31 +142,17 @@ impl Operation {
     fn refuse(self, error: ReplicaError) {
         // A caller that no longer waits is not told.
         match self {
-            Self::Mint { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::Merge { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
+            Self::Mint { reply, .. } => _ = reply.send(Err(error)),
+            Self::Merge { reply, .. } => _ = reply.send(Err(error)),
             Self::Aside { reply, .. } | Self::Change { reply, .. } | Self::Settle { reply } => {
                 let _ = reply.send(Err(error));
             }
-            Self::ReadRoot { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::ReadPromises { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::MendTree { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::Reclaim { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
+            Self::ReadRoot { reply, .. } => _ = reply.send(Err(error)),
+            Self::ReadPromises { reply, .. } => _ = reply.send(Err(error)),
+            Self::MendTree { reply, .. } => _ = reply.send(Err(error)),
+            Self::Reclaim { reply, .. } => _ = reply.send(Err(error)),
             Self::Types(turn) => turn.refuse(error),
-            Self::Vote { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
+            Self::Vote { reply, .. } => _ = reply.send(Err(error)),
         }
     }
 
@@ -289,25 +275,17 @@ impl Committer {
             } => self.answer_merge((&merge, was_read), vnode, reply, batch),
             Operation::Aside { aside, reply } => match self.aside(aside, batch) {
                 Ok(()) => batch.wait(Durability::Sync, Waiter::Aside(reply)),
-                Err(error) => {
-                    let _ = reply.send(Err(error));
-                }
+                Err(error) => _ = reply.send(Err(error)),
             },
             Operation::Settle { reply } => batch.wait(Durability::Sync, Waiter::Aside(reply)),
-            Operation::ReadRoot { vnode, reply } => {
-                let _ = reply.send(self.read_root(&vnode));
-            }
-            Operation::ReadPromises { vnode, reply } => {
-                let _ = reply.send(self.promised_below(&vnode));
-            }
+            Operation::ReadRoot { vnode, reply } => _ = reply.send(self.read_root(&vnode)),
+            Operation::ReadPromises { vnode, reply } => _ = reply.send(self.promised_below(&vnode)),
             Operation::MendTree {
                 vnode,
                 partitions,
                 block,
                 reply,
-            } => {
-                let _ = reply.send(self.mend_tree(&vnode, partitions, block));
-            }
+            } => _ = reply.send(self.mend_tree(&vnode, partitions, block)),
             Operation::Reclaim {
                 reclaim,
                 vnode,
@@ -325,9 +303,7 @@ impl Committer {
                 incarnation,
                 vnode,
                 reply,
-            } => {
-                let _ = reply.send(self.change(change, incarnation, &vnode));
-            }
+            } => _ = reply.send(self.change(change, incarnation, &vnode)),
         }
     }
 
@@ -357,9 +333,7 @@ impl Committer {
         batch: &mut CommitBatch,
     ) {
         match self.merge((merge, was_read), &vnode, batch) {
-            Ok(None) => {
-                let _ = reply.send(Ok(None));
-            }
+            Ok(None) => _ = reply.send(Ok(None)),
             Ok(Some(merged)) => {
                 let waiter = Waiter::Merged {
                     reply,
@@ -369,9 +343,7 @@ impl Committer {
                 };
                 batch.wait(batch.durability(merge.address.keyspace()), waiter);
             }
-            Err(error) => {
-                let _ = reply.send(Err(error));
-            }
+            Err(error) => _ = reply.send(Err(error)),
         }
     }
 

@@ -192,14 +192,8 @@ impl Replica {
         randomness: Arc<dyn Randomness>,
         registry: &mut Registry,
     ) -> Result<Self, EngineError> {
-        Self::start_with(
-            Workers::threads(),
-            options,
-            store,
-            clock,
-            randomness,
-            registry,
-        )
+        let workers = Workers::threads();
+        Self::start_with(workers, options, store, clock, randomness, registry)
     }
 
     /// Starts the replica like [`Replica::start`], but without threads: committers are tasks of the current runtime,
@@ -213,14 +207,8 @@ impl Replica {
         randomness: Arc<dyn Randomness>,
         registry: &mut Registry,
     ) -> Result<Self, EngineError> {
-        Self::start_with(
-            Workers::tasks(pace),
-            options,
-            store,
-            clock,
-            randomness,
-            registry,
-        )
+        let workers = Workers::tasks(pace);
+        Self::start_with(workers, options, store, clock, randomness, registry)
     }
 
     fn start_with(

@@ -69,12 +69,8 @@ impl OfTypes {
     pub(super) fn refuse(self, error: ReplicaError) {
         // A caller that no longer waits is not told.
         match self {
-            Self::Apply { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::Count { reply, .. } | Self::Measure { reply, .. } => {
-                let _ = reply.send(Err(error));
-            }
+            Self::Apply { reply, .. } => _ = reply.send(Err(error)),
+            Self::Count { reply, .. } | Self::Measure { reply, .. } => _ = reply.send(Err(error)),
         }
     }
 
@@ -102,12 +98,8 @@ impl Committer {
                 address,
                 vnode,
                 reply,
-            } => {
-                let _ = reply.send(self.count_members(&address, &vnode));
-            }
-            OfTypes::Measure { list, vnode, reply } => {
-                let _ = reply.send(self.measure(&list, &vnode));
-            }
+            } => _ = reply.send(self.count_members(&address, &vnode)),
+            OfTypes::Measure { list, vnode, reply } => _ = reply.send(self.measure(&list, &vnode)),
         }
     }
 

@@ -148,16 +148,6 @@ impl Store {
             ..self
         }
     }
-
-    /// Returns the storage engine.
-    pub fn engine(&self) -> &Arc<dyn Engine> {
-        &self.engine
-    }
-
-    /// Returns the findings about the last run.
-    pub fn recovered(&self) -> Recovered {
-        self.recovered
-    }
 }
 
 /// Returns whether the disk has more room than the first log file allocates, which is 2.2 memtables.

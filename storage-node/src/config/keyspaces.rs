@@ -1,9 +1,9 @@
 //! The keyspaces of a new ring, from the configuration.
 
 use annulus_proto::model::KeyspaceName;
-use annulus_replica::keyspace::{ConflictPolicy, KeyspaceRules, Levels};
+use annulus_replica::keyspace::{ConflictPolicy, KeyspaceRules};
 
-use super::{Config, ConfigError, DefaultConsistency};
+use super::{Config, ConfigError};
 
 impl Config {
     /// Returns the keyspaces of a ring that this node creates, including `kv`, `data` and `types`.
@@ -30,7 +30,7 @@ impl Config {
             }
         }
         let checked = all.into_iter().map(|(name, rules)| {
-            let keyspace = rules.keyspace(name.clone(), self.consistency.levels());
+            let keyspace = rules.keyspace(name.clone(), self.consistency);
             let keyspace = keyspace.map_err(|refused| {
                 let path = format!("keyspaces.{name}.{}", refused.field);
                 ConfigError::field(path, refused.reason)
@@ -48,15 +48,5 @@ impl Config {
             Ok((name, rules))
         });
         checked.collect()
-    }
-}
-
-impl DefaultConsistency {
-    /// Returns the consistency levels for keyspaces that set none.
-    pub(crate) fn levels(self) -> Levels {
-        Levels {
-            read: self.read,
-            write: self.write,
-        }
     }
 }

@@ -35,7 +35,6 @@ use std::time::Duration;
 
 use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::membership::GossipOptions;
-use annulus_proto::model::Consistency;
 use http::Uri;
 use serde::Deserialize;
 use uuid::Uuid;
@@ -50,7 +49,7 @@ pub use storage::{EngineKind, Rebuild, Storage};
 
 pub use annulus_cluster::hints::HintLimits;
 use annulus_replica::config_fields as fields;
-pub use annulus_replica::keyspace::KeyspaceRules;
+pub use annulus_replica::keyspace::{KeyspaceRules, Levels};
 
 /// Most bytes in a node's name: the limit for names of Kubernetes objects.
 const MAX_NAME_BYTES: usize = 253;
@@ -103,7 +102,7 @@ pub struct Config {
     pub cores: Option<NonZeroUsize>,
     /// Default consistency levels for all keyspaces.
     #[serde(default)]
-    pub consistency: DefaultConsistency,
+    pub consistency: Levels,
     /// Limits on connections, requests, memory and timeouts.
     #[serde(default)]
     pub limits: Limits,
@@ -199,27 +198,6 @@ impl Listen {
         let is_reached =
             |(_, address): &(_, SocketAddr)| !address.ip().to_canonical().is_loopback();
         ports.into_iter().find(is_reached).map(|(path, _)| path)
-    }
-}
-
-/// Consistency levels used where neither the request nor the keyspace sets one.
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct DefaultConsistency {
-    /// How many replicas must answer a read. Default `quorum`.
-    #[serde(deserialize_with = "fields::consistency")]
-    pub read: Consistency,
-    /// How many replicas must acknowledge a write. Default `quorum`.
-    #[serde(deserialize_with = "fields::consistency")]
-    pub write: Consistency,
-}
-
-impl Default for DefaultConsistency {
-    fn default() -> Self {
-        Self {
-            read: Consistency::Quorum,
-            write: Consistency::Quorum,
-        }
     }
 }
 

@@ -59,7 +59,7 @@ drain_timeout: 1s
     )
     .unwrap();
     config.validate().unwrap();
-    let levels = config.consistency.levels();
+    let levels = config.consistency;
     let keyspaces = config.first_keyspaces().unwrap();
     let keyspaces = keyspaces
         .into_iter()

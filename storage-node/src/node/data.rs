@@ -77,7 +77,7 @@ pub(super) async fn open(
             opening.await.map_err(data_error)?
         }
     };
-    let engine = store.engine().clone();
+    let engine = store.engine.clone();
     let options = replica_options(config);
     let replica = Replica::start(&options, store, clock, randomness.clone(), registry);
     if let Err(error @ EngineError::Corruption { .. }) = &replica {

@@ -298,9 +298,14 @@ impl Server {
         let backlog = self.backlogs.clone().map(Backlog::new);
         let socket = Socket::new(stream, patience.clone(), backlog.clone(), gathers);
         let socket = TokioIo::new(socket);
-        let identity = caller.as_ref().map(|caller| caller.identity.clone());
-        let served = self.served.for_connection();
-        let answering = Answering::new(served, patience.clone(), backlog, identity, origin, calls);
+        let answering = Answering {
+            served: self.served.for_connection(),
+            patience: patience.clone(),
+            backlog,
+            caller: caller.as_ref().map(|caller| caller.identity.clone()),
+            origin,
+            calls,
+        };
         let mut connection = pin!(self.http.serve_connection(socket, answering));
         // The stream of another node would never end by itself.
         let of_nodes = (self.protocol == Protocol::Peer).then_some(LAST_WORDS);

@@ -6,7 +6,6 @@
 //! Leaves to others: who is let in (`listener`), how owners are reached (`coordinator`), tombstones (`reaping`).
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ const LONGEST_CALL: Duration = CALL_TIMEOUT.saturating_mul(2);
 /// keeps no others from being started.
 const AT_ONCE: usize = 64;
 
-/// The parts that the service for other sites is built from.
+/// gRPC service for nodes of other sites.
 pub(crate) struct SitesDoor {
     pub(crate) sites: SitesParts,
     pub(crate) coordinator: Coordinator,
@@ -54,21 +53,10 @@ pub(crate) struct SitesDoor {
     pub(crate) recent: Duration,
 }
 
-/// gRPC service for nodes of other sites.
-struct SitesService {
-    parts: SitesDoor,
-}
-
-impl fmt::Debug for SitesService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SitesService").finish_non_exhaustive()
-    }
-}
-
 impl SitesDoor {
     /// Returns the router with everything that is served to other sites.
     pub(crate) fn router(self) -> Router {
-        let service = SitesServer::new(SitesService { parts: self })
+        let service = SitesServer::new(self)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let calls = Arc::new(Semaphore::new(MOST_CALLS));
@@ -78,7 +66,7 @@ impl SitesDoor {
 
 /// Answers a call within the limits. They apply before its message is read, which takes the memory.
 async fn serve(
-    mut service: SitesServer<SitesService>,
+    mut service: SitesServer<SitesDoor>,
     calls: Arc<Semaphore>,
     call: axum::extract::Request,
 ) -> http::Response<tonic::body::Body> {
@@ -100,21 +88,21 @@ fn busy() -> Status {
     Status::resource_exhausted("this node has much to do; try again, or another")
 }
 
-impl SitesService {
+impl SitesDoor {
     /// Notes which cluster calls under a site's name. Returns the id of this node's cluster.
     ///
     /// A copy of this cluster is refused: its vnodes have the same ids, so a dot could name another value there.
     fn meet(&self, from: &str, cluster_id: &str) -> Result<String, Status> {
-        let placement = self.parts.coordinator.placement();
+        let placement = self.coordinator.placement();
         let own = placement.map(|placement| placement.cluster_id().to_string());
         if own.as_deref() == Some(cluster_id) {
             return Err(Status::failed_precondition(format!(
                 "the disks of site {from:?} and site {:?} are copies of each other, and would lose writes together: \
                  create the new site empty, with `sites.join`",
-                self.parts.sites.settings.name
+                self.sites.settings.name
             )));
         }
-        let mut others = self.parts.sites.node.site_notes.sites().iter();
+        let mut others = self.sites.node.site_notes.sites().iter();
         if let Some(site) = others.find(|site| site.name() == from) {
             site.met(cluster_id);
         }
@@ -125,14 +113,11 @@ impl SitesService {
 
     /// Admits a call if it is addressed to this site and comes from a known one.
     fn admit(&self, (from, to): (&str, &str), records: usize) -> Result<(), Status> {
-        if to != self.parts.sites.settings.name {
-            let message = format!(
-                "this is site {:?}, not {to:?}",
-                self.parts.sites.settings.name
-            );
+        if to != self.sites.settings.name {
+            let message = format!("this is site {:?}, not {to:?}", self.sites.settings.name);
             return Err(Status::failed_precondition(message));
         }
-        let others = self.parts.sites.node.site_notes.sites();
+        let others = self.sites.node.site_notes.sites();
         if !others.iter().any(|site| site.name() == from) {
             let message =
                 format!("site {from:?} is not among `sites.others` of site {to:?}: add it there");
@@ -142,7 +127,7 @@ impl SitesService {
             let message = format!("a call has {MOST_RECORDS} records at most");
             return Err(Status::invalid_argument(message));
         }
-        if self.parts.sites.node.replica.is_busy() {
+        if self.sites.node.replica.is_busy() {
             return Err(busy());
         }
         Ok(())
@@ -150,20 +135,20 @@ impl SitesService {
 
     fn deadline(&self, within_ms: u32) -> Instant {
         let within = Duration::from_millis(within_ms.into());
-        self.parts.sites.node.clock.now() + within.min(CALL_TIMEOUT)
+        self.sites.node.clock.now() + within.min(CALL_TIMEOUT)
     }
 
     /// Returns until when the states of a call may be merged; `None`: it is too late, or nobody can tell.
     fn merge_deadline(&self, request: &MergeRequest) -> Option<Instant> {
         let (now, deadline) = (
-            self.parts.sites.node.clock.now(),
+            self.sites.node.clock.now(),
             self.deadline(request.within_ms),
         );
         let counts = !mistake::is_made(Mistake::LateStatesMerged);
         let Some(not_after) = request.not_after.filter(|_| counts) else {
             return Some(deadline);
         };
-        let left = self.parts.time.left(not_after, now)?;
+        let left = self.time.left(not_after, now)?;
         Some(deadline.min(now + left.min(CALL_TIMEOUT)))
     }
 
@@ -173,10 +158,7 @@ impl SitesService {
         (sent, is_dated): (RecordState, bool),
         terms: (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
-        let known = (
-            &*self.parts.sites.node.keyspaces,
-            &self.parts.sites.node.site_notes,
-        );
+        let known = (&*self.sites.node.keyspaces, &self.sites.node.site_notes);
         let record = read_record(sent.record, known)?;
         let state = KeyState::decode(&sent.state);
         let state = state.map_err(|error| {
@@ -186,20 +168,14 @@ impl SitesService {
         if !is_dated {
             self.check_recent(&state)?;
         }
-        self.parts.coordinator.take_in(record, state, terms).await
+        self.coordinator.take_in(record, state, terms).await
     }
 
     /// Refuses a state without a deadline unless it is as young as a hint may be. Then no tombstone of it is gone yet.
     fn check_recent(&self, state: &KeyState) -> Result<(), RequestError> {
         let written_ms = state.max_stamp().map_or(0, HlcStamp::ms);
-        let age_ms = self
-            .parts
-            .sites
-            .node
-            .clock
-            .wall_ms()
-            .saturating_sub(written_ms);
-        if Duration::from_millis(age_ms) < self.parts.recent {
+        let age_ms = self.sites.node.clock.wall_ms().saturating_sub(written_ms);
+        if Duration::from_millis(age_ms) < self.recent {
             return Ok(());
         }
         let message = "an old state without a deadline may have been deleted since; upgrade the site that sends it";
@@ -213,16 +189,9 @@ impl SitesService {
         (sent, is_routine): (RecordDigest, bool),
         deadline: Instant,
     ) -> Result<Option<u64>, RequestError> {
-        let known = (
-            &*self.parts.sites.node.keyspaces,
-            &self.parts.sites.node.site_notes,
-        );
+        let known = (&*self.sites.node.keyspaces, &self.sites.node.site_notes);
         let record = read_record(sent.record, known)?;
-        let read = |level| {
-            self.parts
-                .coordinator
-                .digest(record.clone(), (level, deadline))
-        };
+        let read = |level| self.coordinator.digest(record.clone(), (level, deadline));
         if is_routine && read(Consistency::One).await == Ok(Some(sent.digest)) {
             return Ok(Some(sent.digest));
         }
@@ -240,7 +209,7 @@ impl SitesService {
 }
 
 #[tonic::async_trait]
-impl Sites for SitesService {
+impl Sites for SitesDoor {
     async fn share(
         &self,
         request: Request<ShareRequest>,
@@ -248,10 +217,7 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.keyspaces.len())?;
-        let known = (
-            &*self.parts.sites.node.keyspaces,
-            &self.parts.sites.node.site_notes,
-        );
+        let known = (&*self.sites.node.keyspaces, &self.sites.node.site_notes);
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
         let (mut refused, mut made) = (Vec::new(), Vec::new());
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
@@ -270,15 +236,9 @@ impl Sites for SitesService {
         Ok(Response::new(ShareResponse {
             refused,
             made,
-            unwitnessed_start_ms: self.parts.sites.node.replica.renamed_at_ms(),
+            unwitnessed_start_ms: self.sites.node.replica.renamed_at_ms(),
             cluster_id,
-            sites: Vec::from_iter(
-                self.parts
-                    .sites
-                    .node
-                    .site_notes
-                    .names(&self.parts.sites.settings.name),
-            ),
+            sites: Vec::from_iter(self.sites.node.site_notes.names(&self.sites.settings.name)),
         }))
     }
 
@@ -290,7 +250,7 @@ impl Sites for SitesService {
         let sites = (&*request.from, &*request.to);
         self.admit(sites, request.states.len())?;
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
-        let time = || Some(self.parts.time.tell(self.parts.sites.node.clock.now()));
+        let time = || Some(self.time.tell(self.sites.node.clock.now()));
         let Some(deadline) = self.merge_deadline(&request) else {
             return Ok(Response::new(MergeResponse {
                 time: time(),
@@ -302,7 +262,7 @@ impl Sites for SitesService {
         };
         let (by_majority, is_dated) = (request.by_majority, request.not_after.is_some());
         // What a site was sent while it joined must be seen by quorum reads, and must not wait for all owners.
-        let is_joining = self.parts.sites.node.site_notes.gate().is_joining();
+        let is_joining = self.sites.node.site_notes.gate().is_joining();
         let level = (by_majority || is_joining).then_some(Consistency::Quorum);
         let merges = (0_u32..)
             .zip(request.states)
@@ -372,7 +332,7 @@ impl Sites for SitesService {
     ) -> Result<Response<GetFillingResponse>, Status> {
         let request = request.into_inner();
         self.admit((&request.from, &request.to), request.keyspaces.len())?;
-        let filling = tell_filling(&self.parts.sites, &request).await;
+        let filling = tell_filling(&self.sites, &request).await;
         filling.map(Response::new)
     }
 
@@ -383,7 +343,7 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         self.admit_tombstones(sites, request.tombstones.len())?;
-        Ok(Response::new(self.parts.reaping.confirm(request).await))
+        Ok(Response::new(self.reaping.confirm(request).await))
     }
 
     async fn remove_tombstones(
@@ -393,6 +353,6 @@ impl Sites for SitesService {
         let request = request.into_inner();
         let sites = (&*request.from, &*request.to);
         self.admit_tombstones(sites, request.tombstones.len())?;
-        Ok(Response::new(self.parts.reaping.remove(request).await))
+        Ok(Response::new(self.reaping.remove(request).await))
     }
 }

@@ -40,15 +40,15 @@ fn open_in_ring(directory: &Path) -> Result<Store, StoreError> {
 fn put(store: &Store, key: &'static str, persistence: Persistence) {
     let mut batch = Batch::new();
     batch.put(Space::Data, key.as_bytes(), &b"value"[..]);
-    store.engine().write(&batch, persistence).unwrap();
+    store.engine.write(&batch, persistence).unwrap();
     if persistence == Persistence::Synced {
         let mark = store.high_water.as_ref().unwrap();
-        mark.reached(store.engine().sequence());
+        mark.reached(store.engine.sequence());
     }
 }
 
 fn holds(store: &Store, key: &str) -> bool {
-    let found = store.engine().get(Space::Data, key.as_bytes());
+    let found = store.engine.get(Space::Data, key.as_bytes());
     found.unwrap().is_some()
 }
 
@@ -57,7 +57,7 @@ fn about_to_trim(directory: &Path) -> Store {
     let store = open_alone(directory).unwrap();
     let mut batch = Batch::new();
     batch.put(Space::Hints, &b"hint"[..], vec![0_u8; MEMTABLE_BYTES]);
-    store.engine().write(&batch, Persistence::Synced).unwrap();
+    store.engine.write(&batch, Persistence::Synced).unwrap();
     put(&store, "first", Persistence::Synced);
     store
 }
@@ -90,7 +90,7 @@ fn a_manifest_that_lost_its_end_is_noticed() {
         let store = open_alone(directory.path()).unwrap();
         put(&store, "second", Persistence::Synced);
         if flushes {
-            store.engine().flush().unwrap();
+            store.engine.flush().unwrap();
         }
         put(&store, "third", Persistence::Synced);
         drop(store);
@@ -103,7 +103,7 @@ fn a_manifest_that_lost_its_end_is_noticed() {
                 Err(_) if end < whole.len() => continue,
                 Err(error) => panic!("{error}"),
             };
-            let recovered = store.recovered();
+            let recovered = store.recovered;
             let is_noticed = recovered.log_was_cut || recovered.data_lost;
             let keys = ["first", "second", "third"];
             let has_all = keys.iter().all(|key| holds(&store, key));
@@ -120,13 +120,13 @@ fn a_damaged_length_at_the_end_of_an_older_log_is_noticed() {
     let log = files::last_log(directory.path());
     let last_record = files::length(&log);
     put(&store, "second", Persistence::Synced);
-    store.engine().trim_log().unwrap();
+    store.engine.trim_log().unwrap();
     put(&store, "third", Persistence::Synced);
     drop(store);
     assert_ne!(files::last_log(directory.path()), log);
     files::flip(&log, last_record + 5);
     let store = open_in_ring(directory.path()).unwrap();
-    assert!(store.recovered().log_was_cut);
+    assert!(store.recovered.log_was_cut);
     assert!(holds(&store, "first") && holds(&store, "third"));
 }
 
@@ -134,7 +134,7 @@ fn a_damaged_length_at_the_end_of_an_older_log_is_noticed() {
 fn with_a_gap(directory: &Path, store: Store) -> tempfile::TempDir {
     let crashed = files::copy(directory);
     put(&store, "second", Persistence::Buffered);
-    store.engine().trim_log().unwrap();
+    store.engine.trim_log().unwrap();
     put(&store, "third", Persistence::Buffered);
     drop(store);
     // Of all that followed the last fsync, only the new log file has reached the disk.
@@ -156,7 +156,7 @@ fn an_older_log_may_lack_what_was_never_synced() {
 const SCRUBBED: &[u8] = b"scrubbed/\0\x03";
 
 fn scrubbed_at_ms(store: &Store) -> u64 {
-    let record = store.engine().get(Space::Meta, SCRUBBED).unwrap().unwrap();
+    let record = store.engine.get(Space::Meta, SCRUBBED).unwrap().unwrap();
     u64::from_le_bytes(record[..].try_into().unwrap())
 }
 
@@ -165,7 +165,7 @@ fn scrubbed_before_a_gap(directory: &Path) -> tempfile::TempDir {
     let store = about_to_trim(directory);
     let mut batch = Batch::new();
     batch.put(Space::Meta, SCRUBBED, 77_u64.to_le_bytes().to_vec());
-    store.engine().write(&batch, Persistence::Synced).unwrap();
+    store.engine.write(&batch, Persistence::Synced).unwrap();
     with_a_gap(directory, store)
 }
 

@@ -60,7 +60,7 @@ fn open(
 async fn a_sound_database_stays() {
     let directory = killed().await;
     let store = open(directory.path(), &options()).unwrap();
-    assert!(!store.recovered().data_lost);
+    assert!(!store.recovered.data_lost);
     let aside = lost_database::set_aside_before(directory.path()).unwrap();
     assert!(aside.is_empty(), "{aside:?}");
 }
@@ -72,12 +72,12 @@ async fn a_damaged_log_costs_what_it_held_there_and_that_is_not_forgotten() {
     files::flip(&log, files::length(&log) / 2);
     for _ in 0..2 {
         let store = open(directory.path(), &options()).unwrap();
-        let recovered = store.recovered();
+        let recovered = store.recovered;
         assert!(
             recovered.log_was_cut && recovered.data_lost,
             "until the vnodes know, and for those without a record for ever"
         );
-        assert!(store.engine().estimates().keys > 0);
+        assert!(store.engine.estimates().keys > 0);
     }
     let aside = lost_database::set_aside_before(directory.path()).unwrap();
     assert!(aside.is_empty(), "{aside:?}");
@@ -89,7 +89,7 @@ async fn a_database_that_does_not_open_is_set_aside_and_that_is_not_forgotten() 
     std::fs::write(directory.path().join("rocksdb/CURRENT"), "damaged").unwrap();
     for _ in 0..2 {
         let store = open(directory.path(), &options()).unwrap();
-        assert!(store.recovered().data_lost);
+        assert!(store.recovered.data_lost);
         let aside = lost_database::set_aside_before(directory.path()).unwrap();
         assert_eq!(aside.len(), 1, "once: {aside:?}");
         let name = aside[0].file_name().unwrap().to_str().unwrap();
@@ -102,7 +102,7 @@ async fn so_is_one_that_lacks_a_file() {
     for lost in [".sst", "MANIFEST-"] {
         let directory = killed().await;
         let store = open(directory.path(), &options()).unwrap();
-        store.engine().flush().unwrap();
+        store.engine.flush().unwrap();
         drop(store);
         for file in std::fs::read_dir(directory.path().join("rocksdb")).unwrap() {
             let file = file.unwrap();
@@ -111,7 +111,7 @@ async fn so_is_one_that_lacks_a_file() {
             }
         }
         let store = open(directory.path(), &options()).unwrap();
-        assert!(store.recovered().data_lost, "{lost}");
+        assert!(store.recovered.data_lost, "{lost}");
         let aside = lost_database::set_aside_before(directory.path()).unwrap();
         assert_eq!(aside.len(), 1, "{aside:?}");
     }
@@ -121,7 +121,7 @@ async fn so_is_one_that_lacks_a_file() {
 async fn a_database_without_the_name_of_its_manifest_keeps_its_tables() {
     let directory = killed().await;
     let store = open(directory.path(), &options()).unwrap();
-    store.engine().flush().unwrap();
+    store.engine.flush().unwrap();
     drop(store);
     let tables = files::with_extension(directory.path(), "sst");
     assert!(!tables.is_empty());
@@ -134,7 +134,7 @@ async fn a_database_without_the_name_of_its_manifest_keeps_its_tables() {
         assert!(is_refused);
     }
     let store = open(directory.path(), &options()).unwrap();
-    assert!(store.recovered().data_lost);
+    assert!(store.recovered.data_lost);
     let aside = lost_database::set_aside_before(directory.path()).unwrap();
     assert_eq!(aside.len(), 1, "{aside:?}");
     for table in &tables {
@@ -162,12 +162,12 @@ async fn lost_acknowledged_writes_cost_nothing_else_and_are_not_forgotten() {
     files::cut(&log, files::length(&log) / 2);
     for _ in 0..2 {
         let store = open(directory.path(), &options()).unwrap();
-        let recovered = store.recovered();
+        let recovered = store.recovered;
         assert!(
             recovered.log_was_cut && !recovered.data_lost,
             "until the vnodes know"
         );
-        assert!(store.engine().estimates().keys > 0);
+        assert!(store.engine.estimates().keys > 0);
     }
     let aside = lost_database::set_aside_before(directory.path()).unwrap();
     assert!(aside.is_empty(), "{aside:?}");
@@ -193,14 +193,14 @@ async fn a_newer_programs_record_costs_nothing() {
     put(&engine, &record);
     drop(engine);
     let store = open(directory.path(), &options()).unwrap();
-    assert!(!store.recovered().data_lost, "the newer program goes on");
+    assert!(!store.recovered.data_lost, "the newer program goes on");
 }
 
 #[tokio::test]
 async fn so_does_a_newer_rocksdbs_table() {
     let directory = killed().await;
     let store = open(directory.path(), &options()).unwrap();
-    store.engine().flush().unwrap();
+    store.engine.flush().unwrap();
     drop(store);
     let table = files::with_extension(directory.path(), "sst")
         .pop()
@@ -255,9 +255,9 @@ async fn a_note_costs_the_database_once() {
     let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
     lost_database::note(&data_dir, "a compaction met damage").unwrap();
     drop(data_dir);
-    let first = open(directory.path(), &options()).unwrap().recovered();
+    let first = open(directory.path(), &options()).unwrap().recovered;
     assert!(first.data_lost && first.generation == 1);
-    let second = open(directory.path(), &options()).unwrap().recovered();
+    let second = open(directory.path(), &options()).unwrap().recovered;
     assert!(second.data_lost && second.generation == 2);
 }
 
@@ -302,7 +302,7 @@ async fn what_was_set_aside_goes_after_a_week() {
         "what has no date stays"
     );
     let store = open(directory.path(), &options()).unwrap();
-    assert!(store.recovered().data_lost, "the database itself stays");
+    assert!(store.recovered.data_lost, "the database itself stays");
 }
 
 #[tokio::test]

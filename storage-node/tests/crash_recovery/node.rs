@@ -54,7 +54,7 @@ impl TestNode {
     ) -> Result<Self, StoreError> {
         let data_dir = DataDir::open(directory, &SystemRandomness).unwrap();
         let store = Store::open(&data_dir, options)?;
-        let clean = store.recovered().clean;
+        let clean = store.recovered.clean;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let mut registry = Registry::default();
         let replica = Replica::start(

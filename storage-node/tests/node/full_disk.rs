@@ -183,7 +183,7 @@ fn a_damaged_database_on_a_full_disk_is_replaced_with_the_help_of_the_reserve() 
     fill(&disk.file("data/reserve"), 4 << 20);
     fill(&disk.file("filler"), u64::MAX);
     let store = lost_database::open_or_replace(&data_dir, &RocksOptions::default(), 0).unwrap();
-    assert!(store.recovered().data_lost);
+    assert!(store.recovered.data_lost);
     assert_eq!(set_aside(data_dir.path()).len(), 1);
 }
 
@@ -233,12 +233,12 @@ fn a_store_opens_with_less_space_than_its_first_log_asks_for() {
     batch.put(Space::Data, &b"key"[..], &b"value"[..]);
     for run in 0..3 {
         let store = lost_database::open_or_replace(&data_dir, &RocksOptions::default(), 0).unwrap();
-        assert_eq!(store.recovered().log_was_cut, run == 2);
-        store.engine().write(&batch, Persistence::Synced).unwrap();
+        assert_eq!(store.recovered.log_was_cut, run == 2);
+        store.engine.write(&batch, Persistence::Synced).unwrap();
         if run == 1 {
             // The next start takes the log for one that has lost its end.
             let mark = store.high_water.as_ref().unwrap();
-            mark.reached(store.engine().sequence() + 100);
+            mark.reached(store.engine.sequence() + 100);
         }
     }
 }

@@ -17,10 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use super::poll::{Glance, Sight};
 use super::propose::majorities;
 use super::{check_levels, check_no_context};
-use crate::coordinator::owners::OwnerFailure;
 use crate::coordinator::replicate::passed_over;
 use crate::coordinator::request::{Found, Get};
-use crate::coordinator::{Coordinator, MAX_ROUNDS};
+use crate::coordinator::{Coordinator, MAX_ROUNDS, RoundError};
 use crate::peer::intent::{Agreed, Intent, Wanted};
 
 /// Longest wait for the owners to show what they hold. Then a ballot is begun, for which any majority that promises
@@ -118,8 +117,8 @@ impl Coordinator {
             let sight = match shown {
                 Ok(Shown::State(state)) => glance.state(owner, state),
                 Ok(Shown::Digest(digest)) => glance.digest(owner, digest),
-                Err(OwnerFailure::Stale(epoch)) => return Err(epoch),
-                Err(OwnerFailure::Failed(_)) => glance.failed(owner),
+                Err(RoundError::Stale(epoch)) => return Err(epoch),
+                Err(RoundError::Failed(_)) => glance.failed(owner),
             };
             if sight != Sight::Pending {
                 return Ok(sight);
@@ -138,7 +137,7 @@ impl Coordinator {
         address: &KeyAddress,
         whole: bool,
         deadline: Instant,
-    ) -> (NodeIndex, Result<Shown, OwnerFailure>) {
+    ) -> (NodeIndex, Result<Shown, RoundError>) {
         let shown = if self.is_down(placement, owner) {
             Err(passed_over(placement, owner))
         } else if whole {

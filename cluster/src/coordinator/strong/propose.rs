@@ -25,7 +25,7 @@ use super::followed::Followed;
 use super::poll::{Poll, Told};
 use crate::backoff::Backoff;
 use crate::coordinator::last_moment::{last_moment, missed_turn};
-use crate::coordinator::owners::{OwnerFailure, too_few};
+use crate::coordinator::owners::too_few;
 use crate::coordinator::quorum::{Tally, Verdict};
 use crate::coordinator::replicate::passed_over;
 use crate::coordinator::{Coordinator, RoundError};
@@ -98,9 +98,9 @@ enum Setback {
     Ended(RoundError),
 }
 
-impl From<OwnerFailure> for Setback {
-    fn from(failure: OwnerFailure) -> Self {
-        Self::Ended(failure.into())
+impl From<RoundError> for Setback {
+    fn from(failure: RoundError) -> Self {
+        Self::Ended(failure)
     }
 }
 
@@ -119,7 +119,7 @@ struct Asked {
     deadline: Instant,
 }
 
-type Accepting = BoxFuture<'static, (NodeIndex, Result<Vote, OwnerFailure>)>;
+type Accepting = BoxFuture<'static, (NodeIndex, Result<Vote, RoundError>)>;
 
 impl Coordinator {
     /// Has the key's owners, of which this node is one, agree on what a request wants. If this fails because the
@@ -301,11 +301,11 @@ impl Coordinator {
                     poll.refused(owner, round)
                 }
                 Ok(Vote::Accepted) => poll.failed(owner),
-                Err(OwnerFailure::Failed(error)) => {
+                Err(RoundError::Failed(error)) => {
                     last = Some(error);
                     poll.failed(owner)
                 }
-                Err(stale @ OwnerFailure::Stale(_)) => return Err(stale.into()),
+                Err(stale @ RoundError::Stale(_)) => return Err(stale.into()),
             };
         }
         if verdict == Verdict::Reached {
@@ -354,12 +354,12 @@ impl Coordinator {
                 Ok(Vote::Accepted | Vote::Promised { .. }) => {
                     tally.ack(owner);
                 }
-                Err(OwnerFailure::Failed(error)) => {
+                Err(RoundError::Failed(error)) => {
                     last = Some(error);
                     missed.push(owner);
                     tally.fail(owner);
                 }
-                Err(stale @ OwnerFailure::Stale(_)) => return Err(stale.into()),
+                Err(stale @ RoundError::Stale(_)) => return Err(stale.into()),
             }
         }
         if tally.verdict() == Verdict::Reached {
@@ -412,7 +412,7 @@ impl Coordinator {
         address: &KeyAddress,
         ballot: Ballot,
         deadline: Instant,
-    ) -> (NodeIndex, Result<Vote, OwnerFailure>) {
+    ) -> (NodeIndex, Result<Vote, RoundError>) {
         if self.is_down(placement, owner) {
             return (owner, Err(passed_over(placement, owner)));
         }
@@ -420,7 +420,7 @@ impl Coordinator {
         let peers = &self.0.peers;
         let promised = peers.prepare(node.id, epoch, address, ballot, deadline);
         let promised = promised.await;
-        let promised = promised.map_err(|failure| OwnerFailure::of_peer(failure, node));
+        let promised = promised.map_err(|failure| RoundError::of_peer(failure, node));
         (owner, promised)
     }
 
@@ -428,7 +428,7 @@ impl Coordinator {
         self,
         asked: Arc<Asked>,
         owner: NodeIndex,
-    ) -> (NodeIndex, Result<Vote, OwnerFailure>) {
+    ) -> (NodeIndex, Result<Vote, RoundError>) {
         let Asked {
             placement,
             address,
@@ -448,7 +448,7 @@ impl Coordinator {
         let (peers, state) = (&self.0.peers, encoded.clone());
         let accepted = peers.accept(node.id, epoch, address, state, *deadline);
         let accepted = accepted.await;
-        let accepted = accepted.map_err(|failure| OwnerFailure::of_peer(failure, node));
+        let accepted = accepted.map_err(|failure| RoundError::of_peer(failure, node));
         (owner, accepted)
     }
 
@@ -458,7 +458,7 @@ impl Coordinator {
         address: &KeyAddress,
         step: ProposalStep,
         deadline: Instant,
-    ) -> Result<Vote, OwnerFailure> {
+    ) -> Result<Vote, RoundError> {
         let proposal = Proposal {
             address: address.clone(),
             step,
@@ -466,7 +466,7 @@ impl Coordinator {
             fence: placement.epoch(),
         };
         let voted = self.0.replica.vote(proposal).await;
-        voted.map_err(|error| OwnerFailure::of_own(error, placement))
+        voted.map_err(|error| RoundError::of_own(error, placement))
     }
 }
 

@@ -21,7 +21,7 @@ use annulus_proto::admin::v1::{
 };
 use annulus_replica::clock::{Clock as _, ClockDoubt, ClockStanding, ComparedClock, milliseconds};
 use annulus_replica::disk_meter::micros;
-use annulus_replica::keyspace::Keyspaces;
+use annulus_replica::keyspace::{Keyspaces, Levels};
 use annulus_replica::replica::{Amount, Replica};
 use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use annulus_replica::versions;
@@ -31,7 +31,6 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::config::DefaultConsistency;
 use crate::server::phase::Phase;
 
 /// Time after which a node counts as ready even if it has compared its clock with too few others, provided that it
@@ -70,7 +69,7 @@ pub(crate) struct Sources {
     pub(crate) moves: Moves,
     pub(crate) disks: DiskStanding,
     pub(crate) coordinator: Coordinator,
-    pub(crate) consistency: DefaultConsistency,
+    pub(crate) consistency: Levels,
     pub(crate) phase: watch::Receiver<Phase>,
 }
 

@@ -33,37 +33,16 @@ const HTTP2_PIECE_BYTES: usize = 64 << 10;
 /// Largest frame, in bytes, that may wait in a connection's buffers without its room: a stream itself takes as much.
 const NEGLIGIBLE_BYTES: usize = 4 << 10;
 
-/// Answers the requests of one connection.
+/// Answers the requests of one connection. `caller` is the identity from the client's certificate, and `origin` its
+/// address. Each is added to all requests as an extension, if it is given; `backlog` only to batch streams.
 pub(super) struct Answering {
-    served: Served,
-    patience: SharedPatience,
-    backlog: Option<Backlog>,
-    caller: Option<Arc<Identity>>,
-    origin: Option<IpAddr>,
+    pub(super) served: Served,
+    pub(super) patience: SharedPatience,
+    pub(super) backlog: Option<Backlog>,
+    pub(super) caller: Option<Arc<Identity>>,
+    pub(super) origin: Option<IpAddr>,
     /// The places for the calls of the port, and the address for which this connection takes them.
-    calls: (Arc<Calls>, Option<IpAddr>),
-}
-
-impl Answering {
-    /// Creates the service for one connection. `caller` is the identity from the client's certificate, and `origin`
-    /// its address. Each is added to all requests as an extension, if it is given; `backlog` only to batch streams.
-    pub(super) fn new(
-        served: Served,
-        patience: SharedPatience,
-        backlog: Option<Backlog>,
-        caller: Option<Arc<Identity>>,
-        origin: Option<IpAddr>,
-        calls: (Arc<Calls>, Option<IpAddr>),
-    ) -> Self {
-        Self {
-            served,
-            patience,
-            backlog,
-            caller,
-            origin,
-            calls,
-        }
-    }
+    pub(super) calls: (Arc<Calls>, Option<IpAddr>),
 }
 
 impl Service<Request<Incoming>> for Answering {
