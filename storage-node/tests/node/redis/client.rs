@@ -46,6 +46,11 @@ impl Redis {
         self.0.flush().await.unwrap();
     }
 
+    /// Tells the server that nothing more is sent. To the server, that looks like a client that has left.
+    pub(super) async fn end_writing(&mut self) {
+        self.0.shutdown().await.unwrap();
+    }
+
     /// Sends a command and returns its answer. Words are separated by spaces.
     pub(super) async fn ask(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();

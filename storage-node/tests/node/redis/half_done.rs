@@ -86,3 +86,21 @@ async fn a_large_pop_that_fails_halfway_answers_with_what_it_has_taken() {
     let words = answer.split(' ').count();
     assert!(words >= 2 * PART, "{answer:.200}");
 }
+
+/// Otherwise it would delete what is written minutes after a person has stopped it.
+#[tokio::test(flavor = "multi_thread")]
+async fn flushdb_ends_after_its_first_page_once_its_client_has_left() {
+    let ring = ring().await;
+    let (mut redis, mut leaving) = (client(&ring, 0).await, client(&ring, 0).await);
+    for first in (0..10_500).step_by(500) {
+        let pairs = (first..first + 500).map(|key| format!(" {{a}}{key} x"));
+        let pairs: String = pairs.collect();
+        assert_eq!(redis.ask(&format!("mset{pairs}")).await, "OK");
+    }
+    leaving.write("flushdb\r\n").await;
+    leaving.end_writing().await;
+    let answer = leaving.read().await;
+    assert!(answer.starts_with("!ERR outcome unknown"), "{answer}");
+    let left: usize = redis.ask("dbsize").await.parse().unwrap();
+    assert!(left >= 500, "{left}");
+}

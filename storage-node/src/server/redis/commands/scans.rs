@@ -207,6 +207,8 @@ pub(crate) async fn randomkey(call: &Call) -> Answered {
 }
 
 /// `FLUSHDB`, and `FLUSHALL` for one database: deletes each key individually.
+///
+/// That can take hours. It ends once its client has left, who would not expect later writes to be deleted.
 pub(crate) async fn flushdb(call: &Call) -> Answered {
     let store = &call.store;
     if !store.door.allow_flush {
@@ -217,6 +219,10 @@ pub(crate) async fn flushdb(call: &Call) -> Answered {
     let mut after = None;
     loop {
         let listed = store.keys(Bytes::new(), after, KEYS_AT_ONCE).await?;
+        if after.is_some() && call.is_left.is_cancelled() {
+            let ended = "ERR not all keys are deleted: the connection is closing";
+            return Err(Failure::known(ended).halfway());
+        }
         let steps = listed.keys.into_iter().map(Step::delete);
         store.change_all(steps.collect()).await?;
         if listed.next.is_none() {
