@@ -208,7 +208,7 @@ function Keys({ keyspace, chosen }) {
       <button disabled=${busy}>List</button>
     </form>
     ${error && html`<p class="problem warning" role="alert">${error}</p>`}
-    ${!keys && !error && html`<p class="dim">That reads every record of the keyspace: no matter with thousands, a load with billions.</p>`}
+    ${!keys && !error && html`<p class="dim">That reads every record of the cluster, of all keyspaces: no matter with thousands, a load with billions.</p>`}
     ${keys && html`<p class="dim" role="status">${keys.length === 0 && !others && !next ? 'There are none.' : `${count(keys.length)}${next ? ', and there may be more' : ''}, in no order of meaning`}</p>
       ${others > 0 && html`<p class="dim">${several(others, 'more key')} can’t be shown as text: <code>annulus list</code> has them.</p>`}
       <ul class="keys">${keys.map(key => html`<li key=${key}><a href=${link('data', keyspace, key)} aria-current=${key === chosen ? 'true' : null}>${key}</a></li>`)}</ul>

@@ -66,12 +66,14 @@ impl Replica {
         let _turn = self.shared.listings.acquire().await; // never closed
         let pattern = KeyPattern::new(&wanted.keyspace, &wanted.prefix);
         let (mut states, mut last) = (Vec::new(), wanted.after);
-        for _ in 0..MOST_READS {
+        for round in 0..MOST_READS {
             let range = key_encoding::partition_range(partition);
             let range = last.map_or(range.clone(), |last| range.after(&last));
             let missing = wanted.enough.saturating_sub(states.len());
+            // Reads double, because few records seem to match. Each page costs a round trip between nodes.
+            let entries = missing.clamp(FEWEST_ENTRIES, LARGEST_READ.entries) << round;
             let limit = ScanLimit {
-                entries: missing.clamp(FEWEST_ENTRIES, LARGEST_READ.entries),
+                entries: entries.min(LARGEST_READ.entries),
                 ..LARGEST_READ
             };
             let (engine, pattern) = (self.shared.engine.clone(), pattern.clone());

@@ -1,10 +1,11 @@
 //! Tests of the cost of operations in the engine, independent of the machine: lookups, log writes, changes and bytes.
 
+use annulus_proto::model::KeyspaceName;
 use bytes::Bytes;
 use futures::future::join_all;
 
 use super::fixture::{Fixture, write};
-use crate::replica::Write;
+use crate::replica::{HeadsWanted, Write};
 
 const VALUE_BYTES: usize = 1024;
 
@@ -44,4 +45,22 @@ async fn writes_at_the_same_time_share_a_log_write_and_cost_three_changes_each()
     assert!(changes <= 3 * (WRITES + 1), "{changes} changes");
     let most = (WRITES + 1) * (VALUE_BYTES + BESIDE_BYTES);
     assert!(bytes <= most, "{bytes} bytes");
+}
+
+#[tokio::test]
+async fn a_small_page_of_a_listing_passes_many_records_that_do_not_match() {
+    let fixture = Fixture::new().await;
+    let partition = fixture.kv("0").partition();
+    let keys = (0..).map(|number: u32| fixture.kv(&number.to_string()));
+    for key in keys.filter(|key| key.partition() == partition).take(2000) {
+        fixture.put(&key, "v").await;
+    }
+    let wanted = HeadsWanted {
+        keyspace: KeyspaceName::data(),
+        prefix: Bytes::new(),
+        after: None,
+        enough: 10,
+    };
+    let page = fixture.replica.heads(partition, wanted).await.unwrap();
+    assert_eq!((page.states.len(), page.last), (0, None));
 }
