@@ -13,7 +13,7 @@ use crate::store::Read;
 /// Size at which an object is closed, in bytes of keys and states.
 pub(crate) const OBJECT_BYTES: usize = 8 << 20;
 
-/// Number of keys at which an object is closed; a node is sent as many at once.
+/// Number of keys at which an object is closed.
 const OBJECT_RECORDS: usize = 1 << 16;
 
 /// Splits a sequence of keys into objects.

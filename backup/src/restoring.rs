@@ -9,6 +9,9 @@ use crate::keyspaces::Kept;
 use crate::nodes::{Held, Nodes};
 use crate::reading::{Damage, Reading};
 
+/// Most records in one request. They share its deadline, and all are sent again if a node misses that.
+const MERGED_AT_ONCE: usize = 8192;
+
 /// Remembers which partitions of a backup are restored, so that the next attempt skips them. It may forget any.
 pub trait Checkpoints {
     /// Returns whether all keys of the partition are known to be on the disks of their owners.
@@ -32,7 +35,12 @@ pub async fn restore(
         .iter()
         .map(|it| (it.name.as_str(), it.stored.as_str()));
     let there: BTreeMap<&str, &str> = there.collect();
-    let merge = async |records: Vec<KeyRecord>| merge(nodes, &there, &records).await;
+    let merge = async |records: Vec<KeyRecord>| {
+        for part in records.chunks(MERGED_AT_ONCE) {
+            merge(nodes, &there, part).await?;
+        }
+        Ok(())
+    };
     let restore = async |partition| {
         if checkpoints.has(partition).await {
             return Ok(Vec::new());
