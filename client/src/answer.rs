@@ -67,6 +67,16 @@ pub struct KeyPage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cursor(pub(crate) Bytes);
 
+impl Cursor {
+    /// Returns about which share of the cluster's records the listing has passed, from 0 to 1; `None`: the node does
+    /// not tell.
+    pub fn share(&self) -> Option<f64> {
+        let digits = std::str::from_utf8(self.0.strip_prefix(b"token:")?).ok()?;
+        let first = u32::from_str_radix(digits.get(..8)?, 16).ok()?;
+        Some(f64::from(first) / f64::from(u32::MAX))
+    }
+}
+
 impl Reading {
     /// Returns whether the key is absent, deleted or expired.
     pub fn is_absent(&self) -> bool {
@@ -118,5 +128,19 @@ impl From<DeleteResponse> for Removal {
             context: Context::from_wire(response.context),
             sloppy: response.sloppy,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_tells_its_share_only_if_it_is_a_token() {
+        let share = |text: &'static str| Cursor(text.into()).share();
+        assert_eq!(share("token:ffffffffffffffff"), Some(1.0));
+        let quarter = share("token:4000000000000000").unwrap();
+        assert!((quarter - 0.25).abs() < 1e-6, "{quarter}");
+        assert_eq!(["2", "token:", "token:ä€ä€"].map(share), [None; 3]);
     }
 }

@@ -50,12 +50,32 @@ async fn a_lock_that_may_have_been_written_is_not_rejected() {
 
 #[tokio::test]
 async fn a_failed_delete_of_many_keys_does_not_say_that_the_others_are_left() {
-    let failures = (0..16).map(|_| rejected(ErrorCode::QuorumUnavailable));
+    let failures = (0..16).map(|_| rejected(ErrorCode::PermissionDenied));
     let running = Node::start(std::iter::once(Reply::Succeed).chain(failures)).await;
     let ended = annulus(&running, &["delete", "--prefix", "a", "--yes"]).await;
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(said.contains("maybe more"), "{said}");
     assert!(!said.contains("nothing happened"), "{said}");
+}
+
+#[tokio::test]
+async fn listings_and_deletes_of_many_keys_outlast_more_failures_than_a_client_retries() {
+    for (command, done) in [
+        (&["list"][..], "a\nb\n"),
+        (
+            &["delete", "--prefix", "a", "--yes", "-o", "json"],
+            "\"deleted\": 2",
+        ),
+    ] {
+        let failures = (0..16).map(|_| rejected(ErrorCode::QuorumUnavailable));
+        let running = Node::start(std::iter::once(Reply::Succeed).chain(failures)).await;
+        let ended = annulus(&running, command).await;
+        let printed = String::from_utf8_lossy(&ended.stdout);
+        assert!(
+            ended.status.success() && printed.contains(done),
+            "{ended:?}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -11,7 +11,6 @@
 //! | [`marks`] | which cluster a whole backup may be restored into |
 //! | [`rewrite`] | restoring one keyspace into a running cluster |
 //! | [`progress`] | progress reports |
-//! | [`waiting`] | waiting for a cluster that does not answer |
 //!
 //! Leaves to others: how backups are made and read, and their format (`annulus-backup`).
 
@@ -30,7 +29,6 @@ mod progress;
 mod restore;
 mod rewrite;
 mod verify;
-mod waiting;
 
 use annulus_backup::Damage;
 use clap::Subcommand;

@@ -11,6 +11,7 @@ use self::text_of_keys::KeysText;
 use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
+use crate::pages;
 
 /// Lists the keys of a keyspace, in no order of meaning.
 ///
@@ -56,7 +57,7 @@ pub(crate) async fn run(
         ..ListOptions::of(command.keyspace.clone())
     };
     let mut text = KeysText::new(format, &command.keyspace);
-    let mut pages = pin!(client.list_all(options));
+    let mut pages = pin!(pages::all(&client, &options));
     while left > 0
         && let Some(mut keys) = pages.try_next().await?
     {

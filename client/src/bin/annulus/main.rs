@@ -28,6 +28,7 @@ mod lock;
 mod moves;
 mod node;
 mod output;
+mod pages;
 mod port;
 mod put;
 mod question;
@@ -39,6 +40,7 @@ mod text;
 mod typed;
 mod unused;
 mod versions;
+mod waiting;
 mod when;
 
 use std::io::IsTerminal;

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
-use super::waiting::{Wait, insist};
 use super::{keyspaces, marks};
 use crate::admin::{self, Caller};
 use crate::args::Connection;
+use crate::waiting::{Wait, insist};
 
 /// Time in which the endpoint has to answer for the first time. It is short, because the address may be mistyped.
 const ENDPOINT_WITHIN: Duration = Duration::from_secs(10);

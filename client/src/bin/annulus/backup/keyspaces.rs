@@ -5,9 +5,9 @@ use annulus_client::{Client, KeyspaceName};
 use anyhow::Context as _;
 
 use super::levels;
-use super::waiting::insist;
 use crate::exit::UsageError;
 use crate::output::say;
+use crate::waiting::insist;
 
 /// Returns the keyspaces with all changes that were acknowledged so far.
 pub(super) async fn newest(client: &Client) -> anyhow::Result<Vec<Kept>> {

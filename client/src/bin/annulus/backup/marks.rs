@@ -12,8 +12,8 @@ use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};
 use anyhow::{Context as _, bail};
 
 use super::keyspaces;
-use super::waiting::insist;
 use crate::exit::UsageError;
+use crate::waiting::insist;
 
 /// What users can do if a cluster does not take a whole backup.
 pub(super) const INSTEAD: &str =

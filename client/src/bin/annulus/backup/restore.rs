@@ -16,11 +16,11 @@ use super::cluster::{Reached, connect};
 use super::marks::{self, INSTEAD};
 use super::progress::Progress;
 use super::rewrite::{self, Rewrite};
-use super::waiting::{Wait, insist};
 use super::{keyspaces, report};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
+use crate::waiting::{Wait, insist};
 use crate::{admin, text};
 
 /// Brings a backup back: into a new cluster, or one keyspace into a running one.

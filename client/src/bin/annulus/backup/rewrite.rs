@@ -20,6 +20,7 @@ use crate::clock;
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
 use crate::text;
+use crate::waiting::insist;
 
 /// Number of concurrent writes for each object that is read.
 const WRITES_AT_ONCE: usize = 16;
@@ -196,12 +197,26 @@ impl Writing<'_> {
         let wanted = records.into_iter().filter(|record| {
             record.keyspace == self.source.name && record.key.starts_with(self.prefix)
         });
-        let writes = wanted.map(|record| self.one(record));
+        let writes = wanted.map(|record| self.insist_on(record));
         let mut writes = stream::iter(writes).buffer_unordered(WRITES_AT_ONCE);
         while let Some(written) = writes.next().await {
             written?;
         }
         Ok(())
+    }
+
+    /// Restores a key, and begins again while its failures may pass. Each attempt first reads what is there.
+    async fn insist_on(&self, record: KeyRecord) -> anyhow::Result<()> {
+        let attempt = || async {
+            let ended = self.one(record.clone()).await;
+            let failure = ended.as_ref().err();
+            match failure.and_then(anyhow::Error::downcast_ref::<ClientError>) {
+                Some(error) if error.retryable => Err(error.clone()),
+                _ => Ok(ended),
+            }
+        };
+        let key = || format!("key {}", String::from_utf8_lossy(&record.key));
+        insist(attempt).await.with_context(key)?
     }
 
     async fn one(&self, record: KeyRecord) -> anyhow::Result<()> {
@@ -282,7 +297,11 @@ impl Writing<'_> {
                 ..PutOptions::of(self.target.clone())
             };
             let bytes = value.value(now_ms).cloned().unwrap_or_default();
-            self.client.put(key, bytes, &options).await?;
+            if let Err(mut error) = self.client.put(key, bytes, &options).await {
+                // Another attempt would take a part of several values for what somebody else has written.
+                error.retryable &= values.len() == 1;
+                return Err(error);
+            }
         }
         Ok(())
     }
@@ -349,7 +368,7 @@ mod tests {
     use std::time::Duration;
 
     use annulus_causality::{Actor, Ballot, Content, HlcStamp, KeyEpoch, NewWrite, VnodeId};
-    use annulus_client::{ClientOptions, KeyspaceRules, Routing};
+    use annulus_client::{ClientOptions, KeyspaceRules, RetryPolicy, Routing};
     use annulus_proto::model::RequestError;
 
     use super::scripted_node::{Node, Reply};
@@ -357,15 +376,20 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(50);
 
-    /// Restores a key that is absent from a keyspace of this kind, at a node that answers the write with this error.
+    /// Restores a key that is absent from a keyspace of this kind, at a node that answers the first write with this error.
     async fn restore(conflict: &str, error: RequestError) -> anyhow::Result<Tally> {
-        let absent = RequestError::rejected(ErrorCode::NotFound, "no such key");
-        let running = Node::start([Reply::Fail(absent), Reply::Fail(error)]).await;
+        let absent = || Reply::Fail(RequestError::rejected(ErrorCode::NotFound, "no such key"));
+        let running = Node::start([absent(), Reply::Fail(error), absent()]).await;
         let options = ClientOptions {
             routing: Routing::Endpoint,
             // A busy machine is no silent node.
             timeout: PATIENCE,
             attempt_timeout: PATIENCE,
+            // As when many requests have failed together, and used up the client's retries.
+            retry: RetryPolicy {
+                max_attempts: 1,
+                ..RetryPolicy::default()
+            },
             ..ClientOptions::default()
         };
         let client = Client::connect([&running.address], options).await?;
@@ -387,7 +411,7 @@ mod tests {
             overwrite: false,
             tally: Mutex::default(),
         };
-        writing.one(record()).await?;
+        writing.all(vec![record()]).await?;
         Ok(writing.tally.into_inner())
     }
 
@@ -419,6 +443,12 @@ mod tests {
             let error = restore(conflict, unknown).await.unwrap_err();
             assert_eq!(crate::exit::report(&error), Exit::NoQuorum, "{conflict}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_key_is_begun_again_after_a_failure_that_may_pass() {
+        let lost = RequestError::unknown(ErrorCode::Timeout, "as told");
+        assert_eq!(restore("lww", lost).await.unwrap().written, 1);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `annulus delete --prefix`: deletes all keys with a prefix.
 
+use std::pin::pin;
+
 use annulus_client::{ClientError, DeleteOptions, Key, KeyspaceName, ListOptions};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
@@ -8,7 +10,7 @@ use super::many::delete_many;
 use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
-use crate::question;
+use crate::{pages, question};
 
 #[derive(Serialize)]
 struct Answer {
@@ -34,7 +36,7 @@ pub(super) async fn run(
         consistency: options.read_consistency,
         ..ListOptions::of(keyspace.clone())
     };
-    let mut pages = client.list_all(list).boxed();
+    let mut pages = pin!(pages::all(&client, &list));
     let first = first_keys(&mut pages).await?;
     let mut deleted = 0;
     if !first.is_empty() {
