@@ -51,7 +51,7 @@ const SERIES: [Series; 4] = [
             ..SMALLEST
         }
     }),
-    ("keys", [10_000, 100_000, 1_000_000, 3_000_000], |keys| {
+    ("keys", [10_000, 100_000, 1_000_000, 10_000_000], |keys| {
         Shape { keys, ..SMALLEST }
     }),
     ("connections", [1, 4, 16, 64], |connections| Shape {
