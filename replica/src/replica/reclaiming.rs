@@ -83,8 +83,8 @@ impl Replica {
     /// Scans a part of a vnode for records that may be removed, in the order of the keys' hashes. Begin with `None`,
     /// continue with [`ScanPage::next`]. `now_ms` is the wall time.
     ///
-    /// It skips parts in which an earlier scan found only lasting values, unless a write may have changed that. So
-    /// call [`Self::scan_everywhere`] after a keyspace was deleted.
+    /// The scan skips parts in which an earlier one found only lasting values, unless a write may have changed that.
+    /// So call [`Self::scan_everywhere`] after a keyspace was deleted.
     pub async fn scan_for_reclaiming(
         &self,
         (partitions, partition): (PartitionCount, PartitionId),

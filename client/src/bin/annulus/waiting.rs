@@ -43,7 +43,8 @@ impl Wait {
 
     /// Pauses after a failure, and returns whether another attempt follows.
     ///
-    /// The first failure is told at once: it may be a mistake that no waiting mends.
+    /// The first failure is told at once, unless another request has just told its own: it may be a mistake that no
+    /// waiting mends.
     pub(crate) async fn goes_on(&mut self, why: &impl Display) -> bool {
         let waited = self.since.get_or_insert_with(clock::now).elapsed();
         let Some(left) = self.longest.checked_sub(waited) else {

@@ -208,7 +208,7 @@ pub(crate) async fn randomkey(call: &Call) -> Answered {
 
 /// `FLUSHDB`, and `FLUSHALL` for one database: deletes each key individually.
 ///
-/// That can take hours. It ends once its client has left, who would not expect later writes to be deleted.
+/// A flush can take hours. It ends once its client has left, who would not expect later writes to be deleted.
 pub(crate) async fn flushdb(call: &Call) -> Answered {
     let store = &call.store;
     if !store.door.allow_flush {
