@@ -294,12 +294,10 @@ fn awaited_in_vain(
 ) -> Vec<NodeId> {
     let (names, too_many) = match reason {
         WaitReason::Barrier { nodes, .. } => (nodes, quorum),
-        WaitReason::Stream {
-            sources, needed, ..
+        WaitReason::Stream(lack) | WaitReason::Verify(lack) => {
+            let too_many = (lack.sources.len() + 1).saturating_sub(lack.needed);
+            (&lack.sources, too_many)
         }
-        | WaitReason::Verify {
-            sources, needed, ..
-        } => (sources, (sources.len() + 1).saturating_sub(*needed)),
         _ => return Vec::new(),
     };
     let awaited = ring.nodes().iter().filter(|it| names.contains(&it.name));

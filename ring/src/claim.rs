@@ -33,6 +33,7 @@
 //! every zone's sum is within its bounds times the partitions left, giving equal fractions to each partition would be a
 //! solution. And a bipartite flow with whole capacities that has a fractional solution has a whole one, too.
 
+use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::layout::Layout;
@@ -118,8 +119,8 @@ impl Dealer<'_> {
 
     /// Draws `count` different positions: first those that must be in all partitions that are left, then by chance.
     fn draw(&mut self, mut chances: Vec<usize>, count: usize) -> Vec<usize> {
-        let in_all = |(at, chance): (usize, &usize)| (*chance == self.rows_left).then_some(at);
-        let mut drawn: Vec<usize> = chances.iter().enumerate().filter_map(in_all).collect();
+        let in_all = |chance: &usize| *chance == self.rows_left;
+        let mut drawn: Vec<usize> = chances.iter().positions(in_all).collect();
         debug_assert!(
             drawn.len() <= count,
             "no more than {count} can be in all rows"

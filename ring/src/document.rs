@@ -6,11 +6,10 @@ use uuid::Uuid;
 use crate::epoch::RingEpoch;
 use crate::moves::Move;
 use crate::node::{Node, NodeIndex};
-use crate::partition::{PartitionCount, ReplicationFactor};
-use crate::placement::{Placement, PlacementError};
+use crate::partition::{PartitionCount, PartitionId, ReplicationFactor};
 use crate::token::HashSeed;
 
-/// Serializable content of a [`Placement`]: camelCase in JSON, not yet validated as a whole.
+/// Serializable content of a [`Placement`](crate::Placement): camelCase in JSON, not yet validated as a whole.
 /// `Placement::try_from(document)` is the only way to a placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -37,8 +36,8 @@ pub struct PlacementDocument {
     /// than [`FINGERPRINT_FORMAT`](crate::FINGERPRINT_FORMAT) is refused. 0 stands for the first version.
     #[serde(default)]
     pub format: u32,
-    /// Checksum of the content ([`Placement::fingerprint`]). Where present it is checked, which reveals an edited or
-    /// damaged document.
+    /// Checksum of the content ([`Placement::fingerprint`](crate::Placement::fingerprint)). Where present it is
+    /// checked, which reveals an edited or damaged document.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -47,41 +46,18 @@ pub struct PlacementDocument {
     pub fingerprint: Option<u64>,
 }
 
-impl From<&Placement> for PlacementDocument {
-    fn from(placement: &Placement) -> Self {
-        Self {
-            cluster_id: placement.cluster_id(),
-            epoch: placement.epoch(),
-            hash_seed: placement.hash_seed(),
-            partitions: placement.partitions(),
-            replication_factor: placement.replication_factor(),
-            nodes: placement.nodes().to_vec(),
-            owners: placement.all_owners().to_vec(),
-            moves: placement.moves().to_vec(),
-            format: placement.format(),
-            fingerprint: Some(placement.fingerprint()),
-        }
+impl PlacementDocument {
+    /// Returns a partition's owners, without the vacant places at the end of its row.
+    pub(crate) fn owners_of(&self, partition: PartitionId) -> &[NodeIndex] {
+        let n = self.replication_factor.len();
+        let row = &self.owners[partition.at() * n..(partition.at() + 1) * n];
+        let last = row.iter().rposition(|owner| *owner != NodeIndex::VACANT);
+        &row[..last.map_or(0, |last| last + 1)]
     }
-}
 
-impl From<Placement> for PlacementDocument {
-    fn from(placement: Placement) -> Self {
-        Self::from(&placement)
-    }
-}
-
-impl TryFrom<PlacementDocument> for Placement {
-    type Error = PlacementError;
-
-    fn try_from(document: PlacementDocument) -> Result<Self, Self::Error> {
-        let stated = document.fingerprint;
-        let placement = Self::validated(document)?;
-        match stated {
-            Some(stated) if stated != placement.fingerprint() => Err(PlacementError::Fingerprint {
-                stated,
-                actual: placement.fingerprint(),
-            }),
-            _ => Ok(placement),
-        }
+    /// Returns all N places of a partition.
+    pub(crate) fn row_mut(&mut self, partition: PartitionId) -> &mut [NodeIndex] {
+        let n = self.replication_factor.len();
+        &mut self.owners[partition.at() * n..(partition.at() + 1) * n]
     }
 }

@@ -12,14 +12,11 @@
 //!
 //! It finds mistakes and split brains, not forgeries.
 
-use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::epoch::RingEpoch;
+use crate::document::PlacementDocument;
 use crate::moves::Move;
 use crate::node::{Node, NodeIndex, NodeState};
-use crate::partition::{PartitionCount, ReplicationFactor};
-use crate::token::HashSeed;
 
 /// Latest format version of placements that this program reads and writes. Earlier programs refuse a later format, so
 /// whoever writes a placement first asks which formats its nodes can read
@@ -29,20 +26,8 @@ pub const FINGERPRINT_FORMAT: u32 = 1;
 /// Name and version of the hashed encoding. It must change whenever what is hashed changes.
 const FORMAT: &[u8] = b"annulus-placement-1";
 
-/// The fields of a placement that the fingerprint covers.
-pub(crate) struct Content<'a> {
-    pub(crate) cluster_id: Uuid,
-    pub(crate) epoch: RingEpoch,
-    pub(crate) hash_seed: HashSeed,
-    pub(crate) partitions: PartitionCount,
-    pub(crate) replication_factor: ReplicationFactor,
-    pub(crate) nodes: &'a [Node],
-    pub(crate) owners: &'a [NodeIndex],
-    pub(crate) moves: &'a [Move],
-}
-
 /// Returns the fingerprint of the content, hashed in the encoding that the module documentation describes.
-pub(crate) fn of(content: &Content<'_>) -> u64 {
+pub(crate) fn of(content: &PlacementDocument) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.update(FORMAT);
     hasher.update(content.cluster_id.as_bytes());
@@ -51,16 +36,16 @@ pub(crate) fn of(content: &Content<'_>) -> u64 {
     hasher.update(&content.partitions.get().to_le_bytes());
     hasher.update(&[content.replication_factor.get()]);
     hasher.update(&(content.nodes.len() as u64).to_le_bytes());
-    for node in content.nodes {
+    for node in &content.nodes {
         add_node(&mut hasher, node);
     }
-    for owner in content.owners {
+    for owner in &content.owners {
         hasher.update(&owner.0.to_le_bytes());
     }
     if !content.moves.is_empty() {
         hasher.update(&(content.moves.len() as u64).to_le_bytes());
     }
-    for mv in content.moves {
+    for mv in &content.moves {
         add_move(&mut hasher, mv);
     }
     hasher.digest()

@@ -71,7 +71,7 @@ pub use epoch::RingEpoch;
 pub use fingerprint::FINGERPRINT_FORMAT;
 pub use moves::{
     Advance, ApplyError, Batch, Change, Desired, Estimate, Evidence, InvalidMoveId, InvalidStage,
-    Move, MoveError, MoveId, MoveLimits, MoveReport, NodeLoad, NodeReport, OwnerSet, PlannedMove,
+    Lack, Move, MoveError, MoveId, MoveLimits, MoveReport, NodeReport, OwnerSet, PlannedMove,
     Round, RoundError, Rules, Stage, Standing, Streamed, SyncSources, Wait, WaitReason, WriteSets,
     advance, estimate, next_batch, next_batch_except, next_members, outline, round,
 };

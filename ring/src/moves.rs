@@ -55,8 +55,8 @@ pub use apply::ApplyError;
 pub use barrier::Rules;
 pub use change::{Change, PlannedMove};
 pub use check::MoveError;
-pub(crate) use check::{Around, check_moves};
-pub use estimate::{Estimate, NodeLoad, estimate};
+pub(crate) use check::check_moves;
+pub use estimate::{Estimate, estimate};
 pub use evidence::{Evidence, MoveReport, NodeReport, Standing, Streamed};
 pub use id::{InvalidMoveId, MoveId};
 pub use limits::MoveLimits;
@@ -68,7 +68,7 @@ pub use sets::{OwnerSet, WriteSets};
 pub use sources::SyncSources;
 pub use stage::{InvalidStage, Stage};
 pub(crate) use swap::swaps;
-pub use wait::{Wait, WaitReason};
+pub use wait::{Lack, Wait, WaitReason};
 
 #[cfg(test)]
 mod tests;

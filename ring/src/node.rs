@@ -1,22 +1,18 @@
 //! The members of a placement: identity, addresses, zone and capacity.
 
-use std::fmt;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// Identity of a node: created with its data directory, so a wiped disk is a new node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(transparent)]
 pub struct NodeId(pub Uuid);
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 impl FromStr for NodeId {
     type Err = uuid::Error;
@@ -40,25 +36,25 @@ impl NodeIndex {
         usize::from(self.0)
     }
 
+    /// Returns the index of the node with this id among nodes that ascend by id; `None` if there is none.
+    pub(crate) fn among(nodes: &[Node], id: NodeId) -> Option<Self> {
+        let found = nodes.binary_search_by_key(&id, |node| node.id);
+        found.ok().map(Self::from_at)
+    }
+
     pub(crate) fn from_at(at: usize) -> Self {
         Self(u16::try_from(at).expect("a placement has at most 1024 nodes"))
     }
 }
 
 /// A failure domain, whose nodes may fail together: a rack, a datacenter room, a cloud's availability zone.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(transparent)]
 pub struct Zone(pub String);
 
 impl From<&str> for Zone {
     fn from(name: &str) -> Self {
         Self(name.to_owned())
-    }
-}
-
-impl fmt::Display for Zone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

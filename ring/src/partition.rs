@@ -1,15 +1,17 @@
 //! Partitions: the fixed slices of the ring, and how many copies each has.
 
-use std::fmt;
 use std::num::NonZeroU8;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::token::Token;
 
 /// Number of a partition, from 0 to the partition count minus 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(transparent)]
 pub struct PartitionId(pub u16);
 
@@ -19,15 +21,12 @@ impl PartitionId {
     }
 }
 
-impl fmt::Display for PartitionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// Number of partitions, which are equal slices of the ring: a power of two, fixed for the cluster's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(try_from = "u32", into = "u32")]
+#[display("{}", self.get())]
 pub struct PartitionCount {
     bits: u8,
 }
@@ -98,14 +97,10 @@ impl From<PartitionCount> for u32 {
     }
 }
 
-impl fmt::Display for PartitionCount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.get().fmt(f)
-    }
-}
-
 /// Replication factor (N): the number of distinct nodes that own each partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(transparent)]
 pub struct ReplicationFactor(NonZeroU8);
 
@@ -129,12 +124,6 @@ impl ReplicationFactor {
 
     pub(crate) fn len(self) -> usize {
         usize::from(self.0.get())
-    }
-}
-
-impl fmt::Display for ReplicationFactor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

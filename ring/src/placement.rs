@@ -12,6 +12,7 @@
 
 mod format;
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use thiserror::Error;
@@ -19,8 +20,8 @@ use uuid::Uuid;
 
 use crate::document::PlacementDocument;
 use crate::epoch::RingEpoch;
-use crate::fingerprint::{self, Content, FINGERPRINT_FORMAT};
-use crate::moves::{Around, Move, MoveError, check_moves};
+use crate::fingerprint::{self, FINGERPRINT_FORMAT};
+use crate::moves::{Move, MoveError, check_moves};
 use crate::node::{Node, NodeId, NodeIndex};
 use crate::partition::{PartitionCount, PartitionId, ReplicationFactor};
 use crate::token::{HashSeed, Token};
@@ -34,17 +35,8 @@ pub const MAX_MOVES: usize = 2048;
 /// Placement: the owners of every partition at one epoch. Immutable; share it behind an `Arc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    cluster_id: Uuid,
-    epoch: RingEpoch,
-    hash_seed: HashSeed,
-    partitions: PartitionCount,
-    replication_factor: ReplicationFactor,
-    nodes: Vec<Node>,
-    /// Owners of all partitions in one list, N places for each. Vacant places are at the end of a partition's row.
-    owners: Vec<NodeIndex>,
-    /// The moves under way, ascending by partition.
-    pub(crate) moves: Vec<Move>,
-    format: u32,
+    /// The content, with its fingerprint, and with a format from 1.
+    document: PlacementDocument,
     fingerprint: u64,
 }
 
@@ -128,85 +120,69 @@ pub enum PlacementError {
     },
 }
 
-impl Placement {
-    pub(crate) fn validated(document: PlacementDocument) -> Result<Self, PlacementError> {
-        let PlacementDocument {
-            cluster_id,
-            epoch,
-            hash_seed,
-            partitions,
-            replication_factor,
-            nodes,
-            owners,
-            moves,
-            format,
-            fingerprint: _,
-        } = document;
-        if format > FINGERPRINT_FORMAT {
-            return Err(PlacementError::Format(format));
+impl TryFrom<PlacementDocument> for Placement {
+    type Error = PlacementError;
+
+    fn try_from(mut document: PlacementDocument) -> Result<Self, Self::Error> {
+        if document.format > FINGERPRINT_FORMAT {
+            return Err(PlacementError::Format(document.format));
         }
-        if epoch > RingEpoch::LAST {
-            return Err(PlacementError::Epoch(epoch));
+        if document.epoch > RingEpoch::LAST {
+            return Err(PlacementError::Epoch(document.epoch));
         }
-        check_nodes(&nodes)?;
-        check_owners(&owners, &nodes, partitions, replication_factor)?;
-        let n = replication_factor.len();
-        let around = Around {
-            epoch,
-            partitions: partitions.len(),
-            nodes: nodes.len(),
-            replicas: n,
-            row: |partition: PartitionId| row_of(&owners, n, partition),
-        };
-        check_moves(&moves, &around)?;
-        let fingerprint = fingerprint::of(&Content {
-            cluster_id,
-            epoch,
-            hash_seed,
-            partitions,
-            replication_factor,
-            nodes: &nodes,
-            owners: &owners,
-            moves: &moves,
-        });
+        check_nodes(&document.nodes)?;
+        check_owners(&document)?;
+        check_moves(&document)?;
+        let actual = fingerprint::of(&document);
+        if let Some(stated) = document.fingerprint.filter(|stated| *stated != actual) {
+            return Err(PlacementError::Fingerprint { stated, actual });
+        }
+        document.format = document.format.max(1);
+        document.fingerprint = Some(actual);
         Ok(Self {
-            cluster_id,
-            epoch,
-            hash_seed,
-            partitions,
-            replication_factor,
-            nodes,
-            owners,
-            moves,
-            format: format.max(1),
-            fingerprint,
+            document,
+            fingerprint: actual,
         })
     }
+}
 
+impl From<&Placement> for PlacementDocument {
+    fn from(placement: &Placement) -> Self {
+        placement.document.clone()
+    }
+}
+
+impl From<Placement> for PlacementDocument {
+    fn from(placement: Placement) -> Self {
+        placement.document
+    }
+}
+
+impl Placement {
     /// Returns the cluster that the placement belongs to.
     pub fn cluster_id(&self) -> Uuid {
-        self.cluster_id
+        self.document.cluster_id
     }
 
     /// Returns the version of the placement.
     pub fn epoch(&self) -> RingEpoch {
-        self.epoch
+        self.document.epoch
     }
 
     /// Returns the secret seed of the hash that maps keys to partitions.
     pub fn hash_seed(&self) -> HashSeed {
-        self.hash_seed
+        self.document.hash_seed
     }
 
     /// Returns the number of partitions (Q).
     pub fn partitions(&self) -> PartitionCount {
-        self.partitions
+        self.document.partitions
     }
 
     /// Returns the replication factor (N): the number of owners of each partition. While it is being changed, some
     /// partitions have fewer owners; the quorums W and R are counted of the owners that a partition has.
     pub fn replication_factor(&self) -> ReplicationFactor {
-        self.replication_factor
+        self.document.replication_factor
     }
 
     /// Returns the hash of the whole content (encoding: `fingerprint.rs`). Two nodes at the same epoch with different
@@ -217,12 +193,12 @@ impl Placement {
 
     /// Returns the members, ascending by id.
     pub fn nodes(&self) -> &[Node] {
-        &self.nodes
+        &self.document.nodes
     }
 
     /// Returns the indexes of all members.
     pub fn node_indexes(&self) -> impl ExactSizeIterator<Item = NodeIndex> + use<> {
-        (0..self.nodes.len()).map(NodeIndex::from_at)
+        (0..self.document.nodes.len()).map(NodeIndex::from_at)
     }
 
     /// Returns the member with this index.
@@ -230,7 +206,7 @@ impl Placement {
     /// # Panics
     /// If the index is of another placement and too large for this one.
     pub fn node(&self, index: NodeIndex) -> &Node {
-        &self.nodes[index.at()]
+        &self.document.nodes[index.at()]
     }
 
     /// Returns the member with this id; `None` if there is none.
@@ -240,8 +216,7 @@ impl Placement {
 
     /// Returns the index of the member with this id; `None` if there is none.
     pub fn index_of(&self, id: NodeId) -> Option<NodeIndex> {
-        let found = self.nodes.binary_search_by_key(&id, |node| node.id);
-        found.ok().map(NodeIndex::from_at)
+        NodeIndex::among(self.nodes(), id)
     }
 
     /// Returns the owners of a partition, the preferred one first. They answer reads and mint versions. During a move
@@ -250,7 +225,7 @@ impl Placement {
     /// # Panics
     /// If the partition is not below [`Placement::partitions`].
     pub fn owners(&self, partition: PartitionId) -> &[NodeIndex] {
-        row_of(&self.owners, self.replication_factor.len(), partition)
+        self.document.owners_of(partition)
     }
 
     /// Returns the ids of the partition's [owners](Self::owners). Unlike indexes, they mean the same in every placement.
@@ -266,36 +241,49 @@ impl Placement {
 
     /// Returns the partition of a key, and its owners.
     pub fn locate(&self, keyspace: &str, key: &[u8]) -> (PartitionId, &[NodeIndex]) {
-        let partition = self.partitions.of(Token::of(self.hash_seed, keyspace, key));
+        let token = Token::of(self.hash_seed(), keyspace, key);
+        let partition = self.partitions().of(token);
         (partition, self.owners(partition))
     }
 
     /// Returns the partitions that a node owns (its vnodes), ascending.
     pub fn partitions_of(&self, node: NodeIndex) -> impl Iterator<Item = PartitionId> + '_ {
-        self.partitions
+        self.partitions()
             .ids()
             .filter(move |partition| self.is_owner(*partition, node))
     }
 
-    /// Replaces a partition's owners in a copy that is used for planning only: the fingerprint is not updated.
-    pub(crate) fn set_row(&mut self, partition: PartitionId, row: &[NodeIndex]) {
-        let start = partition.at() * self.replication_factor.len();
-        self.owners[start..start + row.len()].copy_from_slice(row);
+    /// Returns the moves under way, ascending by partition.
+    pub fn moves(&self) -> &[Move] {
+        &self.document.moves
     }
 
-    pub(crate) fn all_owners(&self) -> &[NodeIndex] {
-        &self.owners
+    /// Returns the placement as if its moves were over: complete where `done` says so, else cancelled. It has the same
+    /// epoch and fingerprint, and serves for planning only.
+    pub(crate) fn settled(&self, done: impl Fn(&Move) -> bool) -> Cow<'_, Self> {
+        if self.moves().is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let mut settled = self.clone();
+        for mv in self.moves() {
+            let partition = mv.partition();
+            let owners = if done(mv) {
+                self.new_owners(partition)
+            } else {
+                self.old_owners(partition)
+            };
+            let mut owners = owners.iter();
+            let row = settled.document.row_mut(partition);
+            row.fill_with(|| owners.next().unwrap_or(NodeIndex::VACANT));
+        }
+        settled.document.moves.clear();
+        Cow::Owned(settled)
     }
-}
 
-/// Returns a partition's owners, without the vacant places at the end of its row.
-fn row_of(owners: &[NodeIndex], n: usize, partition: PartitionId) -> &[NodeIndex] {
-    without_vacancies(&owners[partition.at() * n..(partition.at() + 1) * n])
-}
-
-fn without_vacancies(row: &[NodeIndex]) -> &[NodeIndex] {
-    let last = row.iter().rposition(|owner| *owner != NodeIndex::VACANT);
-    &row[..last.map_or(0, |last| last + 1)]
+    /// Whether the node owns no partition and takes part in no move. Only then may it stop being a member.
+    pub fn is_unused(&self, node: NodeIndex) -> bool {
+        !self.document.owners.contains(&node) && !self.moves().iter().any(|it| it.names(node))
+    }
 }
 
 /// Checks that the nodes can be the members of a placement, in this order.
@@ -348,24 +336,14 @@ fn check_fields(node: &Node) -> Result<(), PlacementError> {
     Ok(())
 }
 
-fn check_owners(
-    owners: &[NodeIndex],
-    nodes: &[Node],
-    partitions: PartitionCount,
-    replication_factor: ReplicationFactor,
-) -> Result<(), PlacementError> {
-    let expected = partitions.len() * replication_factor.len();
-    if owners.len() != expected {
-        return Err(PlacementError::OwnerCount {
-            expected,
-            actual: owners.len(),
-        });
+fn check_owners(document: &PlacementDocument) -> Result<(), PlacementError> {
+    let expected = document.partitions.len() * document.replication_factor.len();
+    let (nodes, actual) = (&document.nodes, document.owners.len());
+    if actual != expected {
+        return Err(PlacementError::OwnerCount { expected, actual });
     }
-    for (partition, row) in partitions
-        .ids()
-        .zip(owners.chunks_exact(replication_factor.len()))
-    {
-        let row = without_vacancies(row);
+    for partition in document.partitions.ids() {
+        let row = document.owners_of(partition);
         if row.is_empty() || row.contains(&NodeIndex::VACANT) {
             return Err(PlacementError::Vacancy(partition));
         }

@@ -11,6 +11,8 @@
 //!
 //! All choices are made by the order of ids or by fixed pseudo-random numbers.
 
+use itertools::Itertools as _;
+
 use crate::claim::mix;
 use crate::layout::Layout;
 use crate::node::NodeIndex;
@@ -195,16 +197,10 @@ impl<'a> Reassignment<'a> {
 
     /// Returns one source for each vacant place.
     fn vacancies(&self) -> Vec<Source> {
-        let n = self.layout.replicas;
-        let vacant = self
-            .places
-            .iter()
-            .enumerate()
-            .filter(|(_, place)| place.is_none());
-        vacant
-            .map(|(place, _)| Source::Vacancy {
-                partition: place / n,
-            })
+        let vacant = self.places.iter().positions(Option::is_none);
+        let partitions = vacant.map(|place| place / self.layout.replicas);
+        partitions
+            .map(|partition| Source::Vacancy { partition })
             .collect()
     }
 
@@ -231,19 +227,13 @@ impl<'a> Reassignment<'a> {
         true
     }
 
-    fn apply(
-        &mut self,
-        Change {
-            partition,
-            giver,
-            taker,
-        }: Change,
-    ) {
-        let place = self.place_of(partition, giver);
+    fn apply(&mut self, change: Change) {
+        let (partition, taker) = (change.partition, change.taker);
+        let place = self.place_of(partition, change.giver);
         self.places[place] = Some(NodeIndex::from_at(taker));
         self.vnodes[taker].push(partition);
         self.gained[taker] += usize::from(!self.owned_originally(partition, taker));
-        if let Some(giver) = giver {
+        if let Some(giver) = change.giver {
             let at = self.vnodes[giver]
                 .iter()
                 .position(|owned| *owned == partition);
@@ -262,10 +252,10 @@ impl<'a> Reassignment<'a> {
                 took: None,
             }),
             Source::Vacancy { partition } => {
-                if let Some(last) = search.end_with(partition, None, None) {
-                    return Some(search.chain(last, None));
+                if let Some(chain) = search.end_with(partition, None) {
+                    return Some(chain);
                 }
-                search.extend_by(partition, None, None);
+                search.extend_by(partition, None);
             }
         }
         let mut at = 0;
@@ -278,12 +268,12 @@ impl<'a> Reassignment<'a> {
             let begin = mix(node, gifts.len()) % (gifts.len() as u64).max(1);
             gifts.rotate_left(usize::try_from(begin).expect("below the length"));
             for &partition in &gifts {
-                if let Some(last) = search.end_with(partition, Some(node), Some(at)) {
-                    return Some(search.chain(last, Some(at)));
+                if let Some(chain) = search.end_with(partition, Some(at)) {
+                    return Some(chain);
                 }
             }
             for &partition in &gifts {
-                search.extend_by(partition, Some(node), Some(at));
+                search.extend_by(partition, Some(at));
             }
             at += 1;
         }
@@ -292,19 +282,13 @@ impl<'a> Reassignment<'a> {
 
     /// Whether the taker may own the partition in the giver's place, or in a vacant one.
     fn fits(&self, change: Change) -> bool {
-        let Change {
-            partition,
-            giver,
-            taker,
-        } = change;
-        if self
-            .row(partition)
-            .contains(&Some(NodeIndex::from_at(taker)))
-        {
+        let (partition, taker) = (change.partition, change.taker);
+        let place = Some(NodeIndex::from_at(taker));
+        if self.row(partition).contains(&place) {
             return false;
         }
         let to = self.zone_of(taker);
-        let from = giver.map(|giver| self.zone_of(giver));
+        let from = change.giver.map(|giver| self.zone_of(giver));
         if from == Some(to) {
             return true;
         }

@@ -5,8 +5,7 @@
 //! stored format: changing either moves every key. In keyspaces with slots ([`has_slots`]) the
 //! top bits are the key's slot, which anybody can choose.
 
-use std::fmt;
-
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -26,7 +25,8 @@ const PREFIX_BYTES: usize = size_of::<u64>();
 pub struct HashSeed(#[serde(with = "crate::fingerprint::hex64")] pub u64);
 
 /// A position on the ring: the hash of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{_0:016x}")]
 pub struct Token(pub u64);
 
 impl Token {
@@ -64,12 +64,6 @@ fn hash_of(seed: HashSeed, keyspace: &str, key: &[u8]) -> u64 {
     hasher.update(keyspace.as_bytes());
     hasher.update(key);
     hasher.digest()
-}
-
-impl fmt::Display for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! elsewhere (`moves/`). Moves under way count as done.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 
 use thiserror::Error;
 use uuid::Uuid;
@@ -15,7 +14,7 @@ use crate::document::PlacementDocument;
 use crate::epoch::RingEpoch;
 use crate::fingerprint::FINGERPRINT_FORMAT;
 use crate::layout::Layout;
-use crate::moves::{Move, MoveId, swaps};
+use crate::moves::{Move, swaps};
 use crate::node::{Node, NodeId, NodeIndex};
 use crate::partition::{PartitionCount, PartitionId, ReplicationFactor};
 use crate::placement::{Placement, PlacementError, check_nodes};
@@ -71,9 +70,6 @@ pub enum PlanError {
     /// The planner failed although its rules say that a solution exists.
     #[error("no owner list for partition {0} was found: this is a defect of the planner")]
     Stuck(PartitionId),
-    /// Moves are under way, and the new placement would drop them.
-    #[error("move {0} is under way: wait for its end, or cancel it")]
-    Moving(MoveId),
     /// The current epoch is the last possible one.
     #[error("there is no epoch after {0}")]
     LastEpoch(RingEpoch),
@@ -177,6 +173,12 @@ impl TransferPlan {
         &self.owners[partition.at() * n..(partition.at() + 1) * n]
     }
 
+    /// Returns the ids of the [owners](Self::owners) that a partition will have.
+    pub(crate) fn owner_ids(&self, partition: PartitionId) -> impl Iterator<Item = NodeId> {
+        let owners = self.owners(partition).iter();
+        owners.map(|owner| self.nodes[owner.at()].id)
+    }
+
     /// Returns the vnodes that change hands, ascending by partition.
     pub fn transfers(&self) -> &[Transfer] {
         &self.transfers
@@ -188,18 +190,6 @@ impl TransferPlan {
             && self.nodes == current.nodes()
             && self.replication_factor == current.replication_factor()
             && current.moves().is_empty()
-    }
-
-    /// Returns the placement after all transfers, at the epoch after the current one.
-    pub fn after(self, current: &Placement) -> Result<Placement, PlanError> {
-        if let Some(mv) = current.moves().first() {
-            return Err(PlanError::Moving(mv.id));
-        }
-        let epoch = current
-            .epoch()
-            .next()
-            .ok_or(PlanError::LastEpoch(current.epoch()))?;
-        Ok(self.into_placement(current.cluster_id(), current.hash_seed(), epoch)?)
     }
 
     /// Returns the placement after all transfers, at the given epoch.
@@ -251,17 +241,8 @@ fn held(places: &[Option<NodeIndex>], nodes: usize) -> Vec<usize> {
 /// Returns the current owners by their new indexes, N places for each partition. A place is vacant where the owner
 /// leaves or drains, and where there was none.
 fn staying_owners(current: &Placement, nodes: &[Node], layout: &Layout) -> Vec<Option<NodeIndex>> {
-    let at: HashMap<NodeId, usize> = nodes
-        .iter()
-        .enumerate()
-        .map(|(at, node)| (node.id, at))
-        .collect();
     let stays = |node: &Node| {
-        let at = at
-            .get(&node.id)
-            .copied()
-            .filter(|at| layout.zone_of[*at].is_some());
-        at.map(NodeIndex::from_at)
+        NodeIndex::among(nodes, node.id).filter(|index| layout.zone_of[index.at()].is_some())
     };
     let new_index: Vec<Option<NodeIndex>> = current.nodes().iter().map(stays).collect();
     let replicas = layout.replicas.max(current.replication_factor().len());
@@ -316,23 +297,15 @@ fn in_place_of(
     owners: &[NodeIndex],
 ) -> Vec<NodeIndex> {
     let mut ordered = Vec::with_capacity(owners.len());
-    for (partition, row) in current
-        .partitions()
-        .ids()
-        .zip(owners.chunks_exact(replicas))
-    {
-        let before: Vec<&Node> = current
-            .owners(partition)
-            .iter()
-            .map(|owner| current.node(*owner))
-            .collect();
+    let rows = owners.chunks_exact(replicas);
+    for (partition, row) in current.partitions().ids().zip(rows) {
+        let before = current.owners(partition).iter();
+        let before: Vec<&Node> = before.map(|owner| current.node(*owner)).collect();
         let mut places = vec![None; replicas];
         let mut new = Vec::new();
         for owner in row {
-            match before
-                .iter()
-                .position(|node| node.id == nodes[owner.at()].id)
-            {
+            let id = nodes[owner.at()].id;
+            match before.iter().position(|node| node.id == id) {
                 Some(place) if place < replicas => places[place] = Some(*owner),
                 _ => new.push(*owner),
             }

@@ -60,6 +60,12 @@ fn planned(current: &Placement, nodes: &[Node]) -> TransferPlan {
     .unwrap()
 }
 
+fn after(plan: TransferPlan, current: &Placement) -> Placement {
+    let epoch = current.epoch().next().unwrap();
+    let next = plan.into_placement(current.cluster_id(), current.hash_seed(), epoch);
+    next.unwrap()
+}
+
 /// Returns how many vnodes each node has.
 fn held(placement: &Placement) -> BTreeMap<NodeId, usize> {
     let mut held: BTreeMap<NodeId, usize> =
@@ -336,7 +342,7 @@ proptest! {
                 Err(PlanError::TooFewNodes { .. }) => continue,
                 Err(error) => panic!("{error}"),
             };
-            let next = plan.clone().after(&current).unwrap();
+            let next = after(plan.clone(), &current);
             assert_lawful(&next);
             assert_transfers_lead_to(&next, &current, &plan);
             let again = planned(&next, &desired);
@@ -431,7 +437,7 @@ proptest! {
             apply(change, &mut desired, 100 + number);
             desired.iter_mut().for_each(in_one_zone);
             let Ok(plan) = plan(Some(&current), &desired, q(bits), n(3)) else { continue };
-            let next = plan.clone().after(&current).unwrap();
+            let next = after(plan.clone(), &current);
             let needless = needless_moves(&current, &next, &plan);
             prop_assert!(needless <= 2 + plan.transfers().len() / 50, "{needless}: {change:?}");
             nodes = desired;
@@ -470,12 +476,12 @@ fn a_drained_node_stays_a_member_without_vnodes() {
     let mut nodes = equal_nodes(5, 1);
     let current = founded(&nodes, q(8), 3);
     nodes[2].state = NodeState::Draining;
-    let next = planned(&current, &nodes).after(&current).unwrap();
+    let next = after(planned(&current, &nodes), &current);
     assert_eq!(next.epoch(), current.epoch().next().unwrap());
     assert_eq!(held(&next)[&nodes[2].id], 0);
     assert_lawful(&next);
     nodes[2].state = NodeState::Active;
-    let back = planned(&next, &nodes).after(&next).unwrap();
+    let back = after(planned(&next, &nodes), &next);
     assert_lawful(&back);
 }
 
@@ -491,7 +497,7 @@ fn more_copies_are_transfers_from_nobody() {
             .count()
             >= 64
     );
-    let next = plan.clone().after(&current).unwrap();
+    let next = after(plan.clone(), &current);
     assert_lawful(&next);
     assert_transfers_lead_to(&next, &current, &plan);
 }
@@ -502,7 +508,7 @@ fn fewer_copies_are_given_up_and_hardly_any_moves() {
         let nodes = equal_nodes(10, zones);
         let current = founded(&nodes, q(8), 4);
         let plan = plan(Some(&current), &nodes, q(8), n(2)).unwrap();
-        let next = plan.clone().after(&current).unwrap();
+        let next = after(plan.clone(), &current);
         assert_lawful(&next);
         assert!(
             plan.transfers().len() <= 8,

@@ -48,7 +48,7 @@ pub(super) fn summary(
     let moves = outline(ring, goal).ok()?;
     let each = bytes_per_vnode(ring, observed);
     let rate = NonZeroU64::new(desired.bytes_per_second).unwrap_or(NonZeroU64::MIN);
-    let costs = estimate(ring, &moves, |_| each, rate, desired.rules.write_min);
+    let costs = estimate(ring, &moves, each, rate, desired.rules.write_min);
     Some(PlanSummary {
         moves: costs.moves,
         bytes: costs.bytes,

@@ -13,7 +13,7 @@ use super::id::MoveId;
 use super::plan::costs_majority;
 use super::record::Move;
 use super::stage::Stage;
-use super::wait::{Wait, WaitReason};
+use super::wait::{Lack, Wait, WaitReason};
 use crate::node::{NodeId, NodeIndex};
 use crate::placement::Placement;
 
@@ -168,11 +168,7 @@ impl View<'_> {
 
     fn stream(&self) -> Step {
         self.synchronised(|report| &report.streamed.from)
-            .map_err(|lack| WaitReason::Stream {
-                node: lack.node,
-                sources: lack.sources,
-                needed: lack.needed,
-            })?;
+            .map_err(WaitReason::Stream)?;
         self.enter(Stage::Verify)
     }
 
@@ -245,11 +241,7 @@ impl View<'_> {
 
     fn verified(&self) -> Result<(), WaitReason> {
         self.synchronised(|report| &report.verified)
-            .map_err(|lack| WaitReason::Verify {
-                node: lack.node,
-                sources: lack.sources,
-                needed: lack.needed,
-            })
+            .map_err(WaitReason::Verify)
     }
 
     /// Checks that every node that synchronises has done so with enough sources. Sources whose data will never return
@@ -336,13 +328,6 @@ impl View<'_> {
     fn report(&self, node: NodeIndex) -> Option<&MoveReport> {
         self.evidence.of_move(self.id_of(node), self.mv.id)
     }
-}
-
-/// Sources that a node has still to synchronise with.
-struct Lack {
-    node: String,
-    sources: Vec<String>,
-    needed: usize,
 }
 
 #[cfg(test)]

@@ -133,10 +133,7 @@ impl Next {
     fn set_members(&mut self, current: &Placement, nodes: &[Node]) -> Result<(), ApplyError> {
         let mut nodes = nodes.to_vec();
         nodes.sort_by_key(|node| node.id);
-        let position = |node: &Node| {
-            let found = nodes.binary_search_by_key(&node.id, |node| node.id);
-            found.ok().map(NodeIndex::from_at)
-        };
+        let position = |node: &Node| NodeIndex::among(&nodes, node.id);
         let new_index: Vec<_> = current.nodes().iter().map(position).collect();
         let renumbered = |index: NodeIndex| {
             let gone = ApplyError::StillUsed(current.node(index).id);
@@ -160,22 +157,9 @@ impl Next {
         current: &Placement,
         wanted: ReplicationFactor,
     ) -> Result<(), ApplyError> {
-        let n = self.document.replication_factor.len();
         let mut owners = Vec::with_capacity(current.partitions().len() * wanted.len());
-        for (partition, row) in current
-            .partitions()
-            .ids()
-            .zip(self.document.owners.chunks(n))
-        {
-            let row = row.iter().filter(|owner| **owner != NodeIndex::VACANT);
-            let end = owners.len() + wanted.len();
-            owners.extend(row);
-            let sets = [current.old_owners(partition), current.new_owners(partition)];
-            let most = sets
-                .map(super::OwnerSet::len)
-                .into_iter()
-                .max()
-                .unwrap_or(0);
+        for partition in current.partitions().ids() {
+            let most = current.most_owners(partition);
             if most > wanted.len() {
                 return Err(ApplyError::TooManyOwners {
                     partition,
@@ -183,6 +167,8 @@ impl Next {
                     wanted,
                 });
             }
+            let end = owners.len() + wanted.len();
+            owners.extend(self.document.owners_of(partition));
             owners.resize(end, NodeIndex::VACANT);
         }
         self.document.owners = owners;
@@ -197,29 +183,20 @@ impl Next {
             return Err(ApplyError::Moving { partition, id });
         }
         let epoch = self.document.epoch;
+        let index_of = |node| {
+            let index = NodeIndex::among(&self.document.nodes, node);
+            index.ok_or(ApplyError::NoMember { partition, node })
+        };
         let begun = Move {
             id: MoveId { epoch, partition },
-            add: self.index_of(planned.add, partition)?,
-            remove: self.index_of(planned.remove, partition)?,
+            add: planned.add.map(index_of).transpose()?,
+            remove: planned.remove.map(index_of).transpose()?,
             stage: Stage::Prepare,
             since: epoch,
             lost: planned.lost,
         };
         self.moves.insert(partition, begun);
         Ok(())
-    }
-
-    fn index_of(
-        &self,
-        node: Option<NodeId>,
-        partition: PartitionId,
-    ) -> Result<Option<NodeIndex>, ApplyError> {
-        let Some(node) = node else { return Ok(None) };
-        let nodes = &self.document.nodes;
-        match nodes.binary_search_by_key(&node, |it| it.id) {
-            Ok(at) => Ok(Some(NodeIndex::from_at(at))),
-            Err(_) => Err(ApplyError::NoMember { partition, node }),
-        }
     }
 
     fn move_mut(&mut self, id: MoveId) -> Result<&mut Move, ApplyError> {
@@ -247,9 +224,7 @@ impl Next {
 
     /// Switches the partition's row to the other set of owners. The joining node takes the place of the leaving one.
     fn flip_row(&mut self, before: &Move) {
-        let n = self.document.replication_factor.len();
-        let at = before.partition().at();
-        let row = &mut self.document.owners[at * n..(at + 1) * n];
+        let row = self.document.row_mut(before.partition());
         let goes = before.only_in_row().unwrap_or(NodeIndex::VACANT);
         let comes = before.beside_row().unwrap_or(NodeIndex::VACANT);
         if let Some(place) = row.iter().position(|owner| *owner == goes) {

@@ -85,10 +85,8 @@ fn gains(placement: &Placement, target: &TransferPlan) -> BTreeMap<NodeId, i64> 
         for owner in placement.new_owners(partition).iter() {
             *gains.entry(placement.node(owner).id).or_default() -= 1;
         }
-        for owner in target.owners(partition) {
-            *gains
-                .entry(target.nodes()[usize::from(owner.0)].id)
-                .or_default() += 1;
+        for owner in target.owner_ids(partition) {
+            *gains.entry(owner).or_default() += 1;
         }
     }
     gains

@@ -4,9 +4,9 @@ use thiserror::Error;
 
 use super::id::MoveId;
 use super::record::Move;
+use crate::document::PlacementDocument;
 use crate::epoch::RingEpoch;
 use crate::node::NodeIndex;
-use crate::partition::PartitionId;
 use crate::placement::MAX_MOVES;
 
 /// Reason why the moves of a document are refused. Nothing was changed.
@@ -69,22 +69,9 @@ pub enum MoveError {
     },
 }
 
-/// The parts of a placement that its moves are checked against.
-pub(crate) struct Around<'a, R: Fn(PartitionId) -> &'a [NodeIndex]> {
-    pub(crate) epoch: RingEpoch,
-    pub(crate) partitions: usize,
-    pub(crate) nodes: usize,
-    /// Replication factor (N): the number of places in a partition's row.
-    pub(crate) replicas: usize,
-    /// Returns a partition's owners, without vacant places.
-    pub(crate) row: R,
-}
-
-/// Checks that the moves are valid in a placement with these properties.
-pub(crate) fn check_moves<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
-    moves: &[Move],
-    around: &Around<'a, R>,
-) -> Result<(), MoveError> {
+/// Checks that the moves of a document are valid. Its owners must have been checked before.
+pub(crate) fn check_moves(document: &PlacementDocument) -> Result<(), MoveError> {
+    let moves = &document.moves;
     if moves.len() > MAX_MOVES {
         return Err(MoveError::TooMany(moves.len()));
     }
@@ -92,26 +79,23 @@ pub(crate) fn check_moves<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
     if let Some([_, next]) = moves.array_windows().find(out_of_order) {
         return Err(MoveError::Order(next.id));
     }
-    moves.iter().try_for_each(|it| check_move(it, around))
+    moves.iter().try_for_each(|it| check_move(it, document))
 }
 
-fn check_move<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
-    mv: &Move,
-    around: &Around<'a, R>,
-) -> Result<(), MoveError> {
+fn check_move(mv: &Move, document: &PlacementDocument) -> Result<(), MoveError> {
     let id = mv.id;
-    if mv.partition().at() >= around.partitions {
+    if mv.partition().at() >= document.partitions.len() {
         return Err(MoveError::Partition(id));
     }
     if mv.add == mv.remove {
         return Err(MoveError::Nodes(id));
     }
-    let nodes = around.nodes;
+    let nodes = document.nodes.len();
     let stranger = |node: &NodeIndex| node.at() >= nodes;
     if let Some(node) = mv.add.into_iter().chain(mv.remove).find(stranger) {
         return Err(MoveError::UnknownNode { id, node, nodes });
     }
-    let (since, epoch) = (mv.since, around.epoch);
+    let (since, epoch) = (mv.since, document.epoch);
     if id.epoch > since || since > epoch {
         return Err(MoveError::Epochs { id, since, epoch });
     }
@@ -124,12 +108,12 @@ fn check_move<'a, R: Fn(PartitionId) -> &'a [NodeIndex]>(
     if skipped {
         return Err(MoveError::NoSuchStage { id, stage });
     }
-    let row = (around.row)(mv.partition());
+    let row = document.owners_of(mv.partition());
     let (inside, beside) = (mv.only_in_row(), mv.beside_row());
     let other_len = row.len() + usize::from(beside.is_some()) - usize::from(inside.is_some());
     let fits = inside.is_none_or(|node| row.contains(&node))
         && beside.is_none_or(|node| !row.contains(&node))
-        && (1..=around.replicas).contains(&other_len);
+        && (1..=document.replication_factor.len()).contains(&other_len);
     if fits {
         Ok(())
     } else {

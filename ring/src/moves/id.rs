@@ -1,8 +1,8 @@
 //! Identifiers of moves.
 
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -14,8 +14,11 @@ use crate::partition::PartitionId;
 ///
 /// It names the session of the move's background traffic as well: when the placement has no such
 /// move any more, whatever arrives under this name is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("e{epoch}-p{partition}")]
 pub struct MoveId {
     /// First epoch whose placement has the move.
     pub epoch: RingEpoch,
@@ -27,12 +30,6 @@ pub struct MoveId {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0:?} names no move: expected an epoch and a partition, such as e12-p7")]
 pub struct InvalidMoveId(pub String);
-
-impl fmt::Display for MoveId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "e{}-p{}", self.epoch, self.partition)
-    }
-}
 
 impl FromStr for MoveId {
     type Err = InvalidMoveId;

@@ -66,8 +66,7 @@ pub fn outline(
     desired: &Desired<'_>,
 ) -> Result<Vec<PlannedMove>, PlanError> {
     let cancel = superseded(placement, desired)?;
-    let mut planned = to_begin(placement, desired, &cancel)?;
-    planned.sort_by_key(|it| (it.urgency, it.planned.partition));
+    let planned = to_begin(placement, desired, &cancel)?;
     Ok(planned.into_iter().map(|it| it.planned).collect())
 }
 
@@ -91,16 +90,13 @@ pub fn next_batch_except(
 ) -> Result<Batch, PlanError> {
     let cancel = superseded(placement, desired)?;
     let mut planned = to_begin(placement, desired, &cancel)?;
-    planned.sort_by_key(|it| (it.urgency, it.planned.partition));
+    let members = next_members(placement, desired.nodes);
+    let copies = replicas(placement, desired.replication_factor);
     let mut batch = Batch {
         left: planned.len(),
         cancel,
-        changes: Vec::new(),
+        changes: members.into_iter().chain(copies).collect(),
     };
-    batch.changes.extend(next_members(placement, desired.nodes));
-    batch
-        .changes
-        .extend(replicas(placement, desired.replication_factor));
     // Which surplus copies go is chosen anew for each plan, and a move for balance changes that choice, so the next plan
     // may undo the move. All other moves lower the number of lost, missing, leaving or surplus copies.
     if planned.iter().any(|it| it.planned.add.is_none()) {
@@ -166,14 +162,12 @@ enum Urgency {
 /// partition need more nodes for a while.
 fn may_begin(placement: &Placement, desired: &Desired<'_>, it: &ToBegin) -> bool {
     let away = |node: &NodeId| desired.away.contains(node);
-    let PlannedMove {
-        add, remove, lost, ..
-    } = it.planned;
+    let PlannedMove { add, remove, .. } = it.planned;
     let is_gone = |node: NodeId| desired.gone.contains(&node);
     if add.is_none() && costs_majority(placement, it.planned.partition, remove, is_gone) {
         return false;
     }
-    let needed = add.into_iter().chain(remove.filter(|_| !lost));
+    let needed = add.into_iter().chain(remove.filter(|_| !it.planned.lost));
     let mut owners = placement.owner_ids(it.planned.partition);
     let restores = it.urgency <= Urgency::CopyMissing;
     !needed.into_iter().any(|node| away(&node)) && (restores || !owners.any(|node| away(&node)))
@@ -198,7 +192,7 @@ pub(super) fn costs_majority(
     leaver.is_some_and(|it| !is_gone(it)) && 2 * gone.count() + 1 >= owners.len()
 }
 
-/// Returns the moves that lead to the desired ring, after those under way.
+/// Returns the moves that lead to the desired ring, after those under way, the most urgent first.
 pub(crate) fn to_begin(
     placement: &Placement,
     desired: &Desired<'_>,
@@ -211,12 +205,8 @@ pub(crate) fn to_begin(
     let active: BTreeSet<NodeId> = active.map(|node| node.id).collect();
     let mut planned = Vec::new();
     for partition in placement.partitions().ids() {
-        let before = current.planned.owners(partition).iter();
-        let before: Vec<NodeId> = before.map(|owner| placement.node(*owner).id).collect();
-        let after = target.owners(partition).iter();
-        let after: Vec<NodeId> = after
-            .map(|owner| target.nodes()[usize::from(owner.0)].id)
-            .collect();
+        let before: Vec<NodeId> = current.planned.owner_ids(partition).collect();
+        let after: Vec<NodeId> = target.owner_ids(partition).collect();
         for Swap { add, remove } in swaps(&before, &after) {
             let lost = remove.is_some_and(|node| desired.gone.contains(&node));
             let urgency = match (add, remove) {
@@ -237,6 +227,7 @@ pub(crate) fn to_begin(
             });
         }
     }
+    planned.sort_by_key(|it| (it.urgency, it.planned.partition));
     Ok(planned)
 }
 
@@ -244,14 +235,7 @@ pub(crate) fn to_begin(
 /// made, and lowered after the surplus ones are gone.
 fn replicas(placement: &Placement, wanted: ReplicationFactor) -> Option<Change> {
     let held = placement.replication_factor();
-    let fits = |partition: PartitionId| {
-        let sets = [
-            placement.old_owners(partition),
-            placement.new_owners(partition),
-        ];
-        sets.into_iter()
-            .all(|owners| owners.len() <= usize::from(wanted.get()))
-    };
+    let fits = |partition| placement.most_owners(partition) <= wanted.len();
     let changes = wanted > held || (wanted < held && placement.partitions().ids().all(fits));
     changes.then_some(Change::ReplicationFactor(wanted))
 }

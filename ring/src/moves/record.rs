@@ -27,13 +27,8 @@ pub struct Move {
     pub since: RingEpoch,
     /// Whether the leaver was given up: it is no longer waited for, and the joining owner copies from the other owners.
     /// Never taken back.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-fn is_false(value: &bool) -> bool {
-    !value
 }
 
 impl Move {

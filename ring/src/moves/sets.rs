@@ -3,8 +3,6 @@
 //! Nothing here allocates; a partition without a move costs one look at an empty list, or a
 //! binary search among the moves.
 
-use std::borrow::Cow;
-
 use super::record::Move;
 use crate::node::NodeIndex;
 use crate::partition::PartitionId;
@@ -85,18 +83,14 @@ impl<'a> WriteSets<'a> {
 }
 
 impl Placement {
-    /// Returns the moves under way, ascending by partition.
-    pub fn moves(&self) -> &[Move] {
-        &self.moves
-    }
-
     /// Returns the move of the partition; `None` if it has none.
     pub fn move_of(&self, partition: PartitionId) -> Option<&Move> {
-        if self.moves.is_empty() {
+        let moves = self.moves();
+        if moves.is_empty() {
             return None;
         }
-        let found = self.moves.binary_search_by_key(&partition, Move::partition);
-        found.ok().map(|at| &self.moves[at])
+        let found = moves.binary_search_by_key(&partition, Move::partition);
+        found.ok().map(|at| &moves[at])
     }
 
     /// Returns the partition's owners as they are without its move.
@@ -122,6 +116,12 @@ impl Placement {
         let sizes = self.partitions().ids().flat_map(sets).map(OwnerSet::len);
         let fewest = sizes.min().and_then(|size| u8::try_from(size).ok());
         fewest.unwrap_or(self.replication_factor().get())
+    }
+
+    /// Returns the number of owners that the partition has before or after its move, whichever is larger.
+    pub(crate) fn most_owners(&self, partition: PartitionId) -> usize {
+        let (old, new) = (self.old_owners(partition), self.new_owners(partition));
+        old.len().max(new.len())
     }
 
     fn other_owners(&self, mv: &Move) -> OwnerSet<'_> {
@@ -188,33 +188,5 @@ impl Placement {
         self.partitions()
             .ids()
             .filter(move |partition| self.is_holder(*partition, node))
-    }
-
-    /// Returns the placement as if its moves were over: complete where `done` says so, else cancelled. It has the same
-    /// epoch, and serves for planning only.
-    pub(crate) fn settled(&self, done: impl Fn(&Move) -> bool) -> Cow<'_, Self> {
-        if self.moves.is_empty() {
-            return Cow::Borrowed(self);
-        }
-        let mut settled = self.clone();
-        let n = self.replication_factor().len();
-        for mv in &self.moves {
-            let partition = mv.partition();
-            let owners = if done(mv) {
-                self.new_owners(partition)
-            } else {
-                self.old_owners(partition)
-            };
-            let mut row: Vec<NodeIndex> = owners.iter().collect();
-            row.resize(n, NodeIndex::VACANT);
-            settled.set_row(partition, &row);
-        }
-        settled.moves.clear();
-        Cow::Owned(settled)
-    }
-
-    /// Whether the node owns no partition and takes part in no move. Only then may it stop being a member.
-    pub fn is_unused(&self, node: NodeIndex) -> bool {
-        !self.all_owners().contains(&node) && !self.moves.iter().any(|it| it.names(node))
     }
 }

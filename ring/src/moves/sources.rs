@@ -11,49 +11,21 @@
 //!   each of them synchronises, and its own copy counts as one source.
 
 use super::record::Move;
-use super::sets::OwnerSet;
 use crate::node::NodeIndex;
 use crate::placement::Placement;
 
 /// The nodes that one node synchronises with in a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SyncSources<'a> {
-    among: Among<'a>,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyncSources {
+    nodes: Vec<NodeIndex>,
     /// Smallest number of them that it has to synchronise with.
     pub at_least: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Among<'a> {
-    Leaver(NodeIndex),
-    Owners {
-        old: OwnerSet<'a>,
-        leaver: Option<NodeIndex>,
-        syncer: NodeIndex,
-    },
-}
-
-impl SyncSources<'_> {
+impl SyncSources {
     /// Returns the nodes that count as sources.
-    pub fn iter(self) -> impl Iterator<Item = NodeIndex> + Clone {
-        let (leaver, owners) = match self.among {
-            Among::Leaver(leaver) => (Some(leaver), None),
-            Among::Owners {
-                old,
-                leaver,
-                syncer,
-            } => (None, Some((old, leaver, syncer))),
-        };
-        let survivors = owners.into_iter().flat_map(|(old, leaver, syncer)| {
-            old.iter()
-                .filter(move |owner| Some(*owner) != leaver && *owner != syncer)
-        });
-        leaver.into_iter().chain(survivors)
-    }
-
-    /// Whether the node is one of the sources.
-    pub fn contains(self, node: NodeIndex) -> bool {
-        self.iter().any(|source| source == node)
+    pub fn iter(&self) -> impl Iterator<Item = NodeIndex> + Clone {
+        self.nodes.iter().copied()
     }
 }
 
@@ -69,25 +41,19 @@ impl Placement {
     /// Returns the nodes from which one of the [syncers](Placement::syncers) takes its data: the leaver if it lives,
     /// else at least N-W+1 of the old owners that are left. `write_min` is the smallest W for which writes are promised
     /// to outlive a lost disk. There are never more sources required than exist.
-    pub fn sync_sources(&self, mv: &Move, syncer: NodeIndex, write_min: u8) -> SyncSources<'_> {
+    pub fn sync_sources(&self, mv: &Move, syncer: NodeIndex, write_min: u8) -> SyncSources {
         if let Some(leaver) = mv.remove.filter(|_| !mv.lost) {
             return SyncSources {
-                among: Among::Leaver(leaver),
+                nodes: vec![leaver],
                 at_least: 1,
             };
         }
         let old = self.old_owners(mv.partition());
-        let mut sources = SyncSources {
-            among: Among::Owners {
-                old,
-                leaver: mv.remove,
-                syncer,
-            },
-            at_least: 0,
-        };
+        let is_source = |owner: &NodeIndex| Some(*owner) != mv.remove && *owner != syncer;
+        let nodes: Vec<NodeIndex> = old.iter().filter(is_source).collect();
         let own = usize::from(old.contains(syncer));
         let needed = (old.len() + 1).saturating_sub(usize::from(write_min)) - own;
-        sources.at_least = needed.min(sources.iter().count());
-        sources
+        let at_least = needed.min(nodes.len());
+        SyncSources { nodes, at_least }
     }
 }

@@ -1,5 +1,7 @@
 //! Splits the change from one list of owners to another into steps of one owner each.
 
+use itertools::Itertools as _;
+
 use crate::node::NodeId;
 
 /// One step: a node joins, a node leaves, or both.
@@ -30,18 +32,10 @@ pub(crate) fn swaps(before: &[NodeId], after: &[NodeId]) -> Vec<Swap> {
             None => without_place.push(*node),
         }
     }
-    let mut removes = removes.into_iter();
-    for node in without_place {
-        swaps.push(Swap {
-            add: Some(node),
-            remove: removes.next(),
-        });
+    for pair in without_place.into_iter().zip_longest(removes) {
+        let (add, remove) = pair.left_and_right();
+        swaps.push(Swap { add, remove });
     }
-    let left = removes.map(|leaver| Swap {
-        add: None,
-        remove: Some(leaver),
-    });
-    swaps.extend(left);
     swaps
 }
 

@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use derive_more::Display;
+
 use super::id::MoveId;
 use super::stage::Stage;
 use crate::epoch::RingEpoch;
 
 /// A move that cannot go on now, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{id} {stage}: {reason}")]
 pub struct Wait {
     /// The move that waits.
     pub id: MoveId,
@@ -33,23 +36,9 @@ pub enum WaitReason {
         epoch: RingEpoch,
     },
     /// The joining owner has not copied all data from enough sources.
-    Stream {
-        /// Name of the node that copies.
-        node: String,
-        /// Names of the nodes that it can still copy from.
-        sources: Vec<String>,
-        /// Number of sources that are still needed.
-        needed: usize,
-    },
+    Stream(Lack),
     /// A node's copy has not compared equal with enough sources.
-    Verify {
-        /// Name of the node whose copy is compared.
-        node: String,
-        /// Names of the nodes that it can still be compared with.
-        sources: Vec<String>,
-        /// Number of sources that are still needed.
-        needed: usize,
-    },
+    Verify(Lack),
     /// The leaver may have data that new owners lack.
     Drain {
         /// The leaver.
@@ -64,10 +53,15 @@ pub enum WaitReason {
     },
 }
 
-impl fmt::Display for Wait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.id, self.stage, self.reason)
-    }
+/// Sources that a node has still to synchronise with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lack {
+    /// Name of the node that copies, or whose copy is compared.
+    pub node: String,
+    /// Names of the nodes that it can still synchronise with.
+    pub sources: Vec<String>,
+    /// Number of sources that are still needed.
+    pub needed: usize,
 }
 
 impl fmt::Display for WaitReason {
@@ -79,21 +73,13 @@ impl fmt::Display for WaitReason {
                 let nodes = nodes.join(", ");
                 write!(f, "barrier: {nodes} {have} not acknowledged epoch {epoch}")
             }
-            Self::Stream {
-                node,
-                sources,
-                needed,
-            } => {
-                let sources = some_of(sources, *needed);
-                write!(f, "{node} has yet to copy from {sources}")
+            Self::Stream(lack) => {
+                let sources = some_of(&lack.sources, lack.needed);
+                write!(f, "{} has yet to copy from {sources}", lack.node)
             }
-            Self::Verify {
-                node,
-                sources,
-                needed,
-            } => {
-                let sources = some_of(sources, *needed);
-                write!(f, "{node} has yet to compare with {sources}")
+            Self::Verify(lack) => {
+                let sources = some_of(&lack.sources, lack.needed);
+                write!(f, "{} has yet to compare with {sources}", lack.node)
             }
             Self::Drain { node, to } => {
                 write!(f, "{node} drains: {} may lack something", to.join(", "))
@@ -120,11 +106,11 @@ mod tests {
 
     #[test]
     fn a_choice_of_sources_says_how_many_are_needed() {
-        let reason = WaitReason::Stream {
+        let reason = WaitReason::Stream(Lack {
             node: "node-3".to_owned(),
             sources: vec!["node-1".to_owned(), "node-2".to_owned()],
             needed: 1,
-        };
+        });
         let words = "node-3 has yet to copy from 1 of these nodes: node-1, node-2";
         assert_eq!(reason.to_string(), words);
     }

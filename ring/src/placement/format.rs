@@ -10,7 +10,7 @@ use crate::fingerprint::FINGERPRINT_FORMAT;
 impl Placement {
     /// Returns the version of the format that the placement is written in, from 1. It says what the fingerprint covers.
     pub fn format(&self) -> u32 {
-        self.format
+        self.document.format
     }
 
     /// Returns the same placement in the latest format that this program can write and all readers can read.
@@ -23,7 +23,7 @@ impl Placement {
     #[must_use]
     pub fn readable_by(&self, reads: impl IntoIterator<Item = Option<u32>>) -> Self {
         let document = PlacementDocument {
-            format: common(FINGERPRINT_FORMAT, self.format, reads),
+            format: common(FINGERPRINT_FORMAT, self.format(), reads),
             fingerprint: None,
             ..PlacementDocument::from(self)
         };

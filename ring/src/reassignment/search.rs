@@ -2,6 +2,7 @@
 //! further changes are allowed; the caller decides where to look next.
 
 use std::cmp::Reverse;
+use std::iter::{once, successors};
 
 use super::{Change, Cost, Reassignment};
 use crate::claim::mix;
@@ -52,45 +53,30 @@ impl<'a> Search<'a> {
         self.links.push(link);
     }
 
-    /// Returns the change that ends the chain: of the nodes below their target that may own the partition, the one that
-    /// lacks most takes it.
-    pub(super) fn end_with(
-        &self,
-        partition: usize,
-        giver: Option<usize>,
-        before: Option<usize>,
-    ) -> Option<Change> {
+    /// Returns the whole chain, if it can end after the link `before`: of the nodes below their target that may own the
+    /// partition, the one that lacks most takes it.
+    pub(super) fn end_with(&self, partition: usize, before: Option<usize>) -> Option<Vec<Change>> {
         let state = self.state;
-        let changes = state.needy.iter().map(|taker| Change {
-            partition,
-            giver,
-            taker: *taker,
-        });
-        changes
-            .filter(|change| self.allowed(*change, before))
-            .min_by_key(|change| {
-                let need = state.targets[change.taker] - state.vnodes[change.taker].len();
-                (Reverse(need), mix(partition, change.taker))
-            })
+        let takers = state.needy.iter();
+        let changes = takers.filter_map(|taker| self.allowed(partition, before, *taker));
+        let last = changes.min_by_key(|change| {
+            let need = state.targets[change.taker] - state.vnodes[change.taker].len();
+            (Reverse(need), mix(partition, change.taker))
+        })?;
+        let mut chain: Vec<Change> = once(last).chain(self.changes_up_to(before)).collect();
+        chain.reverse();
+        Some(chain)
     }
 
     /// Adds links for the nodes that could take the partition and give another one away.
-    pub(super) fn extend_by(
-        &mut self,
-        partition: usize,
-        giver: Option<usize>,
-        before: Option<usize>,
-    ) {
+    pub(super) fn extend_by(&mut self, partition: usize, before: Option<usize>) {
         let state = self.state;
         for taker in self.unreached.clone() {
             let any = self.cost == Cost::Any || state.owned_originally(partition, taker);
             let partly = state.gained[taker] > 0 && !self.reached_partly[taker];
-            let change = Change {
-                partition,
-                giver,
-                taker,
-            };
-            if (any || partly) && self.allowed(change, before) {
+            if (any || partly)
+                && let Some(change) = self.allowed(partition, before, taker)
+            {
                 self.reach(Link {
                     node: taker,
                     any,
@@ -100,33 +86,28 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether the change fits, also together with the chain before it: two changes of one
-    /// partition may not use the same room, so the second must stay within its zone.
-    fn allowed(&self, change: Change, before: Option<usize>) -> bool {
-        let state = self.state;
+    /// Returns the change by which `taker` gets the partition from the node of the link `before`, or in a vacant place.
+    ///
+    /// `None` unless it fits, also together with the chain before it: two changes of one partition may not use the same
+    /// room, so the second must stay within its zone.
+    fn allowed(&self, partition: usize, before: Option<usize>, taker: usize) -> Option<Change> {
+        let (state, giver) = (self.state, before.map(|at| self.links[at].node));
+        let change = Change {
+            partition,
+            giver,
+            taker,
+        };
         if !state.fits(change) {
-            return false;
+            return None;
         }
-        let within_zone = change
-            .giver
-            .is_some_and(|giver| state.zone_of(giver) == state.zone_of(change.taker));
-        within_zone
-            || !self
-                .changes_up_to(before)
-                .any(|it| it.partition == change.partition)
+        let within_zone = giver.is_some_and(|giver| state.zone_of(giver) == state.zone_of(taker));
+        let mut earlier = self.changes_up_to(before);
+        (within_zone || !earlier.any(|it| it.partition == partition)).then_some(change)
     }
 
     /// Returns the changes that led to a link, the last one first.
     fn changes_up_to(&self, link: Option<usize>) -> impl Iterator<Item = Change> {
         let took = |link: Option<usize>| link.and_then(|at| self.links[at].took);
-        std::iter::successors(took(link), move |(_, before)| took(*before)).map(|(it, _)| it)
-    }
-
-    pub(super) fn chain(&self, last: Change, before: Option<usize>) -> Vec<Change> {
-        let mut chain: Vec<Change> = std::iter::once(last)
-            .chain(self.changes_up_to(before))
-            .collect();
-        chain.reverse();
-        chain
+        successors(took(link), move |(_, before)| took(*before)).map(|(it, _)| it)
     }
 }

@@ -31,7 +31,7 @@ fn a_join_of_the_largest_ring_is_planned_in_seconds() {
         let began = Instant::now();
         let moves = outline(&placement, &desired).unwrap();
         let rate = NonZeroU64::new(50_000_000).unwrap();
-        let cost = estimate(&placement, &moves, |_| 1 << 30, rate, 2);
+        let cost = estimate(&placement, &moves, 1 << 30, rate, 2);
         let planned = began.elapsed();
         assert_eq!(cost.moves, moves.len());
 
