@@ -7,6 +7,7 @@
 //! have left since, and is given no later placement then.
 
 use annulus_ring::{Node, Placement, RingEpoch};
+use itertools::Itertools as _;
 
 use crate::moving::{is_displaced, is_owner};
 use crate::step::{Blocked, Step};
@@ -40,13 +41,10 @@ pub(super) fn adopt(ring: &Placement, observed: &Observed) -> Step {
 }
 
 fn unconfirmed(ring: &Placement, ahead: &[(RingEpoch, &String)]) -> String {
-    let holders: Vec<_> = ahead
-        .iter()
-        .map(|(epoch, name)| format!("{name} (epoch {epoch})"))
-        .collect();
+    let holder = |(epoch, name): &(_, _)| format!("{name} (epoch {epoch})");
     format!(
         "{} hold a newer placement than the recorded one of epoch {}, and most nodes do not",
-        holders.join(", "),
+        ahead.iter().map(holder).join(", "),
         ring.epoch()
     )
 }

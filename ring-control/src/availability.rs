@@ -1,8 +1,9 @@
 //! How many partitions have a quorum on the nodes that serve, and how copies are spread over zones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use annulus_ring::{NodeId, Placement, partitions_below};
+use itertools::Itertools as _;
 
 /// Name of the one zone that all nodes without a known zone are in.
 pub const NO_ZONE: &str = "default";
@@ -70,10 +71,7 @@ pub fn zone_spread(ring: &Placement) -> ZoneSpread {
     for partition in ring.partitions().ids() {
         // While the replication factor changes, a partition may have fewer owners than that.
         let owners = ring.owners(partition);
-        let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
-        for owner in owners {
-            *copies.entry(&ring.node(*owner).zone.0).or_default() += 1;
-        }
+        let copies = owners.iter().counts_by(|owner| &ring.node(*owner).zone);
         spread.crowded += usize::from(copies.len() < zones.len().min(owners.len()));
         let has_half = copies.values().any(|copies| 2 * copies >= owners.len());
         spread.exposed += usize::from(owners.len() > 2 && has_half);

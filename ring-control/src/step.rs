@@ -21,6 +21,17 @@ pub struct Plan {
     pub moving: Option<Moving>,
 }
 
+impl Plan {
+    /// Returns the plan of a step that has to be taken before any change of the ring is looked at.
+    fn first(step: Step, findings: Vec<Finding>) -> Self {
+        Self {
+            step,
+            findings,
+            moving: None,
+        }
+    }
+}
+
 /// One step towards the desired ring. Each step may be repeated or interrupted safely.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -100,11 +111,7 @@ pub enum Finding {
 pub fn next(observed: &Observed, desired: &Desired) -> Plan {
     match &observed.ring {
         Some(ring) => with_ring(ring, observed, desired),
-        None => Plan {
-            step: without_ring(observed, desired),
-            findings: Vec::new(),
-            moving: None,
-        },
+        None => Plan::first(without_ring(observed, desired), Vec::new()),
     }
 }
 
@@ -136,20 +143,12 @@ fn without_ring(observed: &Observed, desired: &Desired) -> Step {
 
 /// Decides the step when all desired nodes answer and no node holds a placement.
 fn founding(observed: &Observed, desired: &Desired) -> Step {
-    let surplus: Vec<&String> = observed
-        .nodes
-        .keys()
-        .filter(|name| !desired.nodes.contains_key(*name))
-        .collect();
+    let is_surplus = |name: &&String| !desired.nodes.contains_key(*name);
+    let surplus: Vec<String> = observed.nodes.keys().filter(is_surplus).cloned().collect();
     if !surplus.is_empty() {
-        return remove_surplus(observed, &surplus);
+        return remove_surplus(observed, surplus);
     }
-    let ends = |name: &&String| {
-        observed
-            .nodes
-            .get(*name)
-            .is_some_and(|node| node.claim_ends)
-    };
+    let ends = |name: &&String| observed.is(name, |node| node.claim_ends);
     let ending: Vec<String> = desired.nodes.keys().filter(ends).cloned().collect();
     if !ending.is_empty() {
         return Step::AwaitNodes(ending); // they get other disks first, and other identities with them
@@ -169,18 +168,17 @@ fn founding(observed: &Observed, desired: &Desired) -> Step {
 
 /// Removes the surplus nodes that are known to hold no placement, because they say so, said so last, or never ran.
 /// Waits for the others: one of them may hold the placement of a ring whose record was lost.
-fn remove_surplus(observed: &Observed, surplus: &[&String]) -> Step {
+fn remove_surplus(observed: &Observed, surplus: Vec<String>) -> Step {
     let is_known = |node: &ObservedNode| {
         let held_none = node.last_held == Some(RingEpoch(0));
         node.report.is_some() || node.recorded.is_none() || held_none
     };
-    let (empty, unknown): (Vec<&String>, Vec<&String>) = surplus
-        .iter()
-        .partition(|name| observed.nodes.get(**name).is_some_and(is_known));
+    let is_empty = |name: &String| observed.is(name, is_known);
+    let (empty, unknown): (Vec<_>, _) = surplus.into_iter().partition(is_empty);
     if empty.is_empty() {
-        return Step::AwaitNodes(unknown.into_iter().cloned().collect());
+        return Step::AwaitNodes(unknown);
     }
-    Step::RemoveSurplus(empty.into_iter().cloned().collect())
+    Step::RemoveSurplus(empty)
 }
 
 /// Decides the step when a placement is recorded, which every member is to hold.
@@ -207,32 +205,21 @@ fn with_ring(ring: &Placement, observed: &Observed, desired: &Desired) -> Plan {
         }
     }
     if let Some(text) = contradiction(ring, &contradicting) {
-        return Plan {
-            step: Step::Blocked(Blocked::RingConflict(text)),
-            findings,
-            moving: None,
-        };
+        return Plan::first(Step::Blocked(Blocked::RingConflict(text)), findings);
     }
     if is_old {
         // Some node holds a newer placement. Decisions based on the old record would be wrong.
-        return Plan {
-            step: adopt(ring, observed),
-            findings,
-            moving: None,
-        };
+        return Plan::first(adopt(ring, observed), findings);
     }
     if let Some(here) = &observed.relocated {
         // A disk that is attached later may hold a newer placement, with the same epoch as the relocated one.
         let silent = silent(observed, desired);
-        return Plan {
-            step: if silent.is_empty() {
-                Step::Relocate(Box::new(here.clone()))
-            } else {
-                Step::AwaitNodes(silent)
-            },
-            findings: Vec::new(),
-            moving: None,
+        let step = if silent.is_empty() {
+            Step::Relocate(Box::new(here.clone()))
+        } else {
+            Step::AwaitNodes(silent)
         };
+        return Plan::first(step, Vec::new());
     }
     let (moving, next) = plan_change(ring, observed, desired, &losses);
     let gone = losses.stranded.into_iter();

@@ -81,6 +81,16 @@ impl Observed {
         (report.id == member.id).then_some(report)
     }
 
+    /// Whether there is a node of this name, and the fact holds for it.
+    pub(crate) fn is(&self, name: &str, fact: impl Fn(&ObservedNode) -> bool) -> bool {
+        self.nodes.get(name).is_some_and(fact)
+    }
+
+    /// Returns what the node of a member's name reports about its moves; `None` if it does not answer.
+    pub(crate) fn moves_of(&self, member: &Node) -> Option<&MovesReport> {
+        self.nodes.get(&member.name)?.moves.as_ref()
+    }
+
     /// Returns what a person has declared about a member that is given up; `None` if nobody has.
     pub(crate) fn written_off(&self, member: NodeId) -> Option<Standing> {
         if self.destroyed.contains(&member) {

@@ -29,7 +29,7 @@ pub struct PlanSummary {
 pub(super) fn plan_id(observed: &Observed, desired: &Desired, goal: &RingDesired<'_>) -> String {
     let mut text = format!("{};", goal.replication_factor.get());
     for (name, seat) in &desired.nodes {
-        let drains = observed.nodes.get(name).is_some_and(|node| node.drain);
+        let drains = observed.is(name, |node| node.drain);
         write!(text, "{name} {} {drains};", seat.capacity).expect("a string takes everything");
     }
     for id in goal.gone {

@@ -18,10 +18,7 @@ pub(super) struct EndingDisks<'a> {
 impl<'a> EndingDisks<'a> {
     /// Finds them among the members of the ring.
     pub(super) fn of(ring: &'a Placement, observed: &Observed) -> Self {
-        let ends = |member: &&Node| {
-            let node = observed.nodes.get(&member.name);
-            node.is_some_and(|node| node.claim_ends)
-        };
+        let ends = |member: &&Node| observed.is(&member.name, |node| node.claim_ends);
         let members = ring.nodes().iter().filter(ends);
         let names = members.map(|it| (it.id, it.name.as_str())).collect();
         Self { ring, names }

@@ -7,12 +7,8 @@ use crate::view::Observed;
 
 /// Returns the reports of all members, with what is known about whether each is alive.
 pub(super) fn evidence(ring: &Placement, observed: &Observed, losses: &Losses) -> Evidence {
-    let members = ring.nodes().iter();
-    Evidence(
-        members
-            .map(|member| (member.id, report(member, observed, losses)))
-            .collect(),
-    )
+    let entry = |member: &Node| (member.id, report(member, observed, losses));
+    Evidence(ring.nodes().iter().map(entry).collect())
 }
 
 /// Returns a member's report, or what is known about it if it does not answer.
@@ -21,16 +17,12 @@ pub(super) fn evidence(ring: &Placement, observed: &Observed, losses: &Losses) -
 /// `Observed` says so. That a disk never returns is for a person to say, too.
 fn report(member: &Node, observed: &Observed, losses: &Losses) -> RingReport {
     if observed.report_of(member).is_some() {
-        let node = observed.nodes.get(&member.name);
-        let moves = node.and_then(|node| node.moves.as_ref());
+        let moves = observed.moves_of(member);
+        let progress = moves.iter().flat_map(|moves| &moves.moves);
         return RingReport {
             standing: Standing::Alive,
             acked: moves.map_or_default(|moves| moves.acked),
-            moves: moves
-                .iter()
-                .flat_map(|moves| &moves.moves)
-                .map(|it| it.report.clone())
-                .collect(),
+            moves: progress.map(|it| it.report.clone()).collect(),
         };
     }
     let is_given_up = losses.given_up.contains(&member.id) || losses.replaced.contains(&member.id);

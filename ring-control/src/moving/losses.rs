@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_ring::{Move, Node, NodeId, PartitionId, Placement, partitions_below};
+use itertools::Itertools as _;
 use jiff::Timestamp;
 
 use crate::moving::presence::{Presence, is_displaced, is_owner, owns_all, presence};
@@ -95,25 +96,20 @@ pub(super) fn destroyed_partitions(ring: &Placement, observed: &Observed) -> BTr
 
 /// Finds the lost members and decides what is done about each.
 pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losses {
-    let mut missing: Vec<(&Node, Presence)> = ring
-        .nodes()
-        .iter()
-        .map(|member| (member, presence(member, observed)))
-        .filter(|(_, presence)| *presence != Presence::Present)
-        .collect();
+    let is_missing = |member: &&Node| presence(member, observed) != Presence::Present;
+    let mut missing: Vec<&Node> = ring.nodes().iter().filter(is_missing).collect();
     // Members that still have a claim come last: a disk that is already lost is replaced before the next one is given
     // up.
-    missing.sort_by_key(|(member, _)| is_stranded(member, observed));
+    missing.sort_by_key(|member| is_stranded(member, observed));
     let mut losses = Losses {
         replaced: begun(ring, &missing, observed),
         ..Losses::default()
     };
     let brake = brake(ring, &missing, observed, desired);
-    let mut stranded = missing.iter();
-    let any_is = stranded.any(|(member, _)| is_stranded(member, observed));
+    let any_is = missing.iter().any(|member| is_stranded(member, observed));
     let kept = any_is.then(|| why_kept(ring, &missing, observed, desired));
     let kept = kept.flatten();
-    for (member, _) in &missing {
+    for member in &missing {
         let confirmed = observed.written_off(member.id).is_some();
         let is_over = waited(member, observed) >= desired.replace_after;
         let given_up = is_displaced(member) || confirmed || (is_over && brake.is_none());
@@ -135,8 +131,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
         if !has_lost_disk || losses.replaced.contains(&member.id) {
             continue;
         }
-        let is_unused = |index| ring.is_unused(index);
-        if ring.index_of(member.id).is_some_and(is_unused) {
+        if !is_owner(member.id, ring) {
             losses.empty.insert(member.id);
         } else if is_next && !confirmed && desired.rules.write_min == 1 {
             // No move could end without its name, and a member that has left its place can't take it back.
@@ -158,14 +153,13 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
 }
 
 /// Returns the members whose replacement has already begun, as the placement shows.
-fn begun(ring: &Placement, missing: &[(&Node, Presence)], observed: &Observed) -> BTreeSet<NodeId> {
+fn begun(ring: &Placement, missing: &[&Node], observed: &Observed) -> BTreeSet<NodeId> {
     let is_lost = |id: NodeId| {
         let leaver = |it: &Move| it.lost && it.remove.is_some_and(|node| ring.node(node).id == id);
         ring.moves().iter().any(leaver)
     };
     missing
         .iter()
-        .map(|(node, _)| *node)
         .filter(|node| has_lost_disk(node, observed))
         .filter(|node| is_displaced(node) || is_lost(node.id))
         .map(|node| node.id)
@@ -220,31 +214,26 @@ pub(super) fn elapsed(since: Timestamp, observed: &Observed) -> Duration {
 /// stays a member until it is given up.
 fn brake(
     ring: &Placement,
-    missing: &[(&Node, Presence)],
+    missing: &[&Node],
     observed: &Observed,
     desired: &Desired,
 ) -> Option<String> {
     let counts = |node: &Node| {
-        let is_unused = |index| ring.is_unused(index);
-        let has_only_to_leave = !desired.nodes.contains_key(&node.name)
-            && ring.index_of(node.id).is_some_and(is_unused);
+        let has_only_to_leave = !desired.nodes.contains_key(&node.name) && !is_owner(node.id, ring);
         !is_displaced(node) && !has_only_to_leave
     };
-    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in ring.nodes().iter().filter(|node| counts(node)) {
-        *zones.entry(node.zone.0.as_str()).or_default() += 1;
-    }
+    let members = ring.nodes().iter().filter(|node| counts(node));
+    let zones = members.counts_by(|node| node.zone.0.as_str());
     let in_zones = zones.len() > 1;
     let mut domains: BTreeMap<&str, usize> = BTreeMap::new();
-    for (node, _) in missing.iter().filter(|(node, _)| counts(node)) {
+    for node in missing.iter().filter(|node| counts(node)) {
         let domain = if in_zones { &node.zone.0 } else { &node.name };
         *domains.entry(domain.as_str()).or_default() += 1;
     }
     if domains.len() > 1 {
-        let names: Vec<&str> = domains.into_keys().collect();
+        let names = domains.keys().join(", ");
         return Some(format!(
-            "more than one failure domain looks unhealthy: {}",
-            names.join(", ")
+            "more than one failure domain looks unhealthy: {names}"
         ));
     }
     let whole = domains
@@ -261,7 +250,7 @@ fn brake(
 /// machine may return, and the disk with it.
 fn why_kept(
     ring: &Placement,
-    missing: &[(&Node, Presence)],
+    missing: &[&Node],
     observed: &Observed,
     desired: &Desired,
 ) -> Option<String> {
@@ -274,7 +263,7 @@ fn why_kept(
     };
     let members = ring.nodes().iter();
     let mending = members.filter(|member| mends(member));
-    let absent = missing.iter().map(|(member, _)| *member).chain(mending);
+    let absent = missing.iter().copied().chain(mending);
     let absent: Vec<NodeId> = absent.map(|member| member.id).collect();
     // Acknowledged writes are on at least `write_min` owners: with fewer of them away, one that is left has the write.
     let written = usize::from(desired.rules.write_min);
@@ -287,13 +276,10 @@ fn why_kept(
     }
     // After a long outage all waiting times are over, and machines return one by one.
     let is_just_back = |member: &&Node| {
-        let placed = observed
-            .nodes
-            .get(&member.name)
-            .and_then(|node| node.placed_since);
-        let is_recent =
-            placed.is_some_and(|since| elapsed(since, observed) < desired.replace_after);
-        is_recent && !absent.contains(&member.id)
+        let node = observed.nodes.get(&member.name);
+        let placed = node.and_then(|node| node.placed_since);
+        let is_recent = |since| elapsed(since, observed) < desired.replace_after;
+        placed.is_some_and(is_recent) && !absent.contains(&member.id)
     };
     let back = &ring.nodes().iter().find(is_just_back)?.name;
     Some(format!(

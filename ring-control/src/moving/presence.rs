@@ -64,11 +64,7 @@ pub(super) fn owns_all(id: NodeId, ring: &Placement) -> bool {
 /// Returns the member, renamed to its id to make room for the node that replaces it.
 pub(super) fn displaced(member: &Node) -> Node {
     Node {
-        name: displaced_name(member.id),
+        name: member.id.to_string(),
         ..member.clone()
     }
-}
-
-fn displaced_name(id: NodeId) -> String {
-    id.to_string()
 }

@@ -31,12 +31,8 @@ fn to_copy(ring: &Placement, observed: &Observed, it: &Move, each: u64) -> u64 {
     let Some(joins) = it.add.filter(|_| it.stage <= Stage::Stream) else {
         return 0;
     };
-    let node = observed.nodes.get(&ring.node(joins).name);
-    let moves = node.and_then(|node| node.moves.as_ref());
-    let told = moves.and_then(|moves| {
-        let mut all = moves.moves.iter();
-        all.find(|progress| progress.report.id == it.id)
-    });
+    let moves = observed.moves_of(ring.node(joins));
+    let told = moves.and_then(|moves| moves.moves.iter().find(|told| told.report.id == it.id));
     told.map_or(each, |progress| still_to_copy(progress, each))
 }
 

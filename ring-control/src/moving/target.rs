@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_ring::{
     Desired as RingDesired, Node, NodeId, NodeState, Placement, ReplicationFactor, Zone,
 };
+use itertools::Itertools as _;
 
 use crate::moving::Kind;
 use crate::moving::join_barrier::{awaits_disk, passes};
@@ -60,19 +61,18 @@ impl Members {
         }
     }
 
-    fn are_enough_for(&self, copies: ReplicationFactor) -> bool {
+    fn active(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.iter();
-        let active = nodes.filter(|node| node.state == NodeState::Active);
-        active.count() >= usize::from(copies.get())
+        nodes.filter(|node| node.state == NodeState::Active)
+    }
+
+    fn are_enough_for(&self, copies: ReplicationFactor) -> bool {
+        self.active().count() >= usize::from(copies.get())
     }
 
     /// Sorts further members so that each is of the zone that has the fewest active nodes, counting those before it.
     fn sort_by_need(&self, further: &mut [&Node]) {
-        let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
-        let nodes = self.nodes.iter();
-        for node in nodes.filter(|node| node.state == NodeState::Active) {
-            *sizes.entry(node.zone.0.as_str()).or_default() += 1;
-        }
+        let mut sizes = self.active().counts_by(|node| node.zone.0.as_str());
         let mut ranks: BTreeMap<NodeId, usize> = BTreeMap::new();
         for member in further.iter().copied() {
             let size = sizes.entry(member.zone.0.as_str()).or_default();
@@ -208,11 +208,7 @@ impl TargetBuilder<'_> {
         }
         node.state = NodeState::Active;
         self.target.end.nodes.push(node.clone());
-        let owns_nothing = self
-            .ring
-            .index_of(member.id)
-            .is_some_and(|index| self.ring.is_unused(index));
-        if member.state == NodeState::Draining && owns_nothing {
+        if member.state == NodeState::Draining && !is_owner(member.id, self.ring) {
             if let Err(wait) = passes(self.ring, self.observed, member) {
                 node.state = NodeState::Draining;
                 self.target.waits.push(wait);
@@ -292,8 +288,7 @@ impl TargetBuilder<'_> {
                 self.target.now.gone.insert(member.id);
                 self.target.end.gone.insert(member.id);
             }
-            let index = self.ring.index_of(member.id);
-            if index.is_some_and(|index| self.ring.is_unused(index))
+            if !is_owner(member.id, self.ring)
                 && let Some(wait) = self.unfinished(member)
             {
                 self.target.waits.push(wait);
@@ -425,19 +420,12 @@ impl TargetBuilder<'_> {
     fn displaced_member(&mut self, member: &Node) {
         self.target.displaces = true;
         self.target.end.gone.insert(member.id);
-        let active = |name: &String| {
-            let mut nodes = self.target.now.nodes.iter();
-            nodes.any(|node| node.name == *name && node.state == NodeState::Active)
-        };
-        // Other new nodes may never pass their barrier, and copies are missing meanwhile.
         let now = &self.target.now;
-        let succeeds = |node: &Node| {
-            node.addresses == member.addresses
-                && node.state == NodeState::Active
-                && !is_displaced(node)
-        };
+        let active = |name: &String| now.active().any(|node| node.name == *name);
+        // Other new nodes may never pass their barrier, and copies are missing meanwhile.
+        let succeeds = |node: &Node| node.addresses == member.addresses && !is_displaced(node);
         let is_succeeded =
-            now.nodes.iter().any(succeeds) && now.are_enough_for(self.ring.replication_factor());
+            now.active().any(succeeds) && now.are_enough_for(self.ring.replication_factor());
         if is_succeeded || self.target.joining.iter().all(active) {
             self.target.now.gone.insert(member.id);
         } else {
@@ -466,10 +454,7 @@ impl TargetBuilder<'_> {
 
     fn kind(&self) -> Kind {
         let target = &self.target;
-        let drains = |name: &String| {
-            let node = self.observed.nodes.get(name);
-            node.is_some_and(|node| node.drain)
-        };
+        let drains = |name: &String| self.observed.is(name, |node| node.drain);
         if target.displaces || !target.end.gone.is_empty() {
             Kind::Replace
         } else if target.replication_factor != self.ring.replication_factor() {
