@@ -13,7 +13,7 @@
 //! Decided elsewhere: which states an owner may accept (by its promises), and how a request changes the value (by the
 //! proposer).
 
-use std::fmt;
+use derive_more::Display;
 
 use crate::dot::{Actor, Counter, Dot};
 use crate::hlc::HlcStamp;
@@ -26,7 +26,8 @@ use crate::vnode_clock::{EpochError, VnodeClock};
 
 /// Ballot number of one attempt to agree on a key's next state. The larger ballot wins: rounds are compared first, then
 /// proposers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{round} by {proposer}")]
 pub struct Ballot {
     /// Number of the round; at least 1.
     pub round: Counter,
@@ -49,12 +50,6 @@ impl Ballot {
 impl From<Dot> for Ballot {
     fn from(dot: Dot) -> Self {
         Self::new(dot.counter, dot.actor)
-    }
-}
-
-impl fmt::Display for Ballot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} by {}", self.round, self.proposer)
     }
 }
 
@@ -92,20 +87,7 @@ impl KeyState {
             recent: requests.unwrap_or_default(),
             ..Self::default()
         };
-        let NewWrite {
-            content,
-            stamp,
-            expires_at_ms,
-            request_id,
-        } = write;
-        state.add(Sibling {
-            dot: ballot.dot(),
-            content,
-            stamp,
-            expires_at_ms,
-            request_id,
-            notes: None,
-        });
+        state.add(write.named(ballot.dot()));
         state
     }
 

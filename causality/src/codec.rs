@@ -69,12 +69,9 @@ pub enum CodecError {
     /// The input ends early.
     #[error("input ends early")]
     Truncated,
-    /// The input breaks an invariant.
-    #[error("malformed input: {what}")]
-    Invalid {
-        /// Description of the invariant.
-        what: &'static str,
-    },
+    /// The input breaks an invariant, which the text describes.
+    #[error("malformed input: {0}")]
+    Invalid(&'static str),
 }
 
 impl KeyState {
@@ -121,13 +118,8 @@ impl KeyState {
         for _ in 0..reader.count(SIBLING_BYTES_MIN)? {
             let sibling = read_sibling(&mut reader, (&clock, allowed), bytes)?;
             used |= flags_of(&sibling);
-            if siblings
-                .last()
-                .is_some_and(|last: &Sibling| last.dot >= sibling.dot)
-            {
-                return Err(CodecError::Invalid {
-                    what: "siblings are not sorted",
-                });
+            if siblings.last().is_some_and(|last| last.dot >= sibling.dot) {
+                return Err(CodecError::Invalid("siblings are not sorted"));
             }
             siblings.push(sibling);
         }
@@ -137,16 +129,16 @@ impl KeyState {
             let stamp = HlcStamp(reader.u64()?);
             let id = read_request(&mut reader)?;
             if !recent.push_descending(RecentRequest { stamp, id, dot }) {
-                return Err(CodecError::Invalid {
-                    what: "recent requests are too many, unsorted or too old",
-                });
+                return Err(CodecError::Invalid(
+                    "recent requests are too many, unsorted or too old",
+                ));
             }
         }
         reader.end()?;
         if allowed & OF_REGISTERS != 0 && used & OF_REGISTERS == 0 {
-            return Err(CodecError::Invalid {
-                what: "a state without registers is in their format",
-            });
+            return Err(CodecError::Invalid(
+                "a state without registers is in their format",
+            ));
         }
         Ok(Self {
             clock,
@@ -234,15 +226,11 @@ fn read_sibling(
 ) -> Result<Sibling, CodecError> {
     let flags = reader.byte()?;
     if flags & !allowed != 0 {
-        return Err(CodecError::Invalid {
-            what: "unknown sibling flag",
-        });
+        return Err(CodecError::Invalid("unknown sibling flag"));
     }
     let has = |flag| flags & flag != 0;
     if has(SUM) && has(TOMBSTONE | COUNTED | CUT) {
-        return Err(CodecError::Invalid {
-            what: "a sum is nothing else",
-        });
+        return Err(CodecError::Invalid("a sum is nothing else"));
     }
     let dot = read_event(reader, clock)?;
     Ok(Sibling {
@@ -279,9 +267,7 @@ fn read_sum(reader: &mut Reader<'_>, dot: Dot, whole: &Bytes) -> Result<Sum, Cod
             label,
         });
     }
-    Err(CodecError::Invalid {
-        what: "a sum begins after its last event",
-    })
+    Err(CodecError::Invalid("a sum begins after its last event"))
 }
 
 fn read_counted(
@@ -303,9 +289,7 @@ fn read_counted(
     if counted.len() == count && count > 0 {
         return Ok(counted);
     }
-    Err(CodecError::Invalid {
-        what: "noted sums are none, or not sorted",
-    })
+    Err(CodecError::Invalid("noted sums are none, or not sorted"))
 }
 
 fn read_cut(reader: &mut Reader<'_>) -> Result<Cut, CodecError> {
@@ -315,9 +299,8 @@ fn read_cut(reader: &mut Reader<'_>) -> Result<Cut, CodecError> {
     for _ in 0..count {
         vnodes.push((VnodeId(reader.u64()?), HlcStamp(reader.u64()?)));
     }
-    Cut::from_parts(floor, vnodes).ok_or(CodecError::Invalid {
-        what: "cut is not sorted, or below its floor",
-    })
+    Cut::from_parts(floor, vnodes)
+        .ok_or(CodecError::Invalid("cut is not sorted, or below its floor"))
 }
 
 fn put_event(out: &mut Vec<u8>, clock: &VersionVector, dot: Dot) {
@@ -336,9 +319,7 @@ fn read_event(reader: &mut Reader<'_>, clock: &VersionVector) -> Result<Dot, Cod
         .and_then(|at| clock.iter().nth(at));
     match entry {
         Some((actor, known)) if (1..=known).contains(&counter) => Ok(actor.dot(counter)),
-        _ => Err(CodecError::Invalid {
-            what: "event is not covered by the clock",
-        }),
+        _ => Err(CodecError::Invalid("event is not covered by the clock")),
     }
 }
 

@@ -35,7 +35,8 @@ const CONTEXT_BYTES_MAX: usize = 1 + TAG_BYTES + 3 + MAX_CONTEXT_ACTORS * ENTRY_
 
 /// The cluster's secret key for tags; the same on all nodes. While the secret is being changed there are two: one makes
 /// tags, and tags of both are accepted.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ContextKey(..)")]
 pub struct ContextKey {
     signs: [u8; 32],
     other: Option<[u8; 32]>,
@@ -77,12 +78,6 @@ impl ContextKey {
     pub fn has_sealed(&self, content: &[u8], tag: &[u8]) -> bool {
         let tag = <[u8; TAG_BYTES]>::try_from(tag);
         tag.is_ok_and(|tag| self.is_made(&tag, |secret| seal_of(secret, content)))
-    }
-}
-
-impl std::fmt::Debug for ContextKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ContextKey(..)")
     }
 }
 

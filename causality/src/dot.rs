@@ -3,23 +3,18 @@
 //! Invariant: a [`Dot`] names at most one written value in the whole life of a cluster. This module only gives
 //! the names their shape; [`crate::minting`] keeps the invariant.
 
-use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
+use derive_more::Display;
 use thiserror::Error;
 
 /// Identity of one vnode's data, random, made together with that data (rule V1).
 ///
 /// A wiped, rebuilt or restored vnode gets a new one: an id stands for an unbroken memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{_0:016x}")]
 pub struct VnodeId(pub u64);
-
-impl fmt::Display for VnodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
 
 /// Number of a period in which one vnode remembers all of its events on a key. A vnode that may have forgotten events
 /// of a key continues under a fresh epoch (rules V2 to V5).
@@ -32,7 +27,8 @@ pub type Counter = u64;
 /// Author of events: a vnode during one key epoch. Its counters grow by one and never restart.
 ///
 /// Written as the vnode in 16 hex digits, a dot, and the epoch in decimal: `00000000000000a7.7`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{vnode}.{}", epoch.0)]
 pub struct Actor {
     /// The vnode that writes.
     pub vnode: VnodeId,
@@ -52,12 +48,6 @@ impl Actor {
             actor: self,
             counter,
         }
-    }
-}
-
-impl fmt::Display for Actor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.vnode, self.epoch.0)
     }
 }
 
@@ -96,18 +86,13 @@ impl FromStr for Actor {
 }
 
 /// Name of one write event: the `counter`-th of its actor on a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{actor}:{counter}")]
 pub struct Dot {
     /// Actor that wrote.
     pub actor: Actor,
     /// Number of the event among the actor's; at least 1.
     pub counter: Counter,
-}
-
-impl fmt::Display for Dot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.actor, self.counter)
-    }
 }
 
 #[cfg(test)]

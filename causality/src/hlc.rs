@@ -9,8 +9,7 @@
 //! another node that is more than [`MAX_SKEW_MS`] ahead is refused, because it would win over every later write for as
 //! long as it is ahead.
 
-use std::fmt;
-
+use derive_more::Display;
 use thiserror::Error;
 
 /// Most milliseconds that a stamp of another node may be ahead of this node's wall clock.
@@ -20,7 +19,8 @@ const LOGICAL_BITS: u32 = 16;
 const WALL_MS_MAX: u64 = u64::MAX >> LOGICAL_BITS;
 
 /// A timestamp of a hybrid logical clock, ordered by time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{}+{}", self.ms(), self.logical())]
 pub struct HlcStamp(pub u64);
 
 impl HlcStamp {
@@ -77,12 +77,6 @@ impl HlcStamp {
             return Err(HlcError::TooFarBehind { behind_ms });
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for HlcStamp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}+{}", self.ms(), self.logical())
     }
 }
 

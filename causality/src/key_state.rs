@@ -17,6 +17,7 @@
 //! **Last writer wins.** [`KeyState::reduce_lww`] after each sync keeps the laws as long as invariant I5 holds.
 
 use bytes::Bytes;
+use itertools::{EitherOrBoth, Itertools as _};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
@@ -104,22 +105,14 @@ impl KeyState {
     /// Returns the event that a request resulted in, if the key still remembers it. Of two events it is the smaller
     /// dot.
     pub fn known_request(&self, id: RequestId) -> Option<Dot> {
-        let written = self
-            .siblings
-            .iter()
-            .find(|sibling| sibling.request_id == Some(id));
-        let written = written.map(|sibling| sibling.dot);
+        let written = self.written_by(id).map(|sibling| sibling.dot);
         let remembered = self.recent.find(id);
         written.into_iter().chain(remembered).min()
     }
 
     /// Whether a value or tombstone of this request is there, and the request wanted to write something else.
     pub fn contradicts(&self, id: RequestId, content: &Content) -> bool {
-        let written = self
-            .siblings
-            .iter()
-            .find(|sibling| sibling.request_id == Some(id));
-        written.is_some_and(|sibling| {
+        self.written_by(id).is_some_and(|sibling| {
             let is_dropped = sibling.content.is_tombstone() && sibling.expires_at_ms.is_some();
             sibling.content != *content && !is_dropped
         })
@@ -142,26 +135,14 @@ impl KeyState {
     ///
     /// A sibling stays if both have it, or if one has it and the other has not heard of it.
     pub fn sync(&mut self, other: &Self) {
-        let mut merged = Siblings::new();
-        let mut ours = self.siblings.drain(..).peekable();
-        let mut theirs = other.siblings.iter().peekable();
-        loop {
-            match (ours.peek().map(|s| s.dot), theirs.peek().map(|s| s.dot)) {
-                (Some(a), Some(b)) if a == b => {
-                    let theirs = theirs.next();
-                    merged.extend(ours.next().map(|ours| with_value(ours, theirs)));
-                }
-                (Some(a), b) if b.is_none_or(|b| a < b) => {
-                    merged.extend(ours.next().filter(|s| !other.clock.covers(s.dot)));
-                }
-                (_, Some(_)) => {
-                    merged.extend(theirs.next().filter(|s| !self.clock.covers(s.dot)).cloned());
-                }
-                _ => break,
-            }
-        }
-        drop(ours);
-        self.siblings = merged;
+        let ours = self.siblings.drain(..);
+        let both = ours.merge_join_by(&other.siblings, |ours, theirs| ours.dot.cmp(&theirs.dot));
+        let staying = both.filter_map(|sibling| match sibling {
+            EitherOrBoth::Both(ours, theirs) => Some(with_value(ours, theirs)),
+            EitherOrBoth::Left(ours) => (!other.clock.covers(ours.dot)).then_some(ours),
+            EitherOrBoth::Right(theirs) => (!self.clock.covers(theirs.dot)).then(|| theirs.clone()),
+        });
+        self.siblings = staying.collect();
         self.clock.join(&other.clock);
         self.recent.join(&other.recent);
     }
@@ -324,6 +305,10 @@ impl KeyState {
         self.siblings.insert(at, sibling);
     }
 
+    fn written_by(&self, id: RequestId) -> Option<&Sibling> {
+        self.siblings.iter().find(|it| it.request_id == Some(id))
+    }
+
     fn dots(&self) -> impl Iterator<Item = Dot> {
         self.siblings.iter().map(|sibling| sibling.dot)
     }
@@ -354,8 +339,8 @@ impl KeyState {
 /// Merges two replicas' copies of the same sibling. They are equal, except that one may have dropped the value after it
 /// expired, or earlier because of a wrong clock. The result has the value if either has it. So it does not depend on
 /// the order of merging, and a value that was dropped too early comes back.
-fn with_value(mut ours: Sibling, theirs: Option<&Sibling>) -> Sibling {
-    if let (Content::Tombstone, Some(theirs)) = (&ours.content, theirs) {
+fn with_value(mut ours: Sibling, theirs: &Sibling) -> Sibling {
+    if ours.content.is_tombstone() {
         ours.content = theirs.content.clone();
     }
     ours

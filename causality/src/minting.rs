@@ -69,6 +69,20 @@ pub struct NewWrite {
     pub request_id: Option<RequestId>,
 }
 
+impl NewWrite {
+    /// Returns the sibling that the write becomes under this dot.
+    pub(crate) fn named(self, dot: Dot) -> Sibling {
+        Sibling {
+            dot,
+            content: self.content,
+            stamp: self.stamp,
+            expires_at_ms: self.expires_at_ms,
+            request_id: self.request_id,
+            notes: None,
+        }
+    }
+}
+
 /// A write that has its dot, and the state that results from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Minted {
@@ -170,20 +184,7 @@ impl VnodeClock {
         }
         check_limits(&state, local, &write)?;
         let dot = self.next_dot(local, context, &state)?;
-        let NewWrite {
-            content,
-            stamp,
-            expires_at_ms,
-            request_id,
-        } = write;
-        state.add(Sibling {
-            dot,
-            content,
-            stamp,
-            expires_at_ms,
-            request_id,
-            notes: None,
-        });
+        state.add(write.named(dot));
         Ok(Minted {
             state,
             dot,

@@ -105,15 +105,12 @@ impl KeyState {
 
     /// Returns which members of the key are deleted, as far as this copy knows; `None` if the key never had members.
     pub fn cut(&self, now_ms: u64) -> Option<Cut> {
-        let noted = self
-            .siblings
-            .iter()
-            .filter_map(|sibling| sibling.notes.as_ref()?.cut.as_ref());
-        let mut cut = noted.fold(None, |all: Option<Cut>, one| {
-            let mut all = all.unwrap_or_default();
-            all.join(one);
-            Some(all)
-        })?;
+        let notes = self.siblings.iter().filter_map(|it| it.notes.as_deref());
+        let mut noted = notes.filter_map(|notes| notes.cut.as_ref());
+        let mut cut = noted.next()?.clone();
+        for other in noted {
+            cut.join(other);
+        }
         let base = self.base(&Cut::default());
         if let Some(ended) = base.and_then(|base| ended_ms(base, now_ms)) {
             cut.join(&Cut::until_ms(ended));

@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use itertools::merge_join_by;
 use smallvec::SmallVec;
 
 use crate::dot::{Actor, Counter, Dot, VnodeId};
@@ -65,22 +66,8 @@ impl VersionVector {
             return;
         }
         let mut merged = Entries::with_capacity(self.len().max(other.len()));
-        let mut ours = self.entries.iter().copied().peekable();
-        let mut theirs = other.entries.iter().copied().peekable();
-        while let (Some(&(a, m)), Some(&(b, n))) = (ours.peek(), theirs.peek()) {
-            if a <= b {
-                ours.next();
-            }
-            if b <= a {
-                theirs.next();
-            }
-            merged.push(match a.cmp(&b) {
-                Ordering::Less => (a, m),
-                Ordering::Equal => (a, m.max(n)),
-                Ordering::Greater => (b, n),
-            });
-        }
-        merged.extend(ours.chain(theirs));
+        let both = merge_join_by(self.iter(), other.iter(), |(a, _), (b, _)| a.cmp(b));
+        merged.extend(both.map(|of_one_actor| of_one_actor.reduce(Ord::max)));
         self.entries = merged;
     }
 

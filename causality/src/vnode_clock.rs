@@ -87,9 +87,9 @@ impl VnodeRecord {
         };
         reader.end()?;
         if record.next_key_epoch > record.lease_end || record.min_valid_epoch > record.lease_end {
-            return Err(CodecError::Invalid {
-                what: "vnode record's epochs are out of order",
-            });
+            return Err(CodecError::Invalid(
+                "vnode record's epochs are out of order",
+            ));
         }
         Ok(record)
     }

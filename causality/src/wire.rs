@@ -90,9 +90,9 @@ impl<'a> Reader<'a> {
                 return Ok(number);
             }
         }
-        Err(CodecError::Invalid {
-            what: "number is too large or not in its shortest form",
-        })
+        Err(CodecError::Invalid(
+            "number is too large or not in its shortest form",
+        ))
     }
 
     pub(crate) fn zigzag(&mut self) -> Result<i64, CodecError> {
@@ -101,9 +101,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn varint_u32(&mut self) -> Result<u32, CodecError> {
-        u32::try_from(self.varint()?).map_err(|_| CodecError::Invalid {
-            what: "number exceeds 32 bits",
-        })
+        u32::try_from(self.varint()?).map_err(|_| CodecError::Invalid("number exceeds 32 bits"))
     }
 
     /// Reads the number of items that follow, each at least `item_bytes` long. Fails if the input is too short for
@@ -123,9 +121,9 @@ impl<'a> Reader<'a> {
             let vnode = VnodeId(self.u64()?);
             let actor = Actor::new(vnode, KeyEpoch(self.varint_u32()?));
             if !clock.push_ascending(actor, self.varint()?) {
-                return Err(CodecError::Invalid {
-                    what: "clock is not sorted or has a counter 0",
-                });
+                return Err(CodecError::Invalid(
+                    "clock is not sorted or has a counter 0",
+                ));
             }
         }
         Ok(clock)
@@ -142,9 +140,7 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(CodecError::Invalid {
-                what: "bytes after the end",
-            })
+            Err(CodecError::Invalid("bytes after the end"))
         }
     }
 }
