@@ -34,11 +34,7 @@ impl From<&Placement> for wire::Placement {
             partitions: document.partitions.get(),
             replication_factor: document.replication_factor.get().into(),
             nodes: document.nodes.into_iter().map(wire::Node::from).collect(),
-            owners: document
-                .owners
-                .into_iter()
-                .map(|owner| owner.0.into())
-                .collect(),
+            owners: document.owners.iter().map(|it| it.0.into()).collect(),
             moves: document.moves.iter().map(wire::Move::from).collect(),
             fingerprint: placement.fingerprint(),
             format: placement.format(),
@@ -50,38 +46,26 @@ impl TryFrom<wire::Placement> for Placement {
     type Error = PlacementRefused;
 
     fn try_from(placement: wire::Placement) -> Result<Self, Self::Error> {
-        let invalid =
-            |field| move |reason: &dyn ToString| FieldRefused::invalid(field, reason.to_string());
+        let invalid = |field, why: &dyn ToString| FieldRefused::invalid(field, why.to_string());
         // This has to be checked first, because the rest may look different in a later format. Unknown fields are
         // ignored.
         if placement.format > FINGERPRINT_FORMAT {
             return Err(PlacementError::Format(placement.format).into());
         }
+        let cluster_id = placement.cluster_id.parse();
+        let partitions = PartitionCount::new(placement.partitions);
+        let nodes = placement.nodes.into_iter().map(Node::try_from);
+        let owners = placement.owners.iter().map(|it| node_index("owners", *it));
+        let moves = placement.moves.into_iter().map(Move::try_from);
         let document = PlacementDocument {
-            cluster_id: placement
-                .cluster_id
-                .parse()
-                .map_err(|e| invalid("cluster_id")(&e))?,
+            cluster_id: cluster_id.map_err(|why| invalid("cluster_id", &why))?,
             epoch: RingEpoch(placement.epoch),
             hash_seed: HashSeed(placement.hash_seed),
-            partitions: PartitionCount::new(placement.partitions)
-                .map_err(|e| invalid("partitions")(&e))?,
+            partitions: partitions.map_err(|why| invalid("partitions", &why))?,
             replication_factor: replication_factor(placement.replication_factor)?,
-            nodes: placement
-                .nodes
-                .into_iter()
-                .map(Node::try_from)
-                .collect::<Result<_, _>>()?,
-            owners: placement
-                .owners
-                .into_iter()
-                .map(|owner| node_index("owners", owner))
-                .collect::<Result<_, _>>()?,
-            moves: placement
-                .moves
-                .into_iter()
-                .map(Move::try_from)
-                .collect::<Result<_, _>>()?,
+            nodes: nodes.collect::<Result<_, _>>()?,
+            owners: owners.collect::<Result<_, _>>()?,
+            moves: moves.collect::<Result<_, _>>()?,
             format: placement.format,
             fingerprint: (placement.fingerprint != 0).then_some(placement.fingerprint),
         };

@@ -73,26 +73,14 @@ pub fn read_status(status: &Status) -> RequestError {
             ..without_details(status)
         };
     };
+    let told = |name: &str| info.metadata.get(name).map(String::as_str);
     RequestError {
-        code: info
-            .reason
-            .parse()
-            .unwrap_or_else(|()| code_of(status.code())),
+        code: info.reason.parse().unwrap_or(code_of(status.code())),
         message: status.message().to_owned(),
-        outcome: info
-            .metadata
-            .get("outcome")
-            .map_or(Outcome::Unknown, |text| Outcome::from_wire(text)),
+        outcome: told("outcome").map_or(Outcome::Unknown, Outcome::from_wire),
         retry_after,
-        context: info
-            .metadata
-            .get("context")
-            .and_then(|text| hex::decode(text).ok())
-            .map(Bytes::from),
-        current: info
-            .metadata
-            .get("current")
-            .and_then(|text| text.parse().ok()),
+        context: told("context").and_then(|text| hex::decode(text).ok().map(Bytes::from)),
+        current: told("current").and_then(|text| text.parse().ok()),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Certificates of a node: for other nodes and the operator, for clients, and for other sites.
 
-use std::fmt;
 use std::time::Duration;
 
+use derive_more::Display;
 use rustls::pki_types::UnixTime;
 
 use crate::credentials::{Acceptor, CertificateError, Chain, Credentials, Pem, unusable};
@@ -21,7 +21,8 @@ pub type ClientCertificate = Followed<Shown>;
 pub type SiteCertificates = Followed<BetweenSites>;
 
 /// A node's certificate, the authorities that it trusts, and its connection terms.
-#[derive(Debug)]
+#[derive(Debug, Display)]
+#[display("{identity}, {}", terms.issue)]
 pub struct Held {
     /// The certificate with its key and the trusted authorities.
     pub credentials: Credentials,
@@ -49,12 +50,7 @@ impl InFiles for Held {
     const NEEDED: usize = 3;
 
     fn read(files: &Files) -> Result<Self, CertificateError> {
-        let [certificate, key, authorities, terms] = [0, 1, 2, 3].map(|file| files.get(file));
-        let credentials = Credentials::read(&Pem {
-            certificate: certificate.to_vec(),
-            key: key.to_vec(),
-            authorities: authorities.to_vec(),
-        })?;
+        let (credentials, terms) = (credentials_in(files)?, files.get(3));
         let identity = credentials.identity().cloned();
         let identity = identity.filter(|it| matches!(it.role, Role::Node(_)));
         let nobody = "it is of no node: one of its names must be annulus://<cluster>/node/<name>";
@@ -93,14 +89,18 @@ impl InFiles for Held {
     }
 }
 
-impl fmt::Display for Held {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {}", self.identity, self.terms.issue)
-    }
+/// Reads credentials from the first three files: the certificate, its key, and the authorities.
+fn credentials_in(files: &Files) -> Result<Credentials, CertificateError> {
+    Credentials::read(&Pem {
+        certificate: files.get(0).to_vec(),
+        key: files.get(1).to_vec(),
+        authorities: files.get(2).to_vec(),
+    })
 }
 
 /// A certificate for connections of clients.
-#[derive(Debug)]
+#[derive(Debug, Display)]
+#[display("what clients are shown")]
 pub struct Shown {
     /// Accepts connections of clients with this certificate.
     pub acceptor: Acceptor,
@@ -126,20 +126,11 @@ impl InFiles for Shown {
     fn ends(&self) -> Option<Duration> {
         self.chain.ends()
     }
-
-    fn check_same(&self, _before: &Self) -> Result<(), CertificateError> {
-        Ok(())
-    }
-}
-
-impl fmt::Display for Shown {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("what clients are shown")
-    }
 }
 
 /// A node's certificate for connections between sites, and the authorities of the other sites.
-#[derive(Debug)]
+#[derive(Debug, Display)]
+#[display("what other sites are shown")]
 pub struct BetweenSites {
     /// The certificate with its key, and the authorities of the other sites.
     pub credentials: Credentials,
@@ -151,16 +142,10 @@ impl InFiles for BetweenSites {
     const NEEDED: usize = 3;
 
     fn read(files: &Files) -> Result<Self, CertificateError> {
-        let [certificate, key, authorities] = [0, 1, 2].map(|file| files.get(file).to_vec());
-        if authorities.is_empty() {
+        if files.get(2).is_empty() {
             return Err(unusable("sites.crt", "there is no certificate in it"));
         }
-        let credentials = Credentials::read(&Pem {
-            certificate,
-            key,
-            authorities,
-        });
-        let credentials = credentials.map_err(|error| match error {
+        let credentials = credentials_in(files).map_err(|error| match error {
             CertificateError::Unusable {
                 file: "ca.crt",
                 reason,
@@ -177,15 +162,5 @@ impl InFiles for BetweenSites {
 
     fn ends(&self) -> Option<Duration> {
         self.credentials.ends()
-    }
-
-    fn check_same(&self, _before: &Self) -> Result<(), CertificateError> {
-        Ok(())
-    }
-}
-
-impl fmt::Display for BetweenSites {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("what other sites are shown")
     }
 }

@@ -92,14 +92,9 @@ impl Caller {
 }
 
 /// Accepts connections over TLS. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Acceptor(..)")]
 pub struct Acceptor(Arc<ServerConfig>);
-
-impl fmt::Debug for Acceptor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Acceptor").finish_non_exhaustive()
-    }
-}
 
 impl Acceptor {
     /// Returns an acceptor that presents this certificate, given as PEM, and asks the other side for none.

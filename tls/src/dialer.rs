@@ -1,6 +1,5 @@
 //! Makes connections over TLS, and checks the certificate of the other side.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,14 +24,9 @@ use crate::gathering::Gathering;
 use crate::identity::Identity;
 
 /// Makes connections over TLS. It has the trusted authorities, and the certificate to present, if any. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Dialer(..)")]
 pub struct Dialer(Arc<ClientConfig>);
-
-impl fmt::Debug for Dialer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Dialer").finish_non_exhaustive()
-    }
-}
 
 /// A connection that is being made.
 type Connecting = BoxFuture<'static, io::Result<TokioIo<Gathering<TlsStream<TcpStream>>>>>;

@@ -33,7 +33,9 @@ pub trait InFiles: fmt::Display + Sized {
     fn ends(&self) -> Option<Duration>;
 
     /// Checks that the value may follow the previous one: it has the same holder, and is not more open by an omission.
-    fn check_same(&self, before: &Self) -> Result<(), CertificateError>;
+    fn check_same(&self, _before: &Self) -> Result<(), CertificateError> {
+        Ok(())
+    }
 }
 
 /// Contents of the files, in the order of their names. A file that does not exist counts as empty.
@@ -46,21 +48,17 @@ impl Files {
         self.0.get(file).map_or_default(Vec::as_slice)
     }
 
-    async fn read(
-        directory: &Path,
-        names: &[&'static str],
-        needed: usize,
-    ) -> Result<Self, CertificateError> {
+    async fn read<T: InFiles>(directory: &Path) -> Result<Self, CertificateError> {
         let mut files = Vec::new();
-        for (place, name) in names.iter().enumerate() {
+        for (place, name) in T::NAMES.iter().enumerate() {
             let path = directory.join(name);
             let file = match tokio::fs::read(&path).await {
                 // It may be in the middle of being written, and must not pass for one that does not exist.
-                Ok(file) if file.is_empty() && place >= needed => {
+                Ok(file) if file.is_empty() && place >= T::NEEDED => {
                     return Err(unusable(name, "it is empty"));
                 }
                 Ok(file) => file,
-                Err(error) if place >= needed && error.kind() == io::ErrorKind::NotFound => {
+                Err(error) if place >= T::NEEDED && error.kind() == io::ErrorKind::NotFound => {
                     Vec::new()
                 }
                 Err(source) => return Err(CertificateError::Read { path, source }),
@@ -96,7 +94,7 @@ impl<T> fmt::Debug for Followed<T> {
 impl<T: InFiles> Followed<T> {
     /// Reads the value from the files of a directory.
     pub async fn open(directory: &Path) -> Result<Self, CertificateError> {
-        let files = Files::read(directory, T::NAMES, T::NEEDED).await?;
+        let files = Files::read::<T>(directory).await?;
         let held = (Arc::new(T::read(&files)?), Arc::new(files));
         Ok(Self(Arc::new(Inner {
             directory: directory.to_owned(),
@@ -136,7 +134,7 @@ impl<T: InFiles> Followed<T> {
     }
 
     async fn take_files(&self) -> Result<bool, CertificateError> {
-        let files = Files::read(&self.0.directory, T::NAMES, T::NEEDED).await?;
+        let files = Files::read::<T>(&self.0.directory).await?;
         if *self.0.held.borrow().1 == files {
             return Ok(false);
         }

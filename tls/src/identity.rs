@@ -4,8 +4,7 @@
 //! `annulus://<cluster>/user/<name>/<mark>`. The cluster is the uid of its KVCluster, or any other word that all of its
 //! certificates share.
 
-use std::fmt;
-
+use derive_more::Display;
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
@@ -16,7 +15,8 @@ const SCHEME: &str = "annulus://";
 pub const SITE_HOST: &str = "node.annulus.internal";
 
 /// Identity of a node, an operator or a user.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("{SCHEME}{cluster}/{role}")]
 pub struct Identity {
     /// Cluster that the holder belongs to.
     pub cluster: String,
@@ -25,13 +25,16 @@ pub struct Identity {
 }
 
 /// Role of a certificate's holder in a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
 pub enum Role {
     /// The node with this name.
+    #[display("node/{_0}")]
     Node(String),
     /// The operator, which manages the nodes.
+    #[display("operator")]
     Operator,
     /// A user, who reads and writes keys.
+    #[display("user/{name}/{mark}")]
     User {
         /// Name of the user.
         name: String,
@@ -67,17 +70,6 @@ impl Identity {
         let mut named = certificate.valid_uri_names().filter_map(Self::parse);
         let first = named.next()?;
         named.next().is_none().then_some(first)
-    }
-}
-
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}/", self.cluster)?;
-        match &self.role {
-            Role::Node(name) => write!(f, "node/{name}"),
-            Role::Operator => f.write_str("operator"),
-            Role::User { name, mark } => write!(f, "user/{name}/{mark}"),
-        }
     }
 }
 

@@ -4,10 +4,13 @@ use std::fmt;
 use std::num::NonZeroU8;
 use std::str::FromStr;
 
+use strum::IntoStaticStr;
+
 use super::FieldRefused;
 
 /// Number of a key's N owners that must answer a read or store a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Consistency {
     /// One owner.
     One,
@@ -72,14 +75,7 @@ impl Consistency {
 
     /// Returns a name for metrics. All numbers have the name `count`, so there are only a few different ones.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::One => "one",
-            Self::Quorum => "quorum",
-            Self::All => "all",
-            Self::LocalQuorum => "local_quorum",
-            Self::EachQuorum => "each_quorum",
-            Self::Count(_) => "count",
-        }
+        self.into()
     }
 }
 

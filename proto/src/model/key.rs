@@ -11,7 +11,8 @@ use super::FieldRefused;
 pub const MAX_KEY_CHARACTERS: usize = 256;
 
 /// A valid key: 1 to [`MAX_KEY_CHARACTERS`] characters. Cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Key(Bytes);
 
 impl Key {
@@ -45,12 +46,6 @@ impl Key {
     /// Returns the bytes of the key without copying them.
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Names of keyspaces.
 
-use std::fmt;
 use std::sync::Arc;
 
 use annulus_ring::SLOTTED;
+use derive_more::Display;
 
 use super::FieldRefused;
 
@@ -22,8 +22,11 @@ const RESTORE_MARK: &str = "restoring-00000000t000000z-00000000";
 ///
 /// A keyspace that was made after its ring was founded has a second, internal name, by which nodes know it
 /// ([`Self::made_at`]). Each time that a keyspace is made it gets a new one, so it never shows keys of an earlier
-/// keyspace with the same name. People see only the name that they gave.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// keyspace with the same name. People see only the name that they gave. `Display` writes that one, and
+/// `Debug` the internal one.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, Display)]
+#[debug("{_0}")]
+#[display("{}", self.given())]
 pub struct KeyspaceName(Arc<str>);
 
 impl KeyspaceName {
@@ -132,19 +135,6 @@ impl KeyspaceName {
         let (_, version) = self.0.split_once(SEPARATOR)?;
         let version = version.strip_suffix(SLOTTED).unwrap_or(version);
         version.parse().ok()
-    }
-}
-
-impl fmt::Debug for KeyspaceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-/// Writes the name that users gave.
-impl fmt::Display for KeyspaceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.given())
     }
 }
 
