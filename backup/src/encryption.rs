@@ -9,7 +9,6 @@
 //! Invariant: with a key, a file without encryption is only read if the user allows it. Otherwise whoever can write to
 //! the place could plant a backup.
 
-use std::fmt;
 use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -47,17 +46,12 @@ const TAG_BYTES: usize = 16;
 pub struct Keys(Arc<[Option<Key>]>);
 
 /// A key holds the fingerprint and the two secrets that are derived from one key of the user.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("Key({})", show(*fingerprint))]
 struct Key {
     fingerprint: Fingerprint,
     for_files: [u8; 32],
     for_names: [u8; 32],
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({})", show(self.fingerprint))
-    }
 }
 
 /// The content of a file.

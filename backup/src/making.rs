@@ -121,7 +121,6 @@ impl Making<'_> {
             store: self.store,
             nodes: self.nodes,
             rate: self.rate,
-            watcher: self.nodes.watcher,
             cluster: &manifest.cluster,
             backup: &manifest.id,
             began_ms: self.began_ms,

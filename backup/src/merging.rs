@@ -74,10 +74,7 @@ impl<'a> Merging<'a> {
         };
         let mut others = Vec::new();
         for copy in &mut self.copies {
-            let next = copy.keys.front();
-            if next.is_some_and(|next| place(next) == place(&first)) {
-                others.extend(copy.keys.pop_front());
-            }
+            others.extend(copy.keys.pop_front_if(|next| place(next) == place(&first)));
         }
         let (_, mut record) = first;
         others.retain(|(_, other)| other.state != record.state);

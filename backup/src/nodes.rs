@@ -4,7 +4,7 @@
 //! runs.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::ptr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,6 +89,8 @@ pub(crate) struct NodeFailed {
 }
 
 /// The nodes of a cluster, with the placement that is currently known.
+#[derive(derive_more::Debug)]
+#[debug("Nodes {{ .. }}")]
 pub struct Nodes<'a> {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) watcher: &'a dyn Watcher,
@@ -112,12 +114,6 @@ pub(crate) struct Held {
 struct Member {
     copies: CopiesClient<Channel>,
     status: GetStatusResponse,
-}
-
-impl fmt::Debug for Nodes<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Nodes").finish_non_exhaustive()
-    }
 }
 
 impl<'a> Nodes<'a> {
@@ -354,10 +350,7 @@ impl Held {
             partition: partition.0.into(),
             epoch: self.placement.epoch().0,
         };
-        let mut copies = self.copies(node)?;
-        let sums = self
-            .answer(node, copies.read_sums(self.signed(asked)))
-            .await?;
+        let sums = self.call(node, CopiesClient::read_sums, asked).await?;
         Ok(sums.slices)
     }
 
@@ -367,9 +360,7 @@ impl Held {
         node: NodeIndex,
         asked: ReadStatesRequest,
     ) -> Result<ReadStatesResponse, NodeFailed> {
-        let mut copies = self.copies(node)?;
-        self.answer(node, copies.read_states(self.signed(asked)))
-            .await
+        self.call(node, CopiesClient::read_states, asked).await
     }
 
     /// Merges keys' states into a node's copies.
@@ -379,17 +370,9 @@ impl Held {
         records: Vec<KeyRecord>,
     ) -> Result<(), NodeFailed> {
         let epoch = self.placement.epoch().0;
-        let mut copies = self.copies(node)?;
         let asked = MergeStatesRequest { epoch, records };
-        self.answer(node, copies.merge_states(self.signed(asked)))
-            .await?;
+        self.call(node, CopiesClient::merge_states, asked).await?;
         Ok(())
-    }
-
-    fn signed<T>(&self, message: T) -> Request<T> {
-        let mut call = Request::new(message);
-        self.cluster.sign(call.metadata_mut());
-        call
     }
 
     /// Returns the cluster's name, which may be empty; `None`: no node has answered.
@@ -403,22 +386,24 @@ impl Held {
         answering.map(|member| &member.status)
     }
 
-    fn copies(&self, node: NodeIndex) -> Result<CopiesClient<Channel>, NodeFailed> {
-        match &self.members[usize::from(node.0)] {
-            Ok(member) => Ok(member.copies.clone()),
-            Err(why) => {
-                let error = RequestError::rejected(ErrorCode::Unavailable, why);
-                Err(self.failed(node, error))
-            }
-        }
-    }
-
-    async fn answer<T>(
+    /// Calls a method of a node, with the user's credentials and within [`ANSWER_TIMEOUT`].
+    async fn call<A, T>(
         &self,
         node: NodeIndex,
-        call: impl Future<Output = Result<Response<T>, Status>>,
+        method: impl AsyncFnOnce(&mut CopiesClient<Channel>, Request<A>) -> Result<Response<T>, Status>,
+        asked: A,
     ) -> Result<T, NodeFailed> {
-        let error = match timeout(ANSWER_TIMEOUT, call).await {
+        let failed = |error| {
+            let node = self.placement.node(node).name.clone();
+            NodeFailed { node, error }
+        };
+        let mut copies = match &self.members[usize::from(node.0)] {
+            Ok(member) => member.copies.clone(),
+            Err(why) => return Err(failed(RequestError::rejected(ErrorCode::Unavailable, why))),
+        };
+        let mut request = Request::new(asked);
+        self.cluster.sign(request.metadata_mut());
+        let error = match timeout(ANSWER_TIMEOUT, method(&mut copies, request)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
             Ok(Err(status)) if broke_off(&status) => {
                 let why = format!("the connection broke: {}", status.message());
@@ -427,12 +412,7 @@ impl Held {
             Ok(Err(status)) => read_status(&status),
             Err(_) => RequestError::unknown(ErrorCode::Timeout, "no answer"),
         };
-        Err(self.failed(node, error))
-    }
-
-    fn failed(&self, node: NodeIndex, error: RequestError) -> NodeFailed {
-        let node = self.placement.node(node).name.clone();
-        NodeFailed { node, error }
+        Err(failed(error))
     }
 }
 
@@ -490,7 +470,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_a_node_gives_up_is_no_final_error() {
-        let held = Held::ask(Arc::new(Away)).await.unwrap();
+        let cluster = Arc::new(Misled(|| Ok(keeping(0))));
+        let held = Held::ask(cluster).await.unwrap();
         let mut before_the_answer = Status::internal("h2 protocol error: http2 error");
         before_the_answer.set_source(Arc::new(std::io::Error::other("GOAWAY")));
         let within_the_answer = Status::internal("Unexpected EOF decoding stream.");
@@ -500,7 +481,7 @@ mod tests {
             (within_the_answer, true),
             (defect, false),
         ] {
-            let answer = held.answer::<()>(NodeIndex(0), std::future::ready(Err(status)));
+            let answer = held.call::<(), ()>(NodeIndex(0), async |_, _| Err(status), ());
             let error = anyhow::Error::from(answer.await.unwrap_err());
             assert_eq!(may_pass(&error), passes, "{error}");
         }
@@ -546,7 +527,7 @@ mod tests {
     async fn a_node_that_answers_at_the_address_of_another_counts_once() {
         let cluster = Arc::new(Misled(|| Ok(keeping(0))));
         let held = Held::ask(cluster).await.unwrap();
-        let used = (0..3).filter(|node| held.copies(NodeIndex(*node)).is_ok());
+        let used = held.members.iter().filter(|member| member.is_ok());
         assert_eq!(used.count(), 1);
     }
 

@@ -17,7 +17,7 @@ pub(crate) const OBJECT_BYTES: usize = 8 << 20;
 const OBJECT_RECORDS: usize = 1 << 16;
 
 /// Splits a sequence of keys into objects.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Cutter {
     now_ms: u64,
     records: Vec<KeyRecord>,
@@ -34,9 +34,7 @@ impl Cutter {
     pub(crate) fn new(now_ms: u64) -> Self {
         Self {
             now_ms,
-            records: Vec::new(),
-            bytes: 0,
-            keys: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

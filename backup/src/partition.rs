@@ -21,14 +21,12 @@ use crate::objects::{Cutter, Filled};
 use crate::rate::Rate;
 use crate::slices::{Part, Slices, Sum};
 use crate::store::Store;
-use crate::watcher::Watcher;
 
 /// State that all partitions of a backup share.
 pub(crate) struct Copying<'a> {
     pub(crate) store: &'a Store,
     pub(crate) nodes: &'a Nodes<'a>,
     pub(crate) rate: &'a Rate,
-    pub(crate) watcher: &'a dyn Watcher,
     pub(crate) cluster: &'a Origin,
     pub(crate) backup: &'a str,
     pub(crate) began_ms: u64,
@@ -71,7 +69,7 @@ impl Copying<'_> {
         let name = ObjectName::of(&content);
         let path = PartitionList::path(self.backup, partition.0.into());
         self.store.put(&path, content).await?;
-        self.watcher.partition_done();
+        self.nodes.watcher.partition_done();
         Ok((name, list))
     }
 
@@ -145,7 +143,13 @@ impl Copying<'_> {
                 Part::Kept(page) => page,
                 Part::Read(range) => {
                     let agreed = slices.agreed(&range);
-                    self.page(held, &copies, (partition, range), agreed).await?
+                    let paging = Paging {
+                        copying: self,
+                        held,
+                        partition,
+                        slices: range,
+                    };
+                    paging.page(&copies, agreed).await?
                 }
             };
             pages.lock().push(page);
@@ -153,149 +157,8 @@ impl Copying<'_> {
         Ok(())
     }
 
-    /// Reads slices: from one of these copies if all of them told the same checksum (`agreed`), else from all.
-    async fn page(
-        &self,
-        held: &Held,
-        copies: &[NodeIndex],
-        (partition, slices): (PartitionId, Range<u32>),
-        agreed: Option<Sum>,
-    ) -> anyhow::Result<Page> {
-        let one = [copies[usize::from(partition.0) % copies.len()]];
-        let read = if agreed.is_some() { &one[..] } else { copies };
-        let (mut page, spread) = self.read(held, read, partition, slices).await?;
-        // If the page has the checksum that all copies told before, nothing has changed while it was read.
-        if agreed.is_none() || page.sum != agreed {
-            let place = (partition, &page.slices);
-            let again = self.read_again(held, copies, place, spread).await?;
-            page.objects.extend(again);
-        }
-        Ok(page)
-    }
-
-    /// Reads slices from these copies and merges them. Also returns the collections that came in several answers.
-    async fn read(
-        &self,
-        held: &Held,
-        copies: &[NodeIndex],
-        partition: PartitionId,
-        slices: Range<u32>,
-    ) -> anyhow::Result<(Page, Spread)> {
-        let seed = held.placement.hash_seed();
-        let mut merging = Merging::new(seed, &self.strong, copies.len());
-        let mut after = vec![Bytes::new(); copies.len()];
-        let mut spread = Spread::new(copies.len());
-        let mut cutter = Cutter::new(self.began_ms);
-        let (mut objects, mut sum) = (Vec::new(), Sum::default());
-        loop {
-            if let Some(copy) = merging.lacks() {
-                let place = (partition, &slices);
-                let answer = self.answer(held, copies[copy], place, &after[copy]).await?;
-                spread.note(copy, &after[copy], &answer.records);
-                sum = sum.plus(Sum {
-                    hash: answer.hash,
-                    keys: answer.records.len() as u64,
-                });
-                after[copy] = answer.last.unwrap_or_default();
-                merging.add(copy, answer.records);
-            } else if let Some(record) = merging.take()? {
-                if let Some(filled) = cutter.add(record)? {
-                    objects.push(self.put(filled).await?);
-                }
-            } else {
-                break;
-            }
-        }
-        let (last, keys) = cutter.end();
-        if let Some(filled) = last {
-            objects.push(self.put(filled).await?);
-        }
-        let page = Page {
-            slices,
-            sum: (copies.len() == 1).then_some(sum),
-            keys,
-            objects,
-        };
-        Ok((page, spread))
-    }
-
-    /// Reads the own records of these collections again, as all copies have them now. Returns more objects for the
-    /// page; a restore merges these records with the earlier ones.
-    async fn read_again(
-        &self,
-        held: &Held,
-        copies: &[NodeIndex],
-        place: (PartitionId, &Range<u32>),
-        spread: Spread,
-    ) -> anyhow::Result<Vec<Object>> {
-        let (mut cutter, mut objects) = (Cutter::new(self.began_ms), Vec::new());
-        for collection in spread.found() {
-            let mut known = Vec::new();
-            for copy in copies {
-                let own = self.own_record(held, *copy, place, &collection).await?;
-                let news = own.filter(|own| !known.contains(own));
-                known.extend(news);
-            }
-            for record in known {
-                if let Some(filled) = cutter.add(record)? {
-                    objects.push(self.put(filled).await?);
-                }
-            }
-        }
-        if let (Some(last), _) = cutter.end() {
-            objects.push(self.put(last).await?);
-        }
-        Ok(objects)
-    }
-
-    /// Returns the own record of a collection from a copy, if it has one.
-    async fn own_record(
-        &self,
-        held: &Held,
-        copy: NodeIndex,
-        place: (PartitionId, &Range<u32>),
-        collection: &Collection,
-    ) -> anyhow::Result<Option<KeyRecord>> {
-        let seed = held.placement.hash_seed();
-        let mut after = collection.before.clone();
-        loop {
-            let answer = self.answer(held, copy, place, &after).await?;
-            let last = answer.records.last();
-            let is_over = last.is_none_or(|last| collection.is_before(last, seed));
-            let mut records = answer.records.into_iter();
-            let own = records.find(|record| collection.is_own(record));
-            if own.is_some() || is_over {
-                return Ok(own);
-            }
-            after = answer.last.unwrap_or_default();
-        }
-    }
-
-    /// Reads the next records of a copy's slices, after this position.
-    async fn answer(
-        &self,
-        held: &Held,
-        copy: NodeIndex,
-        (partition, slices): (PartitionId, &Range<u32>),
-        after: &Bytes,
-    ) -> anyhow::Result<ReadStatesResponse> {
-        let asked = ReadStatesRequest {
-            partition: partition.0.into(),
-            epoch: held.placement.epoch().0,
-            first_slice: slices.start,
-            end_slice: slices.end,
-            after: after.clone(),
-            limit_bytes: self.rate.piece_bytes(),
-        };
-        let answer = held.states(copy, asked).await?;
-        let bytes = answer.records.iter();
-        let bytes = bytes.map(|record| record.key.len() + record.member.len() + record.state.len());
-        self.passed(bytes.sum()).await;
-        Ok(answer)
-    }
-
     async fn passed(&self, bytes: usize) {
-        self.watcher.passed(bytes);
+        self.nodes.watcher.passed(bytes);
         self.rate.spend(bytes).await;
     }
 
@@ -311,5 +174,132 @@ impl Copying<'_> {
             new_bytes.fetch_add(object.bytes, Ordering::Relaxed);
         }
         Ok(object)
+    }
+}
+
+/// The slices of a partition that are being read into one page.
+struct Paging<'a> {
+    copying: &'a Copying<'a>,
+    held: &'a Held,
+    partition: PartitionId,
+    slices: Range<u32>,
+}
+
+impl Paging<'_> {
+    /// Reads the slices: from one of these copies if all of them told the same checksum (`agreed`), else from all.
+    async fn page(&self, copies: &[NodeIndex], agreed: Option<Sum>) -> anyhow::Result<Page> {
+        let one = [copies[usize::from(self.partition.0) % copies.len()]];
+        let read = if agreed.is_some() { &one[..] } else { copies };
+        let (mut page, spread) = self.read(read).await?;
+        // If the page has the checksum that all copies told before, nothing has changed while it was read.
+        if agreed.is_none() || page.sum != agreed {
+            let again = self.read_again(copies, spread).await?;
+            page.objects.extend(again);
+        }
+        Ok(page)
+    }
+
+    /// Reads the slices from these copies and merges them. Also returns the collections that came in several answers.
+    async fn read(&self, copies: &[NodeIndex]) -> anyhow::Result<(Page, Spread)> {
+        let seed = self.held.placement.hash_seed();
+        let mut merging = Merging::new(seed, &self.copying.strong, copies.len());
+        let mut after = vec![Bytes::new(); copies.len()];
+        let mut spread = Spread::new(copies.len());
+        let mut cutter = Cutter::new(self.copying.began_ms);
+        let (mut objects, mut sum) = (Vec::new(), Sum::default());
+        loop {
+            if let Some(copy) = merging.lacks() {
+                let answer = self.answer(copies[copy], &after[copy]).await?;
+                spread.note(copy, &after[copy], &answer.records);
+                sum = sum.plus(Sum {
+                    hash: answer.hash,
+                    keys: answer.records.len() as u64,
+                });
+                after[copy] = answer.last.unwrap_or_default();
+                merging.add(copy, answer.records);
+            } else if let Some(record) = merging.take()? {
+                if let Some(filled) = cutter.add(record)? {
+                    objects.push(self.copying.put(filled).await?);
+                }
+            } else {
+                break;
+            }
+        }
+        let (last, keys) = cutter.end();
+        if let Some(filled) = last {
+            objects.push(self.copying.put(filled).await?);
+        }
+        let page = Page {
+            slices: self.slices.clone(),
+            sum: (copies.len() == 1).then_some(sum),
+            keys,
+            objects,
+        };
+        Ok((page, spread))
+    }
+
+    /// Reads the own records of these collections again, as all copies have them now. Returns more objects for the
+    /// page; a restore merges these records with the earlier ones.
+    async fn read_again(
+        &self,
+        copies: &[NodeIndex],
+        spread: Spread,
+    ) -> anyhow::Result<Vec<Object>> {
+        let (mut cutter, mut objects) = (Cutter::new(self.copying.began_ms), Vec::new());
+        for collection in spread.found() {
+            let mut known = Vec::new();
+            for copy in copies {
+                let own = self.own_record(*copy, &collection).await?;
+                let news = own.filter(|own| !known.contains(own));
+                known.extend(news);
+            }
+            for record in known {
+                if let Some(filled) = cutter.add(record)? {
+                    objects.push(self.copying.put(filled).await?);
+                }
+            }
+        }
+        if let (Some(last), _) = cutter.end() {
+            objects.push(self.copying.put(last).await?);
+        }
+        Ok(objects)
+    }
+
+    /// Returns the own record of a collection from a copy, if it has one.
+    async fn own_record(
+        &self,
+        copy: NodeIndex,
+        collection: &Collection,
+    ) -> anyhow::Result<Option<KeyRecord>> {
+        let seed = self.held.placement.hash_seed();
+        let mut after = collection.before.clone();
+        loop {
+            let answer = self.answer(copy, &after).await?;
+            let last = answer.records.last();
+            let is_over = last.is_none_or(|last| collection.is_before(last, seed));
+            let mut records = answer.records.into_iter();
+            let own = records.find(|record| collection.is_own(record));
+            if own.is_some() || is_over {
+                return Ok(own);
+            }
+            after = answer.last.unwrap_or_default();
+        }
+    }
+
+    /// Reads the next records of a copy's slices, after this position.
+    async fn answer(&self, copy: NodeIndex, after: &Bytes) -> anyhow::Result<ReadStatesResponse> {
+        let asked = ReadStatesRequest {
+            partition: self.partition.0.into(),
+            epoch: self.held.placement.epoch().0,
+            first_slice: self.slices.start,
+            end_slice: self.slices.end,
+            after: after.clone(),
+            limit_bytes: self.copying.rate.piece_bytes(),
+        };
+        let answer = self.held.states(copy, asked).await?;
+        let bytes = answer.records.iter();
+        let bytes = bytes.map(|record| record.key.len() + record.member.len() + record.state.len());
+        self.copying.passed(bytes.sum()).await;
+        Ok(answer)
     }
 }

@@ -1,7 +1,5 @@
 //! Reads a backup. Damaged parts are reported and left out.
 
-use std::fmt;
-
 use annulus_proto::admin::v1::KeyRecord;
 use anyhow::{Context as _, bail, ensure};
 use futures::stream::{self, StreamExt as _};
@@ -27,6 +25,8 @@ pub struct Damage {
 }
 
 /// A backup that is being read.
+#[derive(derive_more::Debug)]
+#[debug("Reading({})", manifest.id)]
 pub struct Reading<'a> {
     /// Where the backup is.
     pub store: &'a Store,
@@ -38,12 +38,6 @@ pub struct Reading<'a> {
     pub rate: &'a Rate,
     /// Who is told the progress.
     pub watcher: &'a dyn Watcher,
-}
-
-impl fmt::Debug for Reading<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Reading({})", self.manifest.id)
-    }
 }
 
 impl Reading<'_> {
@@ -151,12 +145,8 @@ impl Reading<'_> {
         // Each file with what is wrong, and how many keys are lost by that.
         let mut damaged: Vec<(String, String, usize)> = Vec::new();
         let mut orphans = Orphans::default();
-        for object in list
-            .pages
-            .iter()
-            .filter(|page| self.wants(page))
-            .flat_map(|page| &page.objects)
-        {
+        let pages = list.pages.iter().filter(|page| self.wants(page));
+        for object in pages.flat_map(|page| &page.objects) {
             let path = object.name.path();
             let file = self.get(&path).await?;
             let bytes = file.iter().flatten().map(|file| file.content.len()).sum();
