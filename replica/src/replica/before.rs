@@ -12,6 +12,7 @@ use super::caches::state_read;
 use super::commit_batch::CommitBatch;
 use super::committer::Committer;
 use super::error::ReplicaError;
+use super::queued::Asked;
 use super::vnode::Vnode;
 use crate::storage::InMemory;
 
@@ -25,14 +26,14 @@ pub(super) enum Before {
 
 impl Committer {
     /// Looks the key up in memory; or also on disk, if another thread has just read it there (`was_read`).
-    pub(super) fn before(
+    pub(super) fn before<R>(
         &self,
-        (address, was_read): (&KeyAddress, bool),
-        vnode: &Vnode,
+        address: &KeyAddress,
+        asked: &Asked<R>,
         batch: &CommitBatch,
     ) -> Result<Before, ReplicaError> {
-        let stored = address.stored();
-        if was_read || batch.state(stored).is_some() {
+        let (stored, vnode) = (address.stored(), &asked.vnode);
+        if asked.was_read || batch.state(stored).is_some() {
             return Ok(Before::Known(self.local_state(address, vnode, batch)?));
         }
         let read = match self.engine.get_in_memory(address.space(), stored) {

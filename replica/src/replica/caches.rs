@@ -25,11 +25,11 @@ use tokio::time::Instant;
 
 use super::address::KeyAddress;
 use super::aside::{Aside, SideRecords};
-use super::committer::Operation;
 use super::damage::decode_read;
 use super::error::ReplicaError;
 use super::handle::Replica;
 use super::metrics::ReplicaMetrics;
+use super::queued::Operation;
 use super::record;
 use super::stage::StageChange;
 use super::vnode::Vnode;
@@ -219,13 +219,8 @@ impl Replica {
         let now_ms = self.shared.clock.wall_ms();
         vnode.forgot_caches_ms.store(now_ms, Ordering::Relaxed);
         // The change runs alone in its group, so that no record is being rewritten meanwhile.
-        let forget = |reply| Operation::Change {
-            change: StageChange::ForgetCaches,
-            incarnation,
-            vnode,
-            reply,
-        };
-        self.in_turn(partition, forget).await
+        self.change_vnode(vnode, incarnation, StageChange::ForgetCaches)
+            .await
     }
 
     /// Notes that a key was read. If it is a cache record that would soon be deleted, it is written again in the
@@ -258,7 +253,7 @@ impl Replica {
             work: Box::new(work),
         };
         let (reply, done) = oneshot::channel();
-        let turn = Operation::Aside { aside, reply };
+        let turn = Operation::Aside(aside, reply);
         if self.shared.enqueue(address.partition(), turn).is_ok() {
             rewritten.push(done); // the committer passes over what nobody waits for
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use annulus_causality::{Content, KeyState};
 use annulus_proto::model::KeyspaceName;
-use annulus_ring::{PartitionId, RingEpoch};
+use annulus_ring::PartitionId;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
@@ -21,7 +21,8 @@ use super::address::KeyAddress;
 use super::changed_leaves::LeafWatch;
 use super::crowds::Unwritten;
 use super::error::ReplicaError;
-use super::operation::Merged;
+use super::operation::{Admitted, Durable, Merged, Reply};
+use super::record::Record;
 use super::tombstones::{self, Reclaimed};
 use super::vnode::Vnode;
 use super::voting::Vote;
@@ -34,66 +35,32 @@ use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
 /// A caller that waits for the log write.
 pub(super) enum Waiter {
     /// A new write, whose result was already returned. The caller waits only for its durability.
-    Minted(oneshot::Sender<Result<(), ReplicaError>>),
+    Minted(Reply<()>),
     /// A merge, whose result is returned after the log write.
-    Merged {
-        reply: oneshot::Sender<Result<Option<Merged>, ReplicaError>>,
-        merged: Merged,
-        vnode: Arc<Vnode>,
-        epoch: RingEpoch,
-    },
+    Merged(Reply<Option<Merged>>, Merged, Admitted),
     /// Work on records next to the data.
-    Aside(oneshot::Sender<Result<(), ReplicaError>>),
+    Aside(Reply<()>),
     /// One step of a ballot, whose result is returned after the log write.
-    Voted {
-        reply: oneshot::Sender<Result<Option<Vote>, ReplicaError>>,
-        vote: Vote,
-        vnode: Arc<Vnode>,
-        epoch: RingEpoch,
-    },
+    Voted(Reply<Option<Vote>>, Vote, Admitted),
     /// A step of removing tombstones, whose result is returned after the log write.
-    Reclaimed {
-        reply: oneshot::Sender<Result<Reclaimed, ReplicaError>>,
-        reclaimed: Reclaimed,
-        vnode: Arc<Vnode>,
-        epoch: RingEpoch,
-    },
+    Reclaimed(Reply<Reclaimed>, Reclaimed, Admitted),
 }
 
 impl Waiter {
-    /// Answers the caller after a successful log write.
-    pub(super) fn held(self) {
+    /// Answers the caller after the log write. If that has failed, nobody knows whether the data is on disk.
+    pub(super) fn answer(self, written: Result<(), ReplicaError>) {
         // A caller that no longer waits is not told; the data stays written.
         match self {
-            Self::Minted(done) | Self::Aside(done) => _ = done.send(Ok(())),
-            Self::Merged {
-                reply,
-                merged,
-                vnode,
-                epoch,
-            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(merged))),
-            Self::Reclaimed {
-                reply,
-                reclaimed,
-                vnode,
-                epoch,
-            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| reclaimed)),
-            Self::Voted {
-                reply,
-                vote,
-                vnode,
-                epoch,
-            } => _ = reply.send(vnode.check_fence(epoch, true).map(|()| Some(vote))),
-        }
-    }
-
-    /// Answers the caller after a failed log write: nobody knows whether the data is on disk.
-    pub(super) fn failed(self, error: ReplicaError) {
-        match self {
-            Self::Minted(done) | Self::Aside(done) => _ = done.send(Err(error)),
-            Self::Merged { reply, .. } => _ = reply.send(Err(error)),
-            Self::Reclaimed { reply, .. } => _ = reply.send(Err(error)),
-            Self::Voted { reply, .. } => _ = reply.send(Err(error)),
+            Self::Minted(done) | Self::Aside(done) => _ = done.send(written),
+            Self::Merged(reply, merged, admitted) => {
+                _ = reply.send(admitted.confirm(written, Some(merged)));
+            }
+            Self::Voted(reply, vote, admitted) => {
+                _ = reply.send(admitted.confirm(written, Some(vote)));
+            }
+            Self::Reclaimed(reply, reclaimed, admitted) => {
+                _ = reply.send(admitted.confirm(written, reclaimed));
+            }
         }
     }
 }
@@ -251,27 +218,29 @@ impl CommitBatch {
         next.is_some_and(|next| range.end.as_ref().is_none_or(|end| next[..] < end[..]))
     }
 
-    /// Adds a key's new state.
+    /// Adds a key's new state, and returns its record.
     pub(super) fn put(
         &mut self,
         vnode: &Arc<Vnode>,
         address: &KeyAddress,
         before: Option<&KeyState>,
         after: Arc<KeyState>,
-        record: Bytes,
-    ) {
+    ) -> Record {
         let (stored, place) = (address.stored(), self.place);
+        let record = Record::of(stored, &after);
         let log = self.log_for(address.keyspace());
         if address.space() == Space::Cache {
-            log.put_cached(place, stored.clone(), &record);
+            log.put_cached(place, stored.clone(), record.bytes());
         } else {
-            log.batch.put(Space::Data, stored.clone(), record);
+            log.batch
+                .put(Space::Data, stored.clone(), record.bytes().clone());
             log.change(vnode, address, before, Some(&after));
             if let Some(watch) = &self.watch {
                 watch.note(address);
             }
         }
         self.note(address, Some(after));
+        record
     }
 
     /// Adds an unchanged record of a cache again, to keep it from deletion.
@@ -314,7 +283,7 @@ impl CommitBatch {
     /// fsync. Returns whether it has after this batch.
     pub(super) fn sync_what_was_found(&mut self, is_unsynced: bool) -> bool {
         let is_unsynced = is_unsynced || !self.buffered.batch.is_empty();
-        let found = |waiter: &Waiter| matches!(waiter, Waiter::Minted(_) | Waiter::Merged { .. });
+        let found = |waiter: &Waiter| matches!(waiter, Waiter::Minted(_) | Waiter::Merged(..));
         if is_unsynced && self.synced.batch.is_empty() && self.synced.waiters.iter().any(found) {
             self.force_sync();
         }
@@ -392,9 +361,16 @@ impl CommitBatch {
     /// [`Self::durability`] tells which log write holds them.
     pub(super) fn wait(&mut self, durability: Durability, waiter: Waiter) {
         if mistake::is_made(Mistake::AcknowledgeBeforeSync) {
-            return waiter.held();
+            return waiter.answer(Ok(()));
         }
         self.log(durability).waiters.push(waiter);
+    }
+
+    /// Returns a future that completes once the log holds a keyspace's new writes so far.
+    pub(super) fn durable(&mut self, keyspace: &Keyspace, admitted: Admitted) -> Durable {
+        let (reply, done) = oneshot::channel();
+        self.wait(self.durability(keyspace), Waiter::Minted(reply));
+        Durable { done, admitted }
     }
 
     /// Returns the log write for the next record of a keyspace.

@@ -9,8 +9,6 @@ use std::sync::Arc;
 
 use annulus_causality::VnodeClock;
 use annulus_ring::{PartitionCount, RingEpoch};
-use bytes::Bytes;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::ancestries::Ancestries;
@@ -23,14 +21,14 @@ use super::error::ReplicaError;
 use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
 use super::mistaken;
-use super::operation::{Merge, Merged, Minted, Write};
+use super::operation::{Admitted, Merge, Merged, Reply};
+use super::queued::{Asked, Operation};
 use super::round_lease;
 use super::stage::{self, StageChange};
 use super::stored_tree::{self, Checked};
-use super::tombstones::{Reclaim, Reclaimed, TombstoneRule};
-use super::updating::OfTypes;
+use super::tombstones::TombstoneRule;
 use super::vnode::Vnode;
-use super::voting::{Proposal, Vote, Votes};
+use super::voting::Votes;
 use crate::clock::Clock;
 use crate::disk_meter::DiskMeter;
 use crate::hash_tree::Block;
@@ -41,138 +39,6 @@ use crate::storage::free_space::{FreeSpace, Room};
 use crate::storage::high_water::HighWater;
 use crate::storage::{Batch, Engine, EngineError, Persistence, SumBlock};
 
-/// Limits for one group commit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct GroupLimit {
-    /// Most operations.
-    pub(super) operations: usize,
-    /// Most bytes; a larger operation forms its own group.
-    pub(super) bytes: usize,
-}
-
-/// An operation in a committer's queue.
-pub(super) enum Operation {
-    /// A new write. The reply is `None` if nothing happened because the key's record is only on disk. The caller then
-    /// reads it there and sends the operation again with `was_read`.
-    Mint {
-        write: Arc<Write>,
-        was_read: bool,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Minted>, ReplicaError>>,
-    },
-    /// A merge of another owner's state. The reply may be `None`, as for [`Self::Mint`].
-    Merge {
-        merge: Arc<Merge>,
-        was_read: bool,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Merged>, ReplicaError>>,
-    },
-    Aside {
-        aside: Aside,
-        reply: oneshot::Sender<Result<(), ReplicaError>>,
-    },
-    /// Reads the root block of a vnode's hash tree, which is then kept in memory. Only the committer knows a moment
-    /// at which the engine and the tree in memory agree.
-    ReadRoot {
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<SumBlock, ReplicaError>>,
-    },
-    /// Compares a block of a vnode's hash tree with the data and repairs it. The committer does this because nothing
-    /// else writes the vnode meanwhile.
-    MendTree {
-        vnode: Arc<Vnode>,
-        partitions: PartitionCount,
-        block: Block,
-        reply: oneshot::Sender<Result<Checked, ReplicaError>>,
-    },
-    Reclaim {
-        reclaim: Reclaim,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Reclaimed, ReplicaError>>,
-    },
-    /// One step of a ballot. The reply may be `None`, as for [`Self::Mint`].
-    Vote {
-        proposal: Arc<Proposal>,
-        was_read: bool,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Vote>, ReplicaError>>,
-    },
-    /// Reads how far a vnode's promises go.
-    ReadPromises {
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<u64, ReplicaError>>,
-    },
-    /// A barrier: answered once all earlier operations are in the log.
-    Settle {
-        reply: oneshot::Sender<Result<(), ReplicaError>>,
-    },
-    /// An operation on typed values.
-    Types(OfTypes),
-    /// A change of the vnode's stage. It is refused if the vnode's incarnation has changed since.
-    Change {
-        change: StageChange,
-        incarnation: u64,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<(), ReplicaError>>,
-    },
-}
-
-/// Estimated size of an operation without its values, in bytes.
-const OPERATION_BYTES: usize = 512;
-
-impl Operation {
-    /// Returns its size for the limits of the queue and of a group, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        OPERATION_BYTES
-            + match self {
-                Self::Mint { write, .. } => write.content.as_ref().map_or(0, Bytes::len),
-                Self::Merge { merge, .. } => merge.state.value_bytes(),
-                Self::Aside { aside, .. } => aside.bytes,
-                Self::Types(turn) => turn.bytes(),
-                Self::Reclaim { reclaim, .. } => reclaim.bytes(),
-                Self::Vote { proposal, .. } => proposal.step.bytes(),
-                Self::ReadRoot { .. }
-                | Self::ReadPromises { .. }
-                | Self::MendTree { .. }
-                | Self::Change { .. }
-                | Self::Settle { .. } => 0,
-            }
-    }
-
-    fn refuse(self, error: ReplicaError) {
-        // A caller that no longer waits is not told.
-        match self {
-            Self::Mint { reply, .. } => _ = reply.send(Err(error)),
-            Self::Merge { reply, .. } => _ = reply.send(Err(error)),
-            Self::Aside { reply, .. } | Self::Change { reply, .. } | Self::Settle { reply } => {
-                let _ = reply.send(Err(error));
-            }
-            Self::ReadRoot { reply, .. } => _ = reply.send(Err(error)),
-            Self::ReadPromises { reply, .. } => _ = reply.send(Err(error)),
-            Self::MendTree { reply, .. } => _ = reply.send(Err(error)),
-            Self::Reclaim { reply, .. } => _ = reply.send(Err(error)),
-            Self::Types(turn) => turn.refuse(error),
-            Self::Vote { reply, .. } => _ = reply.send(Err(error)),
-        }
-    }
-
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Mint { reply, .. } => reply.is_closed(),
-            Self::Merge { reply, .. } => reply.is_closed(),
-            Self::Aside { reply, .. } | Self::Change { reply, .. } | Self::Settle { reply } => {
-                reply.is_closed()
-            }
-            Self::ReadRoot { reply, .. } => reply.is_closed(),
-            Self::ReadPromises { reply, .. } => reply.is_closed(),
-            Self::MendTree { reply, .. } => reply.is_closed(),
-            Self::Reclaim { reply, .. } => reply.is_closed(),
-            Self::Types(turn) => turn.is_abandoned(),
-            Self::Vote { reply, .. } => reply.is_closed(),
-        }
-    }
-}
-
 /// Applies the operations of some partitions in order, and writes them to the log in groups.
 pub(super) struct Committer {
     pub(super) queue: Arc<BoundedQueue<Operation>>,
@@ -180,7 +46,10 @@ pub(super) struct Committer {
     pub(super) high_water: Option<Arc<HighWater>>,
     pub(super) free_space: Option<Arc<FreeSpace>>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) limit: GroupLimit,
+    /// Most operations in one group commit.
+    pub(super) group_operations: usize,
+    /// Most bytes in one group commit; a larger operation forms its own group.
+    pub(super) group_bytes: usize,
     pub(super) tombstones: TombstoneRule,
     pub(super) votes: Votes,
     pub(super) caches: Arc<Caches>,
@@ -229,126 +98,90 @@ impl Committer {
     }
 
     fn gather(&self, first: Operation) -> Vec<Operation> {
-        let mut bytes = first.bytes();
-        let mut group = vec![first];
-        let room = std::cell::Cell::new(self.limit.operations.saturating_sub(1));
-        let is_change = |operation: &Operation| match operation {
-            Operation::Change { .. } => true,
-            Operation::Types(turn) => turn.goes_alone(),
-            _ => false,
-        };
-        let alone = is_change(&group[0]);
-        // A change of the vnode itself forms its own group, after everything that came before it.
-        let more = |next: &Operation| {
-            if alone || is_change(next) {
+        let (is_alone, mut operations, mut bytes) = (first.goes_alone(), 1, first.bytes());
+        let fits = |next: &Operation| {
+            if is_alone || next.goes_alone() {
                 return false;
             }
-            bytes = bytes.saturating_add(next.bytes());
-            bytes <= self.limit.bytes && room.get() > 0
+            (operations, bytes) = (operations + 1, bytes.saturating_add(next.bytes()));
+            operations <= self.group_operations && bytes <= self.group_bytes
         };
-        self.queue.pop_while(more, |operation| {
-            room.set(room.get() - 1);
-            group.push(operation);
-        });
+        let mut group = vec![first];
+        self.queue.pop_while(fits, |next| group.push(next));
         group
     }
 
-    fn apply(&mut self, operation: Operation, batch: &mut CommitBatch) {
-        if operation.is_abandoned() {
-            return;
-        }
-        if self.fatal.is_raised() {
-            return operation.refuse(ReplicaError::Stopped { applied: false });
-        }
+    /// Applies one operation. `None`: it was not due.
+    ///
+    /// Each arm must pass its reply through [`Self::if_due`] first: nothing may be applied after a failed fsync.
+    fn apply(&mut self, operation: Operation, batch: &mut CommitBatch) -> Option<()> {
         match operation {
-            Operation::Mint {
-                write,
-                was_read,
-                vnode,
-                reply,
-            } => self.answer_mint((&write, was_read), &vnode, reply, batch),
-            Operation::Merge {
-                merge,
-                was_read,
-                vnode,
-                reply,
-            } => self.answer_merge((&merge, was_read), vnode, reply, batch),
-            Operation::Aside { aside, reply } => match self.aside(aside, batch) {
-                Ok(()) => batch.wait(Durability::Sync, Waiter::Aside(reply)),
-                Err(error) => _ = reply.send(Err(error)),
-            },
-            Operation::Settle { reply } => batch.wait(Durability::Sync, Waiter::Aside(reply)),
-            Operation::ReadRoot { vnode, reply } => _ = reply.send(self.read_root(&vnode)),
-            Operation::ReadPromises { vnode, reply } => _ = reply.send(self.promised_below(&vnode)),
-            Operation::MendTree {
-                vnode,
-                partitions,
-                block,
-                reply,
-            } => _ = reply.send(self.mend_tree(&vnode, partitions, block)),
-            Operation::Reclaim {
-                reclaim,
-                vnode,
-                reply,
-            } => self.reclaim(&reclaim, vnode, reply, batch),
-            Operation::Types(turn) => self.take_turn(turn, batch),
-            Operation::Vote {
-                proposal,
-                was_read,
-                vnode,
-                reply,
-            } => self.vote((&proposal, was_read), vnode, reply, batch),
-            Operation::Change {
-                change,
-                incarnation,
-                vnode,
-                reply,
-            } => _ = reply.send(self.change(change, incarnation, &vnode)),
+            Operation::Mint(asked, reply) => {
+                let reply = self.if_due(reply)?;
+                let minted = self.mint(&asked, batch);
+                batch.answer(reply, minted);
+            }
+            Operation::Update(asked, reply) => {
+                let reply = self.if_due(reply)?;
+                let applied = self.apply_update(&asked, batch);
+                batch.answer(reply, applied);
+            }
+            Operation::Merge(asked, reply) => self.answer_merge(asked, self.if_due(reply)?, batch),
+            Operation::Vote(asked, reply) => self.vote(asked, self.if_due(reply)?, batch),
+            Operation::Reclaim(reclaim, vnode, reply) => {
+                self.reclaim(&reclaim, vnode, self.if_due(reply)?, batch);
+            }
+            Operation::Aside(aside, reply) => {
+                let reply = self.if_due(reply)?;
+                match self.aside(aside, batch) {
+                    Ok(()) => batch.wait(Durability::Sync, Waiter::Aside(reply)),
+                    Err(error) => _ = reply.send(Err(error)),
+                }
+            }
+            Operation::Settle(reply) => {
+                batch.wait(Durability::Sync, Waiter::Aside(self.if_due(reply)?));
+            }
+            Operation::Errand(_, errand) => errand(self),
         }
+        Some(())
     }
 
-    /// Applies a client's write. Its caller is answered before the log is written.
-    fn answer_mint(
-        &mut self,
-        (write, was_read): (&Write, bool),
-        vnode: &Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Minted>, ReplicaError>>,
-        batch: &mut CommitBatch,
-    ) {
-        let (done, waits) = oneshot::channel();
-        let minted = self.mint((write, was_read), vnode, waits, batch);
-        if let Ok(Some(_)) = minted {
-            let durability = batch.durability(write.address.keyspace());
-            batch.wait(durability, Waiter::Minted(done));
+    /// Returns an operation's reply if the operation is to be applied.
+    ///
+    /// One whose caller no longer waits is passed over. Once the node has to stop, all others are refused.
+    pub(super) fn if_due<T>(&self, reply: Reply<T>) -> Option<Reply<T>> {
+        if reply.is_closed() {
+            return None;
         }
-        batch.answer(reply, minted);
+        if self.fatal.is_raised() {
+            let _ = reply.send(Err(ReplicaError::Stopped { applied: false })); // it may have left by now
+            return None;
+        }
+        Some(reply)
     }
 
     /// Applies a merge. If it succeeds, its caller is answered after the log is written.
     fn answer_merge(
         &mut self,
-        (merge, was_read): (&Merge, bool),
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Merged>, ReplicaError>>,
+        asked: Asked<Merge>,
+        reply: Reply<Option<Merged>>,
         batch: &mut CommitBatch,
     ) {
-        match self.merge((merge, was_read), &vnode, batch) {
-            Ok(None) => _ = reply.send(Ok(None)),
+        match self.merge(&asked, batch) {
             Ok(Some(merged)) => {
-                let waiter = Waiter::Merged {
-                    reply,
-                    merged,
-                    vnode,
-                    epoch: merge.fence,
-                };
-                batch.wait(batch.durability(merge.address.keyspace()), waiter);
+                let durability = batch.durability(asked.request.address.keyspace());
+                let admitted = Admitted(asked.vnode, asked.request.fence);
+                batch.wait(durability, Waiter::Merged(reply, merged, admitted));
             }
-            Err(error) => _ = reply.send(Err(error)),
+            not_merged => _ = reply.send(not_merged),
         }
     }
 
-    /// Changes of this group are not in the engine yet; they are added to the root when they are written.
-    fn read_root(&self, vnode: &Vnode) -> Result<SumBlock, ReplicaError> {
+    /// Reads the root block of a vnode's hash tree, which is then kept in memory.
+    ///
+    /// Only the committer knows a moment at which the engine and the tree in memory agree. Changes of this group are not
+    /// in the engine yet; they are added to the root when they are written.
+    pub(super) fn read_root(&self, vnode: &Vnode) -> Result<SumBlock, ReplicaError> {
         if let Some(root) = vnode.root() {
             return Ok(root);
         }
@@ -358,8 +191,10 @@ impl Committer {
         Ok(root)
     }
 
+    /// Compares a block of a vnode's hash tree with the data, and repairs it.
+    ///
     /// Changes of this group are not in the engine yet; they are added later, to the data and to the tree alike.
-    fn mend_tree(
+    pub(super) fn mend_tree(
         &self,
         vnode: &Vnode,
         partitions: PartitionCount,
@@ -371,10 +206,7 @@ impl Committer {
         let checked = intact(vnode, checked, &self.metrics)?;
         if !mends.is_empty() {
             let written = engine.write(&mends, Persistence::Buffered);
-            written.map_err(|error| {
-                self.fatal.raise_for(&error);
-                ReplicaError::LogFailed(error)
-            })?;
+            written.map_err(|error| self.log_failed(error))?;
             if vnode.root().is_some() {
                 vnode.set_root(stored_tree::root(engine, partition)?);
             }
@@ -391,7 +223,8 @@ impl Committer {
         (aside.work)(&mut SideRecords { engine, batch })
     }
 
-    fn change(
+    /// Changes a vnode's stage. The change is refused if the vnode's incarnation is another one by now.
+    pub(super) fn change(
         &mut self,
         change: StageChange,
         incarnation: u64,
@@ -414,9 +247,27 @@ impl Committer {
         // While a vnode is filled, this may be the only fsync by which a disk that hangs can be noticed.
         let is_page = matches!(change, StageChange::Fill(_));
         let _under_way = is_page.then(|| self.meter.begin(self.clock.now()));
-        stage::make(self.engine.as_ref(), vnode, change).map_err(|error| {
+        stage::make(self.engine.as_ref(), vnode, change).map_err(|error| self.log_failed(error))
+    }
+
+    /// Stops the node after a failed log write, and returns the error for those who wait for it.
+    fn log_failed(&self, error: EngineError) -> ReplicaError {
+        self.fatal.raise_for(&error);
+        ReplicaError::LogFailed(error)
+    }
+
+    /// Uses a vnode's clock for up to `events` new events. If the lease for them can't be written, the node stops, as
+    /// after any failed log write.
+    pub(super) fn leased<T>(
+        &self,
+        vnode: &Vnode,
+        events: usize,
+        work: impl FnOnce(&mut VnodeClock) -> T,
+    ) -> Result<T, ReplicaError> {
+        let worked = vnode.with_clock((self.engine.as_ref(), events), work);
+        worked.map_err(|error| {
             self.fatal.raise_for(&error);
-            ReplicaError::LogFailed(error)
+            ReplicaError::Stopped { applied: false }
         })
     }
 
@@ -468,21 +319,16 @@ impl Committer {
 
     /// Writes the log and answers the callers. `begun` is when the write became the disk's next one.
     pub(super) fn write_log(&self, log: LogWrite, persistence: Persistence, begun: Instant) {
-        let written = self.try_write_log(&log, persistence, begun);
-        if mistake::is_made(Mistake::FailedSyncIgnored) {
-            return log.waiters.into_iter().for_each(Waiter::held);
-        }
-        let failed = match written {
-            Err(error) => {
-                self.fatal.raise_for(&error);
-                ReplicaError::LogFailed(error)
-            }
+        let outcome = match self.try_write_log(&log, persistence, begun) {
+            _ if mistake::is_made(Mistake::FailedSyncIgnored) => Ok(()),
+            Err(error) => Err(self.log_failed(error)),
             // The log of another committer has failed meanwhile: it is the same file.
-            Ok(()) if self.fatal.is_raised() => ReplicaError::Stopped { applied: true },
-            Ok(()) => return log.waiters.into_iter().for_each(Waiter::held),
+            Ok(()) if self.fatal.is_raised() => Err(ReplicaError::Stopped { applied: true }),
+            Ok(()) => Ok(()),
         };
-        let waiters = log.waiters.into_iter();
-        waiters.for_each(|waiter| waiter.failed(failed.clone()));
+        for waiter in log.waiters {
+            waiter.answer(outcome.clone());
+        }
     }
 
     fn try_write_log(
@@ -520,19 +366,4 @@ impl Committer {
         }
         Ok(())
     }
-}
-
-/// Uses a vnode's clock for up to `events` new events. If the lease for them can't be written, the node stops, as
-/// after any failed log write.
-pub(super) fn leased<T>(
-    fatal: &Fatal,
-    engine: &dyn Engine,
-    vnode: &Vnode,
-    events: usize,
-    work: impl FnOnce(&mut VnodeClock) -> T,
-) -> Result<T, ReplicaError> {
-    vnode.with_clock((engine, events), work).map_err(|error| {
-        fatal.raise_for(&error);
-        ReplicaError::Stopped { applied: false }
-    })
 }

@@ -28,7 +28,7 @@ use annulus_ring::{PartitionId, RingEpoch};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 pub use self::listing::HeadsWanted;
 use self::renaming::Renaming;
@@ -40,12 +40,13 @@ use super::address::KeyAddress;
 use super::ancestries::Ancestries;
 use super::caches::{Caches, state_read};
 use super::changed_leaves::LeafWatch;
-use super::committer::{Committer, GroupLimit, Operation};
+use super::committer::Committer;
 use super::damage::{damaged, intact};
 use super::error::ReplicaError;
 use super::fatal::Fatal;
 use super::metrics::ReplicaMetrics;
-use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Write};
+use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Reply, Write};
+use super::queued::{Asked, Operation};
 use super::record;
 use super::stage::{self, DatabaseCondition};
 use super::stored_tree;
@@ -329,13 +330,8 @@ impl Replica {
         let vnode = self.shared.vnode(write.address.partition())?;
         vnode.check_fence(write.fence, false)?;
         vnode.serving()?;
-        let mint = |was_read, reply| Operation::Mint {
-            write: write.clone(),
-            was_read,
-            vnode: vnode.clone(),
-            reply,
-        };
-        self.over_record(&write.address, mint).await
+        self.over_record(&write.address, write, &vnode, Operation::Mint)
+            .await
     }
 
     /// Merges another replica's state of a key. Returns when the result is as durable as the keyspace asks.
@@ -351,13 +347,8 @@ impl Replica {
     async fn try_merge(&self, merge: &Arc<Merge>) -> Result<Merged, ReplicaError> {
         let vnode = self.shared.vnode(merge.address.partition())?;
         vnode.check_fence(merge.fence, false)?;
-        let in_turn = |was_read, reply| Operation::Merge {
-            merge: merge.clone(),
-            was_read,
-            vnode: vnode.clone(),
-            reply,
-        };
-        self.over_record(&merge.address, in_turn).await
+        self.over_record(&merge.address, merge, &vnode, Operation::Merge)
+            .await
     }
 
     /// Returns whether a committer's queue is at least half full, so that background work should wait.
@@ -469,14 +460,16 @@ impl Replica {
 
     /// Runs an operation on a key's record like [`Self::in_turn`]. The committer looks for the record only in memory.
     /// If it is not there, this reads it from disk and sends the operation again.
-    pub(super) async fn over_record<T>(
+    pub(super) async fn over_record<R, T>(
         &self,
         address: &KeyAddress,
-        operation: impl Fn(bool, oneshot::Sender<Result<Option<T>, ReplicaError>>) -> Operation,
+        request: &Arc<R>,
+        vnode: &Arc<Vnode>,
+        operation: impl Fn(Asked<R>, Reply<Option<T>>) -> Operation,
     ) -> Result<T, ReplicaError> {
         let mut was_read = false;
         loop {
-            let turn = |reply| operation(was_read, reply);
+            let turn = |reply| operation(Asked::new(request, vnode, was_read), reply);
             let done = self.in_turn(address.partition(), turn).await?;
             if let Some(done) = done {
                 return Ok(done);
@@ -535,10 +528,8 @@ impl Shared {
             high_water: self.high_water.lock().clone(),
             free_space: self.free_space.clone(),
             clock: self.clock.clone(),
-            limit: GroupLimit {
-                operations: options.group_operations,
-                bytes: options.group_bytes,
-            },
+            group_operations: options.group_operations,
+            group_bytes: options.group_bytes,
             tombstones: self.tombstones,
             votes: Votes::new(self.unsettled.clone()),
             caches: self.caches.clone(),

@@ -4,20 +4,19 @@
 use std::sync::Arc;
 
 use annulus_causality::{Ancestry, KeyState, Received, Sibling};
-use tokio::sync::oneshot;
 
 use super::address::KeyAddress;
 use super::ancestries::Ancestries;
 use super::before::Before;
 use super::caches::is_forgotten;
 use super::commit_batch::CommitBatch;
-use super::committer::{Committer, leased};
+use super::committer::Committer;
 use super::damage::sound;
 use super::error::ReplicaError;
-use super::operation::{Durable, Merge, Merged, Minted, Write};
+use super::operation::{Admitted, Merge, Merged, Minted, Write};
+use super::queued::Asked;
 use super::record::Record;
 use super::transition;
-use super::vnode::Vnode;
 use crate::keyspace::ConflictPolicy;
 use crate::mistake::Mistake;
 use crate::storage::free_space::Room;
@@ -25,26 +24,28 @@ use crate::witness;
 
 impl Committer {
     /// Applies a client's write as a new event. `None`: the key's record is only on disk.
+    ///
+    /// The result is handed out before the log is written; [`Minted::durable`] waits for that.
     pub(super) fn mint(
         &mut self,
-        (write, was_read): (&Write, bool),
-        vnode: &Arc<Vnode>,
-        waits: oneshot::Receiver<Result<(), ReplicaError>>,
+        asked: &Asked<Write>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Minted>, ReplicaError> {
+        let (write, vnode) = (&*asked.request, &asked.vnode);
         self.admit(write.deadline, vnode, write.fence, write.content.is_some())?;
         vnode.serving()?;
         let (address, now_ms) = (&write.address, self.trusted_ms(Mistake::MintsInDoubt)?);
-        let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
+        let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
-        let transition = leased(&self.fatal, self.engine.as_ref(), vnode, 1, |clock| {
+        let transition = self.leased(vnode, 1, |clock| {
             transition::mint(clock, now_ms, local.as_deref(), write)
         })?;
         let transition = sound(vnode, transition)?;
         let state = Arc::new(transition.state);
-        let record = Record::of(address.stored(), &state);
-        if !transition.replayed {
+        let record = if transition.replayed {
+            Record::of(address.stored(), &state)
+        } else {
             witness::minted(write.request_id, transition.dot);
             if Ancestries::are_kept_for(address.keyspace()) {
                 let is_of_group = batch.state(address.stored()).is_some();
@@ -55,38 +56,34 @@ impl Committer {
                 };
                 self.ancestries.minted(address, write, is_of_group);
             }
-            let bytes = record.bytes().clone();
-            batch.put(vnode, address, local.as_deref(), state.clone(), bytes);
+            let record = batch.put(vnode, address, local.as_deref(), state.clone());
             self.ancestries.changed(address, &state);
-        }
+            record
+        };
         Ok(Some(Minted {
             state,
             encoded: record.state(),
             clock: transition.clock,
             version: transition.version,
             replayed: transition.replayed,
-            durable: Durable {
-                done: waits,
-                vnode: vnode.clone(),
-                epoch: write.fence,
-            },
+            durable: batch.durable(address.keyspace(), Admitted(vnode.clone(), write.fence)),
         }))
     }
 
     /// Merges another owner's state of a key. `None`: the key's record is only on disk.
     pub(super) fn merge(
         &mut self,
-        (merge, was_read): (&Merge, bool),
-        vnode: &Arc<Vnode>,
+        asked: &Asked<Merge>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Merged>, ReplicaError> {
+        let (merge, vnode) = (&*asked.request, &asked.vnode);
         self.admit(merge.deadline, vnode, merge.fence, false)?;
         witness::merged(self.clock.now(), merge.deadline);
         if merge.address.keyspace().conflict == ConflictPolicy::Strong {
-            return self.take_late((merge, was_read), vnode, batch);
+            return self.take_late(asked, batch);
         }
         let (address, now_ms) = (&merge.address, self.clock.wall_ms());
-        let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
+        let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
         self.check_room_for(address, &merge.state, local.as_deref())?;
@@ -95,7 +92,7 @@ impl Committer {
             let (changed, differs) = (false, false);
             return Ok(Some(Merged { changed, differs }));
         }
-        let received = leased(&self.fatal, self.engine.as_ref(), vnode, 1, |clock| {
+        let received = self.leased(vnode, 1, |clock| {
             transition::receive(clock, now_ms, local.as_deref(), merge)
         })?;
         // An older disk must not name events under its old id, or be given up as damaged, before it is known for one.
@@ -128,15 +125,7 @@ impl Committer {
         let differs = !state.same_as(&merge.state);
         if changed {
             self.ancestries.changed(address, &state);
-            let state = Arc::new(state);
-            let record = Record::of(address.stored(), &state);
-            batch.put(
-                vnode,
-                address,
-                local.as_deref(),
-                state,
-                record.bytes().clone(),
-            );
+            batch.put(vnode, address, local.as_deref(), Arc::new(state));
         }
         Ok(Some(Merged { changed, differs }))
     }

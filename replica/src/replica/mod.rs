@@ -8,6 +8,7 @@
 //! | [`handle`] | [`Replica`]: the interface for all other modules; start and stop |
 //! | [`transition`] | pure: the new state of a key after a write or a merge |
 //! | [`committer`], [`commit_batch`] | the single writer thread of a partition: group commit, unflushed states |
+//! | [`queued`] | the operations that wait in a committer's queue |
 //! | [`minting`] | what a committer does with a key's versions: new events, and merges |
 //! | [`mistaken`] | wrong behaviour of a committer, for simulations |
 //! | [`before`] | the state of a key before an operation |
@@ -72,6 +73,7 @@ mod metrics;
 mod minting;
 mod mistaken;
 mod operation;
+mod queued;
 mod rebuilding;
 mod recent;
 mod reclaimable;

@@ -1,6 +1,5 @@
 //! The operations of a replica, and their answers.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,6 +16,26 @@ use super::error::ReplicaError;
 use super::rebuilding::{Origin, Rebuilding};
 use super::vnode::Vnode;
 use crate::storage::key_encoding::Member;
+
+/// The channel through which a committer answers an operation.
+pub(super) type Reply<T> = oneshot::Sender<Result<T, ReplicaError>>;
+
+/// The vnode that has applied an operation, and the ring epoch under which that was admitted.
+#[derive(Debug)]
+pub(super) struct Admitted(pub(super) Arc<Vnode>, pub(super) RingEpoch);
+
+impl Admitted {
+    /// Returns the operation's answer if the log was written, and the epoch is still served.
+    pub(super) fn confirm<T>(
+        &self,
+        written: Result<(), ReplicaError>,
+        answer: T,
+    ) -> Result<T, ReplicaError> {
+        let Self(vnode, epoch) = self;
+        written?;
+        vnode.check_fence(*epoch, true).map(|()| answer)
+    }
+}
 
 /// A partition of which this node holds a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,8 +121,7 @@ pub struct Minted {
 #[derive(Debug)]
 pub struct Durable {
     pub(super) done: oneshot::Receiver<Result<(), ReplicaError>>,
-    pub(super) vnode: Arc<Vnode>,
-    pub(super) epoch: RingEpoch,
+    pub(super) admitted: Admitted,
 }
 
 impl Future for Durable {
@@ -111,8 +129,8 @@ impl Future for Durable {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.done).poll(context).map(|done| {
-            done.unwrap_or(Err(ReplicaError::Stopped { applied: true }))?;
-            self.vnode.check_fence(self.epoch, true)
+            let written = done.unwrap_or(Err(ReplicaError::Stopped { applied: true }));
+            self.admitted.confirm(written, ())
         })
     }
 }

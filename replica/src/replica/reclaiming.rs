@@ -7,17 +7,18 @@ use annulus_causality::Cut;
 use annulus_ring::{PartitionCount, PartitionId, Token};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
-use tokio::sync::oneshot;
 
 use super::address::KeyAddress;
 use super::commit_batch::{CommitBatch, Waiter};
-use super::committer::{Committer, Operation};
+use super::committer::Committer;
 use super::damage::{decode_read, intact};
 use super::deleted::Amount;
 use super::error::ReplicaError;
 use super::handle::Replica;
+use super::operation::{Admitted, Reply};
+use super::queued::Operation;
 use super::reclaimable::Reclaimable;
-use super::record::{self, Record};
+use super::record;
 use super::tombstones::{
     self, Decision, Finding, Reclaim, ReclaimStep, Reclaimed, ScanPage, TombstoneFound,
     TombstoneRule, TombstonesFound,
@@ -48,11 +49,7 @@ impl Replica {
                 Some(last) => self.warm_together(&reclaim.address, last).await?,
                 None => self.warm(&reclaim.address).await?,
             }
-            let step = |reply| Operation::Reclaim {
-                reclaim,
-                vnode,
-                reply,
-            };
+            let step = |reply| Operation::Reclaim(reclaim, vnode, reply);
             self.in_turn(partition, step).await
         };
         let reclaimed = reclaimed.await;
@@ -288,22 +285,15 @@ impl Committer {
         &mut self,
         reclaim: &Reclaim,
         vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Reclaimed, ReplicaError>>,
+        reply: Reply<Reclaimed>,
         batch: &mut CommitBatch,
     ) {
         match self.try_reclaim(reclaim, &vnode, batch) {
             Ok((reclaimed, durability)) => {
-                let waiter = Waiter::Reclaimed {
-                    reply,
-                    reclaimed,
-                    vnode,
-                    epoch: reclaim.fence,
-                };
-                batch.wait(durability, waiter);
+                let admitted = Admitted(vnode, reclaim.fence);
+                batch.wait(durability, Waiter::Reclaimed(reply, reclaimed, admitted));
             }
-            Err(error) => {
-                let _ = reply.send(Err(error)); // whoever has stopped waiting is not told
-            }
+            Err(error) => _ = reply.send(Err(error)), // whoever has stopped waiting is not told
         }
     }
 
@@ -395,10 +385,7 @@ impl Committer {
                 (reclaimed, durability)
             }
             Decision::Write(state, reclaimed) => {
-                let state = Arc::from(state);
-                let record = Record::of(address.stored(), &state);
-                let bytes = record.bytes().clone();
-                batch.put(vnode, address, local.as_deref(), state, bytes);
+                batch.put(vnode, address, local.as_deref(), Arc::from(state));
                 (reclaimed, durability)
             }
         })

@@ -8,10 +8,10 @@
 
 use annulus_ring::{PartitionId, RingEpoch};
 
-use super::committer::Operation;
 use super::error::ReplicaError;
-use super::handle::Replica;
+use super::handle::{Replica, patiently};
 use super::operation::VnodeStatus;
+use super::queued::Operation;
 use super::stage;
 use crate::hash_tree::tree_range;
 use crate::storage::{KeyRange, ScanLimit, Space, key_encoding};
@@ -122,7 +122,6 @@ impl Replica {
 
     /// Waits like [`Self::settled`], but only for the committer of one partition.
     pub async fn settled_in(&self, partition: PartitionId) -> Result<(), ReplicaError> {
-        let settle = |reply| Operation::Settle { reply };
-        self.in_turn_patiently(partition, settle).await
+        patiently(|| self.in_turn(partition, Operation::Settle)).await
     }
 }

@@ -46,15 +46,9 @@ pub(super) const ALL_RECORDS: ScanLimit = ScanLimit {
 #[derive(Debug, Clone)]
 pub(super) enum StageChange {
     /// The vnode drops its data and starts again, empty, under this id.
-    GiveUp {
-        vnode_id: VnodeId,
-        rebuilding: Rebuilding,
-    },
+    GiveUp(VnodeId, Rebuilding),
     /// The vnode has lost some of the writes that it acknowledged. It starts again under this id, and keeps its data.
-    Doubt {
-        vnode_id: VnodeId,
-        rebuilding: Rebuilding,
-    },
+    Doubt(VnodeId, Rebuilding),
     /// The vnode continues under this id, and nothing else changes. It is on disk with the next synced write.
     Rename(VnodeId),
     /// The vnode has been filled up to this point, with states that are in the log.
@@ -182,14 +176,10 @@ pub(super) fn make(
 ) -> Result<(), EngineError> {
     let partition = vnode.partition();
     match change {
-        StageChange::GiveUp {
-            vnode_id,
-            rebuilding,
-        } => give_up(engine, vnode, vnode_id, rebuilding),
-        StageChange::Doubt {
-            vnode_id,
-            rebuilding,
-        } => reset_for_rebuild(engine, vnode, Batch::new(), (vnode_id, rebuilding)),
+        StageChange::GiveUp(vnode_id, rebuilding) => give_up(engine, vnode, vnode_id, rebuilding),
+        StageChange::Doubt(vnode_id, rebuilding) => {
+            reset_for_rebuild(engine, vnode, Batch::new(), (vnode_id, rebuilding))
+        }
         StageChange::Rename(vnode_id) => rename(engine, vnode, vnode_id),
         StageChange::Fill(rebuilding) => {
             let mut batch = Batch::new();

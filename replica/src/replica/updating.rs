@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use annulus_causality::{HlcStamp, VersionVector};
 use annulus_ring::RingEpoch;
-use tokio::sync::oneshot;
 
 use super::address::KeyAddress;
 use super::apply::{self, Known, Outcome, Records, Touched};
 use super::before::Before;
-use super::commit_batch::{CommitBatch, Waiter};
-use super::committer::{Committer, leased};
+use super::commit_batch::CommitBatch;
+use super::committer::Committer;
 use super::damage::{damaged, intact, sound};
 use super::error::ReplicaError;
 use super::last_stamp;
-use super::operation::{Durable, Minted};
-use super::record::{self, Record};
+use super::operation::{Admitted, Minted};
+use super::queued::Asked;
+use super::record;
 use super::update::{Applied, Apply};
 use super::vnode::Vnode;
 use crate::mistake::Mistake;
@@ -30,91 +30,20 @@ pub(super) const COUNTED_AT_ONCE: ScanLimit = ScanLimit {
     bytes: 1 << 20,
 };
 
-/// An operation on typed values that waits in a committer's queue.
-pub(super) enum OfTypes {
-    /// An update. The reply is `None` if nothing happened because some records, the ends of a list or the members of
-    /// a key are known only on disk. The caller then reads them there and sends the operation again with `was_read`.
-    Apply {
-        apply: Arc<Apply>,
-        was_read: bool,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Applied>, ReplicaError>>,
-    },
-    /// Counts more members of a key. It forms its own group, so that the engine has all earlier writes.
-    Count {
-        address: KeyAddress,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<(), ReplicaError>>,
-    },
-    /// Finds the ends of a list. It also forms its own group.
-    Measure {
-        list: KeyAddress,
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<(), ReplicaError>>,
-    },
-}
-
-impl OfTypes {
-    pub(super) fn bytes(&self) -> usize {
-        match self {
-            Self::Apply { apply, .. } => apply.bytes(),
-            Self::Count { .. } | Self::Measure { .. } => 0,
-        }
-    }
-
-    pub(super) fn goes_alone(&self) -> bool {
-        !matches!(self, Self::Apply { .. })
-    }
-
-    pub(super) fn refuse(self, error: ReplicaError) {
-        // A caller that no longer waits is not told.
-        match self {
-            Self::Apply { reply, .. } => _ = reply.send(Err(error)),
-            Self::Count { reply, .. } | Self::Measure { reply, .. } => _ = reply.send(Err(error)),
-        }
-    }
-
-    pub(super) fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Apply { reply, .. } => reply.is_closed(),
-            Self::Count { reply, .. } | Self::Measure { reply, .. } => reply.is_closed(),
-        }
-    }
-}
-
 impl Committer {
-    pub(super) fn take_turn(&self, turn: OfTypes, batch: &mut CommitBatch) {
-        match turn {
-            OfTypes::Apply {
-                apply,
-                was_read,
-                vnode,
-                reply,
-            } => {
-                let applied = self.apply_update((&apply, was_read), &vnode, batch);
-                batch.answer(reply, applied);
-            }
-            OfTypes::Count {
-                address,
-                vnode,
-                reply,
-            } => _ = reply.send(self.count_members(&address, &vnode)),
-            OfTypes::Measure { list, vnode, reply } => _ = reply.send(self.measure(&list, &vnode)),
-        }
-    }
-
-    fn apply_update(
+    /// Applies an update. Its caller is answered before the log is written.
+    pub(super) fn apply_update(
         &self,
-        (apply, was_read): (&Apply, bool),
-        vnode: &Arc<Vnode>,
+        asked: &Asked<Apply>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Applied>, ReplicaError> {
+        let (apply, vnode) = (&*asked.request, &asked.vnode);
         self.admit(apply.deadline, vnode, apply.fence, apply.grows())?;
         vnode.serving()?;
         let now_ms = self.trusted_ms(Mistake::MintsInDoubt)?;
         let mut records = Records::default();
         for address in apply.touched() {
-            let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
+            let Before::Known(local) = self.before(address, asked, batch)? else {
                 return Ok(None);
             };
             records.insert(address, local);
@@ -147,7 +76,7 @@ impl Committer {
         }
         let events = apply.events();
         let last = last_stamp::get(self.engine.as_ref(), vnode)?;
-        let outcome = leased(&self.fatal, self.engine.as_ref(), vnode, events, |clock| {
+        let outcome = self.leased(vnode, events, |clock| {
             let seen = &apply.seen;
             let known = Known {
                 records,
@@ -163,7 +92,8 @@ impl Committer {
         carry_out(sound(vnode, outcome)?, last, (vnode, apply.fence), batch).map(Some)
     }
 
-    fn measure(&self, list: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
+    /// Finds the ends of a list. The engine must have all earlier writes.
+    pub(super) fn measure(&self, list: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
         let range = elements_of(list);
         let outermost = |direction| {
             let found = self.engine.scan_cached(&range, direction, ScanLimit::ONE);
@@ -179,7 +109,12 @@ impl Committer {
         Ok(())
     }
 
-    fn count_members(&self, address: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
+    /// Counts more members of a key. The engine must have all earlier writes.
+    pub(super) fn count_members(
+        &self,
+        address: &KeyAddress,
+        vnode: &Vnode,
+    ) -> Result<(), ReplicaError> {
         let Some(through) = vnode.crowds.lock().next(address) else {
             return Ok(());
         };
@@ -258,29 +193,15 @@ fn write_touched(
     (vnode, fence): (&Arc<Vnode>, RingEpoch),
     batch: &mut CommitBatch,
 ) -> Option<(KeyAddress, Minted)> {
-    let Touched {
-        address,
-        before,
-        after,
-        ..
-    } = touched;
-    let state = Arc::new(after?);
-    let record = Record::of(address.stored(), &state);
-    let bytes = record.bytes().clone();
-    batch.put(vnode, &address, before.as_deref(), state.clone(), bytes);
-    let (done, waits) = oneshot::channel();
-    batch.wait(batch.durability(address.keyspace()), Waiter::Minted(done));
+    let (address, state) = (touched.address, Arc::new(touched.after?));
+    let record = batch.put(vnode, &address, touched.before.as_deref(), state.clone());
     let minted = Minted {
         state,
         encoded: record.state(),
         clock: VersionVector::new(),
         version: 0,
         replayed: false,
-        durable: Durable {
-            done: waits,
-            vnode: vnode.clone(),
-            epoch: fence,
-        },
+        durable: batch.durable(address.keyspace(), Admitted(vnode.clone(), fence)),
     };
     Some((address, minted))
 }

@@ -12,21 +12,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_causality::{Actor, Ballot, HlcError, KeyState, VnodeId};
+use annulus_causality::{Actor, Ballot, HlcError, KeyState, VnodeClock, VnodeId};
 use annulus_ring::{PartitionId, RingEpoch};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::acceptor::{Overtaken, Promises};
 use super::address::KeyAddress;
 use super::before::Before;
 use super::commit_batch::{CommitBatch, Waiter};
-use super::committer::{Committer, Operation, leased};
+use super::committer::Committer;
 use super::damage::sound;
 use super::error::ReplicaError;
 use super::handle::Replica;
-use super::operation::{Merge, Merged};
-use super::record::Record;
+use super::operation::{Admitted, Merge, Merged, Reply};
+use super::queued::{Asked, Group, Operation};
 use super::round_lease::{key_of, read_lease, record_of};
 use super::tombstones::{ReclaimStep, Reclaimed};
 use super::unsettled::Unsettled;
@@ -109,13 +108,8 @@ impl Replica {
             vnode.check_fence(proposal.fence, false)?;
             check_votes(&vnode)?;
             let proposal = Arc::new(proposal);
-            let in_turn = |was_read, reply| Operation::Vote {
-                proposal: proposal.clone(),
-                was_read,
-                vnode: vnode.clone(),
-                reply,
-            };
-            self.over_record(&proposal.address, in_turn).await
+            self.over_record(&proposal.address, &proposal, &vnode, Operation::Vote)
+                .await
         };
         let voted = voted.await;
         self.shared.metrics.count("vote", &voted);
@@ -126,8 +120,8 @@ impl Replica {
     /// 0: there are none.
     pub async fn promised_below(&self, partition: PartitionId) -> Result<u64, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let asked = |reply| Operation::ReadPromises { vnode, reply };
-        let end = self.in_turn(partition, asked).await?;
+        let ask = move |committer: &mut Committer| committer.promised_below(&vnode);
+        let end = self.on_committer(partition, Group::Shared, ask).await?;
         // A promise ends when a state is accepted, which is before that can be read.
         self.settled_in(partition).await?;
         Ok(end)
@@ -218,45 +212,38 @@ impl Committer {
     /// Performs one step of a ballot. The caller is answered once everything that the answer depends on is on disk.
     pub(super) fn vote(
         &mut self,
-        (proposal, was_read): (&Proposal, bool),
-        vnode: Arc<Vnode>,
-        reply: oneshot::Sender<Result<Option<Vote>, ReplicaError>>,
+        asked: Asked<Proposal>,
+        reply: Reply<Option<Vote>>,
         batch: &mut CommitBatch,
     ) {
         // A state that an earlier operation of this group left is not on disk yet.
-        let is_new = batch.state(proposal.address.stored()).is_some();
-        let voted = self.try_vote((proposal, was_read), &vnode, batch);
-        let is_leasing = self.votes.is_leasing(&vnode);
+        let is_new = batch.state(asked.request.address.stored()).is_some();
+        let voted = self.try_vote(&asked, batch);
+        let is_leasing = self.votes.is_leasing(&asked.vnode);
         let rests_on_this = |vote: &Vote| match vote {
             Vote::Accepted => true,
             Vote::Promised { .. } => is_new || is_leasing,
             Vote::Overtaken { .. } => false,
         };
-        let voted = match voted {
+        match voted {
             Ok(Some(vote)) if rests_on_this(&vote) => {
-                let waiter = Waiter::Voted {
-                    reply,
-                    vote,
-                    vnode,
-                    epoch: proposal.fence,
-                };
-                return batch.wait(Durability::Sync, waiter);
+                let admitted = Admitted(asked.vnode, asked.request.fence);
+                batch.wait(Durability::Sync, Waiter::Voted(reply, vote, admitted));
             }
-            voted => voted,
-        };
-        let _ = reply.send(voted); // whoever has stopped waiting is not told
+            voted => _ = reply.send(voted), // whoever has stopped waiting is not told
+        }
     }
 
     fn try_vote(
         &mut self,
-        (proposal, was_read): (&Proposal, bool),
-        vnode: &Arc<Vnode>,
+        asked: &Asked<Proposal>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Vote>, ReplicaError> {
+        let (proposal, vnode) = (&*asked.request, &asked.vnode);
         let Proposal { address, step, .. } = proposal;
         self.admit(proposal.deadline, vnode, proposal.fence, false)?;
         check_votes(vnode)?;
-        let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
+        let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
         let vote = match step {
@@ -295,9 +282,7 @@ impl Committer {
 
     fn draw_proposer(&self, vnode: &Vnode) -> Result<Actor, ReplicaError> {
         let partition = vnode.partition();
-        let drawn = leased(&self.fatal, self.engine.as_ref(), vnode, 1, |clock| {
-            clock.draw_actor()
-        })?;
+        let drawn = self.leased(vnode, 1, VnodeClock::draw_actor)?;
         let drawn = drawn.map_err(|error| ReplicaError::VnodeUnsound { partition, error });
         sound(vnode, drawn)
     }
@@ -361,7 +346,7 @@ impl Committer {
             of_vnode.lease(vnode.partition(), end, group, batch);
         }
         if Some(ballot) > accepted {
-            put(vnode, address, local, state.clone(), batch);
+            batch.put(vnode, address, local, state.clone());
         }
         Ok(Vote::Accepted)
     }
@@ -370,12 +355,12 @@ impl Committer {
     /// accepted late, if that breaks no promise.
     pub(super) fn take_late(
         &mut self,
-        (merge, was_read): (&Merge, bool),
-        vnode: &Arc<Vnode>,
+        asked: &Asked<Merge>,
         batch: &mut CommitBatch,
     ) -> Result<Option<Merged>, ReplicaError> {
+        let (merge, vnode) = (&*asked.request, &asked.vnode);
         let address = &merge.address;
-        let Before::Known(local) = self.before((address, was_read), vnode, batch)? else {
+        let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
         self.check_room_for(address, &merge.state, local.as_deref())?;
@@ -400,7 +385,7 @@ impl Committer {
         }
         promises.accepted(key, ballot);
         let state = Arc::new(merge.state.clone());
-        put(vnode, address, local.as_deref(), state, batch);
+        batch.put(vnode, address, local.as_deref(), state);
         Ok(Some(Merged {
             changed: true,
             differs: false,
@@ -448,7 +433,7 @@ impl Committer {
         Ok(kept)
     }
 
-    pub(super) fn promised_below(&mut self, vnode: &Vnode) -> Result<u64, ReplicaError> {
+    fn promised_below(&mut self, vnode: &Vnode) -> Result<u64, ReplicaError> {
         let of_vnode = self.votes.of(self.engine.as_ref(), vnode)?;
         Ok(of_vnode.promises.last_word())
     }
@@ -520,15 +505,4 @@ fn check_reachable(
     }
     let ahead_ms = round.saturating_sub(now_us) / 1000;
     Err(HlcError::TooFarAhead { ahead_ms }.into())
-}
-
-fn put(
-    vnode: &Arc<Vnode>,
-    address: &KeyAddress,
-    before: Option<&KeyState>,
-    state: Arc<KeyState>,
-    batch: &mut CommitBatch,
-) {
-    let record = Record::of(address.stored(), &state);
-    batch.put(vnode, address, before, state, record.bytes().clone());
 }

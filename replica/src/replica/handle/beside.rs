@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::Replica;
 use crate::replica::ReplicaError;
 use crate::replica::aside::{Aside, SideRecords};
-use crate::replica::committer::Operation;
+use crate::replica::queued::Operation;
 use crate::storage::{EngineError, Entry, InMemory, KeyRange, ScanLimit, Space};
 
 impl Replica {
@@ -30,7 +30,7 @@ impl Replica {
         let (reply, durable) = oneshot::channel();
         let queued = self
             .shared
-            .enqueue(partition, Operation::Aside { aside, reply });
+            .enqueue(partition, Operation::Aside(aside, reply));
         let stopped = ReplicaError::Stopped { applied: true };
         let written = async {
             queued?;

@@ -6,10 +6,11 @@ use annulus_causality::VnodeId;
 use annulus_ring::{NodeId, PartitionId};
 use bytes::Bytes;
 
-use super::Replica;
-use crate::replica::committer::Operation;
+use super::{Replica, patiently};
+use crate::replica::committer::Committer;
 use crate::replica::error::ReplicaError;
 use crate::replica::operation::{StatesPage, StoredState, UnsoundVnode};
+use crate::replica::queued::Group;
 use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::record;
 use crate::replica::stage::{self, StageChange};
@@ -148,20 +149,13 @@ impl Replica {
                 .is_some_and(|rebuilding| rebuilding.origin == Origin::Joining);
             let change = if joins {
                 // The sources of the partition move have all the data that this vnode should have.
-                let rebuilding = Rebuilding::begin(Origin::Damaged, now_ms);
-                StageChange::GiveUp {
-                    vnode_id,
-                    rebuilding,
-                }
+                StageChange::GiveUp(vnode_id, Rebuilding::begin(Origin::Damaged, now_ms))
             } else {
                 let rebuilding = Rebuilding {
                     is_blank: brings_nothing(&vnode),
                     ..Rebuilding::begin(Origin::Older, now_ms)
                 };
-                StageChange::Doubt {
-                    vnode_id,
-                    rebuilding,
-                }
+                StageChange::Doubt(vnode_id, rebuilding)
             };
             self.change_patiently(&vnode, change).await?;
         }
@@ -208,10 +202,8 @@ impl Replica {
         incarnation: u64,
     ) -> Result<(), ReplicaError> {
         let now_ms = self.shared.clock.wall_ms();
-        let change = StageChange::GiveUp {
-            vnode_id: VnodeId(self.shared.randomness.u64()),
-            rebuilding: Rebuilding::begin(Origin::Damaged, now_ms),
-        };
+        let vnode_id = VnodeId(self.shared.randomness.u64());
+        let change = StageChange::GiveUp(vnode_id, Rebuilding::begin(Origin::Damaged, now_ms));
         self.change(partition, incarnation, change).await
     }
 
@@ -244,13 +236,19 @@ impl Replica {
         change: StageChange,
     ) -> Result<(), ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let change = |reply| Operation::Change {
-            change,
-            incarnation,
-            vnode,
-            reply,
-        };
-        self.in_turn(partition, change).await
+        self.change_vnode(vnode, incarnation, change).await
+    }
+
+    /// Changes a vnode, owned or not. The change runs alone in its group, after everything that came before it.
+    pub(in crate::replica) async fn change_vnode(
+        &self,
+        vnode: Arc<Vnode>,
+        incarnation: u64,
+        change: StageChange,
+    ) -> Result<(), ReplicaError> {
+        let partition = vnode.partition();
+        let make = move |committer: &mut Committer| committer.change(change, incarnation, &vnode);
+        self.on_committer(partition, Group::Own, make).await
     }
 
     /// Changes a vnode, owned or not. Waits while its committer's queue is full.
@@ -260,13 +258,7 @@ impl Replica {
         change: StageChange,
     ) -> Result<(), ReplicaError> {
         let incarnation = vnode.incarnation();
-        self.in_turn_patiently(vnode.partition(), |reply| Operation::Change {
-            change: change.clone(),
-            incarnation,
-            vnode: vnode.clone(),
-            reply,
-        })
-        .await
+        patiently(|| self.change_vnode(vnode.clone(), incarnation, change.clone())).await
     }
 
     /// Returns whether the reason of [`Self::fatal`] is damage that the engine would find again after every start.

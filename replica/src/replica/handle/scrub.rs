@@ -3,9 +3,10 @@
 
 use annulus_ring::{PartitionCount, PartitionId};
 
-use super::Replica;
+use super::{Replica, patiently};
 use crate::hash_tree::Block;
-use crate::replica::committer::Operation;
+use crate::replica::committer::Committer;
+use crate::replica::queued::Group;
 use crate::replica::stored_tree::{self, Checked};
 use crate::replica::{ReplicaError, Scrubbed};
 use crate::storage::recovery::SCRUBBED_PREFIX;
@@ -49,13 +50,8 @@ impl Replica {
         block: Block,
     ) -> Result<Checked, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let mend = |reply| Operation::MendTree {
-            vnode: vnode.clone(),
-            partitions,
-            block,
-            reply,
-        };
-        self.in_turn_patiently(partition, mend).await
+        let mend = move |committer: &mut Committer| committer.mend_tree(&vnode, partitions, block);
+        patiently(|| self.on_committer(partition, Group::Shared, mend.clone())).await
     }
 
     /// Returns when a vnode was last scrubbed, in milliseconds since 1970; `None`: not known.

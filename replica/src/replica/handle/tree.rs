@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::Replica;
 use crate::hash_tree::{Block, Leaf, LeafKeys, LeafPart, PartRange};
-use crate::replica::committer::Operation;
+use crate::replica::queued::{Group, Operation};
 use crate::replica::vnode::Vnode;
 use crate::replica::{Amount, ReplicaError, stored_tree};
 use crate::storage::{EngineError, Sum, SumBlock};
@@ -195,8 +195,8 @@ impl Replica {
             return Ok(root);
         }
         let (partition, (reply, answer)) = (vnode.partition(), oneshot::channel());
-        self.shared
-            .enqueue(partition, Operation::ReadRoot { vnode, reply })?;
+        let read = Operation::errand(Group::Shared, move |it| it.read_root(&vnode), reply);
+        self.shared.enqueue(partition, read)?;
         answer
             .await
             .unwrap_or(Err(ReplicaError::Stopped { applied: false }))

@@ -7,8 +7,10 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::Replica;
-use crate::replica::committer::Operation;
+use crate::replica::committer::Committer;
 use crate::replica::error::ReplicaError;
+use crate::replica::operation::Reply;
+use crate::replica::queued::{Group, Operation};
 
 /// Pause before the next attempt to put work into a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(10);
@@ -18,7 +20,7 @@ impl Replica {
     pub(in crate::replica) async fn in_turn<T>(
         &self,
         partition: PartitionId,
-        operation: impl FnOnce(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
+        operation: impl FnOnce(Reply<T>) -> Operation,
     ) -> Result<T, ReplicaError> {
         let (reply, answer) = oneshot::channel();
         self.shared.enqueue(partition, operation(reply))?;
@@ -27,13 +29,16 @@ impl Replica {
             .unwrap_or(Err(ReplicaError::Stopped { applied: true }))
     }
 
-    /// Runs an operation like [`Self::in_turn`], but waits while the committer's queue is full.
-    pub(in crate::replica) async fn in_turn_patiently<T>(
+    /// Runs an errand on the partition's committer, and returns its result.
+    pub(in crate::replica) fn on_committer<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        operation: impl Fn(oneshot::Sender<Result<T, ReplicaError>>) -> Operation,
-    ) -> Result<T, ReplicaError> {
-        patiently(|| self.in_turn(partition, &operation)).await
+        group: Group,
+        work: impl FnOnce(&mut Committer) -> Result<T, ReplicaError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, ReplicaError>> {
+        self.in_turn(partition, move |reply| {
+            Operation::errand(group, work, reply)
+        })
     }
 
     /// Runs work like [`Self::on_disk`], but waits while too many reads do.

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use super::Replica;
-use crate::replica::committer::Operation;
+use crate::replica::committer::Committer;
 use crate::replica::crowds::{Crowd, Reserved};
 use crate::replica::gaps::{Gap, Survey, contents_of};
+use crate::replica::queued::{Asked, Group, Operation};
 use crate::replica::update::{Applied, Apply};
-use crate::replica::updating::{COUNTED_AT_ONCE, OfTypes, elements_of};
+use crate::replica::updating::{COUNTED_AT_ONCE, elements_of};
 use crate::replica::vnode::Vnode;
 use crate::replica::{KeyAddress, ReplicaError, record};
 use crate::storage::key_encoding::{self, Member};
@@ -111,14 +112,7 @@ impl Replica {
         let (counts, lists) = (apply.compared().count(), apply.lists().count());
         let _places = (counts + lists > 0).then(|| Reserved::new(&vnode.crowds, counts, lists));
         loop {
-            let turn = |reply| {
-                Operation::Types(OfTypes::Apply {
-                    apply: apply.clone(),
-                    was_read,
-                    vnode: vnode.clone(),
-                    reply,
-                })
-            };
+            let turn = |reply| Operation::Update(Asked::new(&apply, &vnode, was_read), reply);
             if let Some(applied) = self.in_turn(partition, turn).await? {
                 return Ok(applied);
             }
@@ -144,14 +138,9 @@ impl Replica {
             engine.scan_cached(&range, Direction::Backward, ScanLimit::ONE)
         });
         self.intact(vnode, read.await?)?;
-        let turn = |reply| {
-            Operation::Types(OfTypes::Measure {
-                list: list.clone(),
-                vnode: vnode.clone(),
-                reply,
-            })
-        };
-        self.in_turn(list.partition(), turn).await
+        let (partition, list, vnode) = (list.partition(), list.clone(), vnode.clone());
+        let measure = move |committer: &mut Committer| committer.measure(&list, &vnode);
+        self.on_committer(partition, Group::Own, measure).await
     }
 
     /// Returns whether the members of a key are counted, so that [`Self::crowd`] answers at once.
@@ -203,14 +192,10 @@ impl Replica {
                 return Ok(crowd);
             }
             self.read_ahead(address, &vnode).await?;
-            let turn = |reply| {
-                Operation::Types(OfTypes::Count {
-                    address: address.clone(),
-                    vnode: vnode.clone(),
-                    reply,
-                })
-            };
-            self.in_turn(address.partition(), turn).await?;
+            let (key, vnode) = (address.clone(), vnode.clone());
+            let count = move |committer: &mut Committer| committer.count_members(&key, &vnode);
+            self.on_committer(address.partition(), Group::Own, count)
+                .await?;
         }
     }
 
