@@ -206,8 +206,8 @@ impl Replica {
         if bytes >= held && bytes - held <= held / 16 {
             return Ok(());
         }
-        let engine = self.shared.engine.clone();
-        self.on_disk(move || engine.limit_cache(bytes)).await??;
+        self.on_engine(move |engine| engine.limit_cache(bytes))
+            .await?;
         bound.store(bytes, Ordering::Relaxed);
         Ok(())
     }

@@ -18,7 +18,6 @@ mod tree;
 mod turns;
 mod types;
 
-use std::convert::identity;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -321,8 +320,7 @@ impl Replica {
         let write = Arc::new(write);
         async move {
             let minted = self.try_mint(&write).await;
-            self.shared.metrics.count("mint", &minted);
-            minted
+            self.shared.metrics.counted("mint", minted)
         }
     }
 
@@ -339,8 +337,7 @@ impl Replica {
         let merge = Arc::new(merge); // as in `mint`
         async move {
             let merged = self.try_merge(&merge).await;
-            self.shared.metrics.count("merge", &merged);
-            merged
+            self.shared.metrics.counted("merge", merged)
         }
     }
 
@@ -359,15 +356,14 @@ impl Replica {
     /// Returns a key's state; `None` if this vnode has never heard of the key.
     pub async fn read(&self, address: &KeyAddress) -> Result<Option<KeyState>, ReplicaError> {
         let state = self.load(address).await;
-        self.shared.metrics.count("read", &state);
-        state
+        self.shared.metrics.counted("read", state)
     }
 
     /// Returns the digest of a key's state; `None` if this vnode has never heard of the key.
     pub async fn digest(&self, address: &KeyAddress) -> Result<Option<u64>, ReplicaError> {
         let state = self.load(address).await;
-        self.shared.metrics.count("digest", &state);
-        Ok(state?.map(|state| state.digest()))
+        let state = self.shared.metrics.counted("digest", state)?;
+        Ok(state.map(|state| state.digest()))
     }
 
     /// Returns what the last writes of a key began with, as far as this node remembers them.
@@ -383,7 +379,9 @@ impl Replica {
     ) -> Result<DigestPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let since = vnode.readable()?;
-        let found = self.scan(&vnode, after, DIGEST_PAGE, identity).await?;
+        let found = self
+            .scan(&vnode, after, DIGEST_PAGE, |_, found| found)
+            .await?;
         let digests = found.iter().map(|entry| self.key_digest(&vnode, entry));
         let digests = digests.collect::<Result<_, _>>()?;
         vnode.still_readable(since)?;
@@ -415,22 +413,19 @@ impl Replica {
         vnode: &Vnode,
         after: Option<Bytes>,
         limit: ScanLimit,
-        look: impl FnOnce(Vec<Entry>) -> T + Send + 'static,
+        look: impl FnOnce(&dyn Engine, Vec<Entry>) -> T + Send + 'static,
     ) -> Result<T, ReplicaError> {
         let range = key_encoding::partition_range(vnode.partition());
         let range = after.map_or(range.clone(), |after| range.after(&after));
-        let engine = self.shared.engine.clone();
-        let found = self
-            .on_disk(move || match engine.scan(Space::Data, &range, limit) {
-                Err(EngineError::Corruption { .. })
-                    if mistake::is_made(Mistake::UnreadableIsTheEnd) =>
-                {
-                    Ok(look(Vec::new()))
-                }
-                found => found.map(look),
-            })
-            .await?;
-        self.intact(vnode, found)
+        let read = move |engine: &dyn Engine| match engine.scan(Space::Data, &range, limit) {
+            Err(EngineError::Corruption { .. })
+                if mistake::is_made(Mistake::UnreadableIsTheEnd) =>
+            {
+                Ok(look(engine, Vec::new()))
+            }
+            found => found.map(|found| look(engine, found)),
+        };
+        self.read_from(vnode, read).await
     }
 
     /// Passes on what the engine returned for a vnode; damage is counted, reported and noted.

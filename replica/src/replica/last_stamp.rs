@@ -4,15 +4,15 @@
 //! stored rounded up, so that a busy vnode seldom writes it, and in the same log write as the change.
 
 use annulus_causality::HlcStamp;
-use annulus_ring::PartitionId;
 use bytes::Bytes;
 
 use super::commit_batch::CommitBatch;
 use super::vnode::Vnode;
 use crate::keyspace::Keyspace;
-use crate::storage::{Engine, EngineError, Space};
+use crate::storage::{Engine, EngineError, PerPartition};
 
-const KEY_PREFIX: &[u8] = b"last-stamp/";
+/// The records of the vnodes' last stamps.
+pub(super) const LAST_STAMPS: PerPartition = PerPartition(b"last-stamp/");
 
 /// Milliseconds to which a stored stamp is rounded up. A restart usually takes longer, so no later stamp is ahead.
 const ROUNDED_TO_MS: u64 = 100;
@@ -23,7 +23,7 @@ pub(super) fn get(engine: &dyn Engine, vnode: &Vnode) -> Result<HlcStamp, Engine
     if latest != HlcStamp::default() {
         return Ok(latest);
     }
-    let record = engine.get(Space::Meta, &key_of(vnode.partition()))?;
+    let record = LAST_STAMPS.get(engine, vnode.partition())?;
     let stored = record.and_then(|record| record[..].try_into().ok().map(u64::from_le_bytes));
     Ok(HlcStamp(stored.unwrap_or_default()))
 }
@@ -39,13 +39,8 @@ pub(super) fn set(
     let rounded = rounded_up(after);
     if rounded > rounded_up(before) {
         let record = Bytes::copy_from_slice(&rounded.0.to_le_bytes());
-        batch.put_meta(keyspace, key_of(vnode.partition()), record);
+        batch.put_meta(keyspace, LAST_STAMPS.key(vnode.partition()), record);
     }
-}
-
-/// Returns the key under which a vnode's last stamp is stored.
-pub(super) fn key_of(partition: PartitionId) -> Bytes {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
 }
 
 /// Returns the last stamp before the next multiple of [`ROUNDED_TO_MS`].

@@ -68,14 +68,19 @@ impl ReplicaMetrics {
         metrics
     }
 
-    /// Counts one operation, with its outcome.
-    pub(super) fn count<T>(&self, operation: &'static str, result: &Result<T, ReplicaError>) {
+    /// Counts one operation with its outcome, and passes its result on.
+    pub(super) fn counted<T>(
+        &self,
+        operation: &'static str,
+        result: Result<T, ReplicaError>,
+    ) -> Result<T, ReplicaError> {
         let outcome = result
             .as_ref()
             .map_or_else(|error| error.code().as_str(), |_| "ok");
         self.operations
             .get_or_create(&OperationLabels { operation, outcome })
             .inc();
+        result
     }
 }
 

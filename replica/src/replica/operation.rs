@@ -15,7 +15,7 @@ use super::address::KeyAddress;
 use super::error::ReplicaError;
 use super::rebuilding::{Origin, Rebuilding};
 use super::vnode::Vnode;
-use crate::storage::key_encoding::Member;
+use crate::storage::key_encoding::{DecodedKey, Member};
 
 /// The channel through which a committer answers an operation.
 pub(super) type Reply<T> = oneshot::Sender<Result<T, ReplicaError>>;
@@ -246,6 +246,17 @@ pub struct StoredState {
     pub member: Option<Member>,
     /// The encoded state, in the format of the causality crate.
     pub state: Bytes,
+}
+
+impl StoredState {
+    pub(super) fn of(key: DecodedKey, state: Bytes) -> Self {
+        Self {
+            keyspace: key.keyspace,
+            key: key.key,
+            member: key.member,
+            state,
+        }
+    }
 }
 
 /// The digest of a key's state, for comparing replicas.

@@ -52,9 +52,7 @@ impl Replica {
             let step = |reply| Operation::Reclaim(reclaim, vnode, reply);
             self.in_turn(partition, step).await
         };
-        let reclaimed = reclaimed.await;
-        self.shared.metrics.count("reclaim", &reclaimed);
-        reclaimed
+        self.shared.metrics.counted("reclaim", reclaimed.await)
     }
 
     /// Performs the same step for several keys. A damaged key does not stop the others.
@@ -95,9 +93,10 @@ impl Replica {
         if after.is_none() {
             vnode.reclaimable.lock().scan_begins();
         }
-        let (engine, rule) = (self.shared.engine.clone(), self.shared.tombstones);
-        let look =
-            move |found: Vec<Entry>| page_of(engine.as_ref(), &found, (rule, now_ms), &keyspaces);
+        let rule = self.shared.tombstones;
+        let look = move |engine: &dyn Engine, found: Vec<_>| {
+            page_of(engine, &found, (rule, now_ms), &keyspaces)
+        };
         let page = match skip_unmarked(&vnode, partitions, after) {
             Some(after) => self.scan(&vnode, Some(after), limit, look).await?,
             None => ScanPage::default(),
@@ -165,7 +164,7 @@ fn page_of(
     };
     let (mut cuts, mut last_found): (_, Option<usize>) = (Cuts::default(), None);
     for (at, entry) in found.iter().enumerate() {
-        page.bytes += entry.key.len() + entry.value.len();
+        page.bytes += entry.bytes();
         let Some(mut finding) = finding(entry) else {
             // A newer program's record is no reason to give up the vnode's data.
             let read = record::decode(&entry.key, &entry.value);
@@ -173,7 +172,8 @@ fn page_of(
             page.watched.extend(token_of(&entry.key));
             continue;
         };
-        let is_wanted = if keyspaces.is_deleted(&finding.keyspace) {
+        let is_deleted = keyspaces.is_deleted(&finding.keyspace);
+        let is_wanted = if is_deleted {
             true
         } else if finding.member.is_some() {
             let cut = cuts.of(engine, &entry.key, expired_before_ms);
@@ -185,7 +185,7 @@ fn page_of(
         if is_wanted || may_be_wanted(&finding, rule, keyspaces) {
             page.watched.extend(token_of(&entry.key));
         }
-        if is_emptied(&finding, rule, now_ms) && !keyspaces.is_deleted(&finding.keyspace) {
+        if !is_deleted && is_emptied(&finding, rule, now_ms) {
             page.emptied.push((finding.keyspace, finding.key));
         } else if is_wanted {
             finding.follows = last_found.is_some_and(|last| last + 1 == at);
@@ -273,7 +273,7 @@ fn finding(entry: &Entry) -> Option<Finding> {
         key: key.key,
         member: key.member,
         state,
-        bytes: entry.key.len() + entry.value.len(),
+        bytes: entry.bytes(),
         has_members: false,
         follows: false,
     })

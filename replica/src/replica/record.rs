@@ -10,7 +10,8 @@
 use annulus_causality::{CodecError, KeyState};
 use bytes::Bytes;
 
-use crate::storage::EngineError;
+use crate::storage::key_encoding::{self, DecodedKey};
+use crate::storage::{EngineError, Entry};
 
 /// Name of the operation in error messages.
 const READING: &str = "read a record";
@@ -52,6 +53,18 @@ pub fn decode(stored_key: &[u8], record: &Bytes) -> Result<KeyState, EngineError
         CodecError::UnknownFormat { .. } => newer(error.to_string()),
         error => damaged(error.to_string()),
     })
+}
+
+/// Decodes the key and the state of a scanned record. `operation` names the scan in the error for a damaged key.
+pub(super) fn decode_entry(
+    entry: &Entry,
+    operation: &'static str,
+) -> Result<(DecodedKey, KeyState), EngineError> {
+    let key = key_encoding::decode(&entry.key).ok_or_else(|| EngineError::Corruption {
+        operation,
+        detail: format!("{:?} is no key", entry.key),
+    })?;
+    Ok((key, decode(&entry.key, &entry.value)?))
 }
 
 /// Returns the encoded state in a record, in the form that is sent to other nodes, after checking the checksum.

@@ -53,17 +53,15 @@ impl Replica {
     /// Returns whether a replica has only what clients wrote since it was created, although the partition had other
     /// owners before: see [`StatesPage::began_empty`](super::StatesPage::began_empty).
     pub async fn began_empty(&self, partition: PartitionId) -> Result<bool, ReplicaError> {
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || stage::began_empty(engine.as_ref(), partition));
-        Ok(read.await??)
+        self.on_engine(move |engine| stage::began_empty(engine, partition))
+            .await
     }
 
     /// Returns whether a replica that this node no longer holds contains no keys.
     pub async fn is_empty(&self, partition: PartitionId) -> Result<bool, ReplicaError> {
-        let engine = self.shared.engine.clone();
         let range = key_encoding::partition_range(partition);
-        let read = self.on_disk(move || engine.scan(Space::Data, &range, ScanLimit::ONE));
-        Ok(read.await??.is_empty())
+        let read = self.on_engine(move |engine| engine.scan(Space::Data, &range, ScanLimit::ONE));
+        Ok(read.await?.is_empty())
     }
 
     /// Returns how many deleted replicas still take space, in files that also contain other data.

@@ -10,16 +10,11 @@ use bytes::Bytes;
 
 use super::vnode::Vnode;
 use crate::mistake::{self, Mistake};
-use crate::storage::{Batch, Engine, EngineError, Space, recovery};
+use crate::storage::{Batch, Engine, EngineError, PerPartition, Space, recovery};
 
-/// Prefix of the key under which the lease is stored. The partition follows it, big-endian.
-const KEY_PREFIX: &[u8] = b"rounds/";
+/// The records of the leases.
+pub(super) const LEASES: PerPartition = PerPartition(b"rounds/");
 const FORMAT: u8 = 1;
-
-/// Returns the key under which the lease of a vnode's rounds is stored.
-pub(super) fn key_of(partition: PartitionId) -> Bytes {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
 
 /// Adds to a batch that the lease of a vnode's rounds holds under its new id, too.
 pub(super) fn hand_over_lease(
@@ -30,7 +25,7 @@ pub(super) fn hand_over_lease(
 ) -> Result<(), EngineError> {
     let end = read_lease(engine, partition, old)?;
     if end > 0 {
-        batch.put(Space::Meta, key_of(partition), record_of(new, end));
+        batch.put(Space::Meta, LEASES.key(partition), record_of(new, end));
     }
     Ok(())
 }
@@ -46,7 +41,7 @@ pub(super) fn inherited(vnode: &Vnode) -> Option<u64> {
 pub(super) fn inherit_promises(batch: &mut Batch, vnode: &Vnode) {
     if let Some(end) = inherited(vnode) {
         let record = record_of(vnode.vnode_id(), end);
-        batch.put(Space::Meta, key_of(vnode.partition()), record);
+        batch.put(Space::Meta, LEASES.key(vnode.partition()), record);
     }
 }
 
@@ -62,15 +57,13 @@ pub(super) fn read_lease(
     partition: PartitionId,
     vnode: VnodeId,
 ) -> Result<u64, EngineError> {
-    let Some(record) = engine.get(Space::Meta, &key_of(partition))? else {
+    let Some(record) = LEASES.get(engine, partition)? else {
         return Ok(0);
     };
     let numbers = record.strip_prefix(&[FORMAT]).and_then(|rest| {
         let (of, end) = rest.split_first_chunk()?;
-        Some((
-            u64::from_le_bytes(*of),
-            u64::from_le_bytes(end.try_into().ok()?),
-        ))
+        let end = u64::from_le_bytes(end.try_into().ok()?);
+        Some((u64::from_le_bytes(*of), end))
     });
     match numbers {
         Some((of, end)) if of == vnode.0 && !mistake::is_made(Mistake::PromisesForgotten) => {

@@ -15,32 +15,29 @@ use bytes::Bytes;
 
 use super::caches;
 use super::deleted::DeletedKeys;
-use super::last_stamp;
+use super::last_stamp::LAST_STAMPS;
 use super::rebuilding::{Origin, Rebuilding};
-use super::round_lease;
+use super::round_lease::{self, LEASES};
 use super::vnode::Vnode;
-use super::vnode_record::{leave_out_rule, put_record, record_key};
+use super::vnode_record::{VNODES, leave_out_rule, put_record};
 use crate::hash_tree::tree_range;
 use crate::mistake::{self, Mistake};
 use crate::storage::{
-    Batch, Engine, EngineError, KeyRange, Persistence, ScanLimit, Space, SumBlock, key_encoding,
+    Batch, Engine, EngineError, Entry, KeyRange, PerPartition, Persistence, Space, SumBlock,
+    key_encoding,
 };
 
-const KEY_PREFIX: &[u8] = b"rebuild/";
+/// The progress of vnodes that are not complete.
+const REBUILDS: PerPartition = PerPartition(b"rebuild/");
 
-const JOINED_PREFIX: &[u8] = b"joined/";
+/// The moves that vnodes were created for.
+const JOINED: PerPartition = PerPartition(b"joined/");
 
-/// Key prefix for marks of replicas that began to serve without the data of the partition's earlier owners.
-const BEGAN_EMPTY_PREFIX: &[u8] = b"began-empty/";
+/// Marks of replicas that began to serve without the data of the partition's earlier owners.
+const BEGAN_EMPTY: PerPartition = PerPartition(b"began-empty/");
 
-/// Prefix of the marks of deleted vnodes whose disk space has yet to be given back.
-const ERASED_PREFIX: &[u8] = b"erased/";
-
-/// No limit in practice: there are at most 16,384 partitions, so one scan reads all records.
-pub(super) const ALL_RECORDS: ScanLimit = ScanLimit {
-    entries: 1 << 16,
-    bytes: usize::MAX,
-};
+/// Marks of deleted vnodes whose disk space has yet to be given back.
+const ERASED: PerPartition = PerPartition(b"erased/");
 
 /// A change of a vnode's stage.
 #[derive(Debug, Clone)]
@@ -134,21 +131,17 @@ pub(super) fn found(
 pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
     let mut batch = emptying(Batch::new(), partition);
     caches::forget(&mut batch, partition);
-    batch.delete(Space::Meta, record_key(partition));
-    batch.delete(Space::Meta, key_of(partition));
-    batch.delete(Space::Meta, joined_key(partition));
-    batch.delete(Space::Meta, began_empty_key(partition));
-    batch.delete(Space::Meta, round_lease::key_of(partition));
-    batch.delete(Space::Meta, last_stamp::key_of(partition));
-    batch.put(Space::Meta, erased_key(partition), Bytes::new());
+    for records in [VNODES, REBUILDS, JOINED, BEGAN_EMPTY, LEASES, LAST_STAMPS] {
+        batch.delete(Space::Meta, records.key(partition));
+    }
+    batch.put(Space::Meta, ERASED.key(partition), Bytes::new());
     engine.write(&batch, Persistence::Synced)?;
     drop_files(engine, partition)
 }
 
 /// Reads which deleted vnodes still take disk space.
 pub(super) fn load_erased(engine: &dyn Engine) -> Result<Vec<PartitionId>, EngineError> {
-    let range = KeyRange::with_prefix(ERASED_PREFIX);
-    let found = engine.scan(Space::Meta, &range, ALL_RECORDS)?;
+    let found = ERASED.all(engine)?;
     let numbers = found.iter().filter_map(|mark| mark.key.last_chunk());
     Ok(numbers
         .map(|it| PartitionId(u16::from_be_bytes(*it)))
@@ -162,7 +155,7 @@ pub(super) fn unmark_erased(
 ) -> Result<(), EngineError> {
     let mut batch = Batch::new();
     for partition in erased {
-        batch.delete(Space::Meta, erased_key(*partition));
+        batch.delete(Space::Meta, ERASED.key(*partition));
     }
     engine.write(&batch, Persistence::Buffered)
 }
@@ -190,7 +183,7 @@ pub(super) fn make(
         }
         StageChange::Serve => {
             let mut batch = Batch::new();
-            batch.delete(Space::Meta, key_of(partition));
+            batch.delete(Space::Meta, REBUILDS.key(partition));
             // A move may have only one source, and the mark of a single owner must not spread.
             let began_empty = vnode.rebuilding().is_some_and(|it| {
                 let has_nothing = it.inherits_empty_beginning() || it.lacks_its_stream();
@@ -198,7 +191,7 @@ pub(super) fn make(
             });
             // An earlier mark stays: the owners that a vnode is rebuilt from may have begun empty, too.
             if began_empty {
-                batch.put(Space::Meta, began_empty_key(partition), Bytes::new());
+                batch.put(Space::Meta, BEGAN_EMPTY.key(partition), Bytes::new());
             }
             round_lease::inherit_promises(&mut batch, vnode);
             engine.write(&batch, Persistence::Synced)?;
@@ -226,12 +219,8 @@ fn give_up(
     } else {
         vnode_id
     };
-    reset_for_rebuild(
-        engine,
-        vnode,
-        emptying(Batch::new(), partition),
-        (vnode_id, rebuilding),
-    )?;
+    let emptied = emptying(Batch::new(), partition);
+    reset_for_rebuild(engine, vnode, emptied, (vnode_id, rebuilding))?;
     // This also removes the damage itself, which a later compaction would find otherwise.
     drop_files(engine, partition)?;
     tracing::warn!(%partition, %vnode_id, "vnode gave up its damaged data and is rebuilt");
@@ -314,8 +303,7 @@ fn drop_files(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineE
 pub(super) fn load_joined(
     engine: &dyn Engine,
 ) -> Result<BTreeMap<PartitionId, MoveId>, EngineError> {
-    let range = KeyRange::with_prefix(JOINED_PREFIX);
-    let found = engine.scan(Space::Meta, &range, ALL_RECORDS)?;
+    let found = JOINED.all(engine)?;
     let decoded = found.iter().map(|entry| {
         let id = std::str::from_utf8(&entry.value).ok();
         let id: Option<MoveId> = id.and_then(|id| id.parse().ok());
@@ -330,32 +318,17 @@ pub(super) fn load_joined(
 
 /// Reads the progress of all vnodes that are not complete.
 pub(super) fn load(engine: &dyn Engine) -> Result<BTreeMap<PartitionId, Rebuilding>, EngineError> {
-    let range = KeyRange::with_prefix(KEY_PREFIX);
-    let found = engine.scan(Space::Meta, &range, ALL_RECORDS)?;
-    found
-        .iter()
-        .map(|entry| decode(&entry.key, &entry.value))
-        .collect()
+    REBUILDS.all(engine)?.iter().map(decode).collect()
 }
 
 fn put(batch: &mut Batch, partition: PartitionId, rebuilding: &Rebuilding) {
     let text = serde_json::to_vec(rebuilding).expect("plain fields become JSON");
-    batch.put(Space::Meta, key_of(partition), text);
+    batch.put(Space::Meta, REBUILDS.key(partition), text);
 }
 
 /// Returns the key under which a vnode stores the id of the move that it was created for.
 pub fn joined_key(partition: PartitionId) -> Bytes {
-    [JOINED_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
-
-fn erased_key(partition: PartitionId) -> Bytes {
-    [ERASED_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
-
-fn began_empty_key(partition: PartitionId) -> Bytes {
-    [BEGAN_EMPTY_PREFIX, &partition.0.to_be_bytes()]
-        .concat()
-        .into()
+    JOINED.key(partition)
 }
 
 /// Returns whether a replica began to serve without the data of the partition's earlier owners.
@@ -363,29 +336,19 @@ pub(super) fn began_empty(
     engine: &dyn Engine,
     partition: PartitionId,
 ) -> Result<bool, EngineError> {
-    let mark = engine.get(Space::Meta, &began_empty_key(partition))?;
-    Ok(mark.is_some())
+    Ok(BEGAN_EMPTY.get(engine, partition)?.is_some())
 }
 
-fn key_of(partition: PartitionId) -> Bytes {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
-
-fn decode(key: &Bytes, value: &Bytes) -> Result<(PartitionId, Rebuilding), EngineError> {
-    let corrupt = |detail| EngineError::Corruption {
-        operation: "read how far a vnode is filled",
-        detail,
-    };
-    let partition = key[KEY_PREFIX.len()..]
-        .try_into()
-        .map_err(|_| corrupt(format!("key {key:?}")))?;
-    let rebuilding = serde_json::from_slice(value).map_err(|error| match error.classify() {
-        // It is valid JSON, but has content that this program does not know.
-        serde_json::error::Category::Data => EngineError::Newer {
-            operation: "read how far a vnode is filled",
-            detail: error.to_string(),
-        },
-        _ => corrupt(error.to_string()),
+fn decode(entry: &Entry) -> Result<(PartitionId, Rebuilding), EngineError> {
+    let operation = "read how far a vnode is filled";
+    let partition = REBUILDS.partition(&entry.key, operation)?;
+    let rebuilding = serde_json::from_slice(&entry.value).map_err(|error| {
+        let detail = error.to_string();
+        match error.classify() {
+            // It is valid JSON, but has content that this program does not know.
+            serde_json::error::Category::Data => EngineError::Newer { operation, detail },
+            _ => EngineError::Corruption { operation, detail },
+        }
     })?;
-    Ok((PartitionId(u16::from_be_bytes(partition)), rebuilding))
+    Ok((partition, rebuilding))
 }

@@ -5,7 +5,6 @@
 //! after the other, each in one batch with the record of its progress.
 
 use annulus_ring::{PartitionCount, PartitionId};
-use bytes::Bytes;
 
 use super::record;
 use crate::hash_tree::{self, Block, Changes, KeySummary, Leaf, LeafKeys, LeafPart, MOST_OF_LEAF};
@@ -20,19 +19,14 @@ const KEY: &[u8] = b"trees";
 const FORMAT: u8 = 1;
 const ALL_BUILT: u32 = u32::MAX;
 
-/// No limit: level 1 has 64 blocks of less than 1 KiB each.
-const LEVEL_ONE: ScanLimit = ScanLimit {
-    entries: usize::MAX,
-    bytes: usize::MAX,
-};
-
 /// Limit for the records that are read to list keys of a leaf, in bytes.
 const LISTED_BYTES: usize = 8 * 1024 * 1024;
 
 /// Reads the root block of a vnode's tree.
 pub(super) fn root(engine: &dyn Engine, partition: PartitionId) -> Result<SumBlock, EngineError> {
     let range = hash_tree::level_one_range(partition);
-    let found = engine.scan(Space::Tree, &range, LEVEL_ONE)?;
+    // Level 1 has 64 blocks of less than 1 KiB each.
+    let found = engine.scan(Space::Tree, &range, ScanLimit::ALL)?;
     let blocks = found.iter().map(|entry| (&entry.key[..], &entry.value[..]));
     Ok(hash_tree::root_of(blocks))
 }
@@ -107,19 +101,15 @@ fn read_part(engine: &dyn Engine, range: &KeyRange, most: usize) -> Result<LeafP
     let read: Option<Vec<_>> = read.into_iter().collect();
     let places = found.iter().map(|entry| entry.key.clone());
     let keys = read.map(|read| places.zip(read.into_iter().map(|(key, _)| key)).collect());
-    let last = found.last().map(|entry| &entry.key);
-    let has_more = |last: &Bytes| engine.scan(Space::Data, &range.after(last), ScanLimit::ONE);
-    let has_more = last.map(has_more).transpose()?;
-    let bytes = found
-        .iter()
-        .map(|entry| entry.key.len() + entry.value.len());
+    let last = found.last().map(|entry| entry.key.clone());
+    let rest = last.as_ref().map(|last| range.after(last));
+    let more = rest.map(|rest| engine.scan(Space::Data, &rest, ScanLimit::ONE));
+    let has_more = more.transpose()?.is_some_and(|more| !more.is_empty());
     Ok(LeafPart {
         keys,
         sum,
-        last: last
-            .filter(|_| has_more.is_some_and(|more| !more.is_empty()))
-            .cloned(),
-        bytes: bytes.sum(),
+        last: last.filter(|_| has_more),
+        bytes: found.iter().map(Entry::bytes).sum(),
     })
 }
 
@@ -175,7 +165,7 @@ fn recompute_before(
 ) -> Result<Recomputed, EngineError> {
     let mut recomputed = Recomputed::default();
     while let Some(entry) = records.next_before(end)? {
-        recomputed.bytes += entry.key.len() + entry.value.len();
+        recomputed.bytes += entry.bytes();
         let key = key_encoding::decode(&entry.key);
         match (key, record::decode(&entry.key, &entry.value)) {
             (Some(key), Ok(state)) => {
@@ -258,9 +248,7 @@ pub(super) fn are_kept(engine: &dyn Engine) -> Result<bool, EngineError> {
         .scan(Space::Data, &KeyRange::default(), ScanLimit::ONE)?
         .is_empty();
     if is_empty {
-        let mut batch = Batch::new();
-        put_progress(&mut batch, ALL_BUILT);
-        engine.write(&batch, Persistence::Synced)?;
+        note_all_built(engine)?;
     }
     Ok(is_empty)
 }
@@ -292,7 +280,7 @@ pub(super) fn build(engine: &dyn Engine, partitions: PartitionCount) -> Result<(
         let end = old.end.expect("no partition is the last prefix");
         batch.delete_range(Space::Tree, old.start, end);
         tree.put_into(&mut batch, partition);
-        put_progress(&mut batch, u32::from(partition.0) + 1);
+        batch.put(Space::Meta, KEY, record_of(u32::from(partition.0) + 1));
         engine.write(&batch, Persistence::Buffered)?;
         let built = u64::from(tree.root().total().keys);
         keys += built;
@@ -300,9 +288,7 @@ pub(super) fn build(engine: &dyn Engine, partitions: PartitionCount) -> Result<(
             tracing::info!(%partition, keys, "hash tree built");
         }
     }
-    let mut batch = Batch::new();
-    put_progress(&mut batch, ALL_BUILT);
-    engine.write(&batch, Persistence::Synced)
+    note_all_built(engine)
 }
 
 fn progress(engine: &dyn Engine) -> Result<Option<u32>, EngineError> {
@@ -322,9 +308,13 @@ fn progress(engine: &dyn Engine) -> Result<Option<u32>, EngineError> {
     }
 }
 
-fn put_progress(batch: &mut Batch, next: u32) {
-    let record = [&[FORMAT][..], &next.to_le_bytes()].concat();
-    batch.put(Space::Meta, KEY, Bytes::from(record));
+fn note_all_built(engine: &dyn Engine) -> Result<(), EngineError> {
+    let batch = Batch::of_meta(KEY, record_of(ALL_BUILT));
+    engine.write(&batch, Persistence::Synced)
+}
+
+fn record_of(next: u32) -> Vec<u8> {
+    [&[FORMAT][..], &next.to_le_bytes()].concat()
 }
 
 #[cfg(test)]

@@ -2,14 +2,13 @@
 
 use annulus_causality::{CodecError, VnodeClock, VnodeId, VnodeRecord};
 use annulus_ring::PartitionId;
-use bytes::Bytes;
 
 use crate::entropy::Randomness;
 use crate::mistake::{self, Mistake};
-use crate::storage::{Batch, Engine, EngineError, Persistence, Space};
+use crate::storage::{Batch, Engine, EngineError, Entry, PerPartition, Persistence, Space};
 
-/// Prefix of the key under which the record is stored. The partition follows it, big-endian.
-pub(super) const KEY_PREFIX: &[u8] = b"vnode/";
+/// The records of the vnodes.
+pub(super) const VNODES: PerPartition = PerPartition(b"vnode/");
 
 /// Returns a partition with the clock of its new vnode, under an id that no vnode of any cluster has had.
 pub(super) fn first_clock(
@@ -59,30 +58,18 @@ pub(super) fn leave_out_rule(clock: &mut VnodeClock) {
 pub(super) fn leave_out_rule(_: &mut VnodeClock) {}
 
 pub(super) fn put_record(batch: &mut Batch, partition: PartitionId, record: &VnodeRecord) {
-    batch.put(Space::Meta, record_key(partition), record.encode());
+    batch.put(Space::Meta, VNODES.key(partition), record.encode());
 }
 
-pub(super) fn record_key(partition: PartitionId) -> Bytes {
-    [KEY_PREFIX, &partition.0.to_be_bytes()].concat().into()
-}
-
-pub(super) fn decode_record(
-    key: &Bytes,
-    value: &Bytes,
-) -> Result<(PartitionId, VnodeRecord), EngineError> {
-    let corrupt = |detail| EngineError::Corruption {
-        operation: "read a vnode's record",
-        detail,
-    };
-    let partition = key[KEY_PREFIX.len()..]
-        .try_into()
-        .map_err(|_| corrupt(format!("key {key:?}")))?;
-    let record = VnodeRecord::decode(value).map_err(|error| match error {
-        CodecError::UnknownFormat { .. } => EngineError::Newer {
-            operation: "read a vnode's record",
-            detail: error.to_string(),
-        },
-        error => corrupt(error.to_string()),
+pub(super) fn decode_record(entry: &Entry) -> Result<(PartitionId, VnodeRecord), EngineError> {
+    let operation = "read a vnode's record";
+    let partition = VNODES.partition(&entry.key, operation)?;
+    let record = VnodeRecord::decode(&entry.value).map_err(|error| {
+        let detail = error.to_string();
+        match error {
+            CodecError::UnknownFormat { .. } => EngineError::Newer { operation, detail },
+            _ => EngineError::Corruption { operation, detail },
+        }
     })?;
-    Ok((PartitionId(u16::from_be_bytes(partition)), record))
+    Ok((partition, record))
 }

@@ -26,7 +26,7 @@ use super::error::ReplicaError;
 use super::handle::Replica;
 use super::operation::{Admitted, Merge, Merged, Reply};
 use super::queued::{Asked, Group, Operation};
-use super::round_lease::{key_of, read_lease, record_of};
+use super::round_lease::{LEASES, read_lease, record_of};
 use super::tombstones::{ReclaimStep, Reclaimed};
 use super::unsettled::Unsettled;
 use super::vnode::Vnode;
@@ -111,9 +111,7 @@ impl Replica {
             self.over_record(&proposal.address, &proposal, &vnode, Operation::Vote)
                 .await
         };
-        let voted = voted.await;
-        self.shared.metrics.count("vote", &voted);
-        voted
+        self.shared.metrics.counted("vote", voted.await)
     }
 
     /// Returns a round above all promises of a partition's vnode, but for those that the states on its disk stand for;
@@ -202,7 +200,7 @@ impl OfVnode {
     /// earlier one in the group could overwrite it.
     fn lease(&mut self, partition: PartitionId, end: u64, group: u64, batch: &mut CommitBatch) {
         let record = record_of(self.vnode, end);
-        batch.put_aside(Space::Meta, key_of(partition), Some(record));
+        batch.put_aside(Space::Meta, LEASES.key(partition), Some(record));
         self.promises.lease_granted(end);
         self.leased_with = Some(group);
     }
@@ -443,12 +441,8 @@ impl Committer {
     pub(super) fn end_votes(&self) {
         let mut batch = Batch::new();
         for (partition, of_vnode) in &self.votes.of_vnodes {
-            let end = of_vnode.promises.last_word();
-            batch.put(
-                Space::Meta,
-                key_of(*partition),
-                record_of(of_vnode.vnode, end),
-            );
+            let record = record_of(of_vnode.vnode, of_vnode.promises.last_word());
+            batch.put(Space::Meta, LEASES.key(*partition), record);
         }
         if batch.is_empty() || self.fatal.is_raised() {
             return;

@@ -81,6 +81,13 @@ impl Batch {
         Self::default()
     }
 
+    /// Creates a batch that sets one of the node's own records.
+    pub fn of_meta(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+        let mut batch = Self::new();
+        batch.put(Space::Meta, key, value);
+        batch
+    }
+
     /// Sets a key.
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         let (key, value) = (key.into(), value.into());
@@ -227,7 +234,7 @@ impl ScanLimit {
     /// Returns what is left of these limits after a scan has found these entries.
     #[must_use]
     pub fn less(self, found: &[Entry]) -> Self {
-        let bytes = found.iter().map(|it| it.key.len() + it.value.len()).sum();
+        let bytes = found.iter().map(Entry::bytes).sum();
         Self {
             entries: self.entries.saturating_sub(found.len()),
             bytes: self.bytes.saturating_sub(bytes),
@@ -251,6 +258,13 @@ pub struct Entry {
     pub key: Bytes,
     /// Value.
     pub value: Bytes,
+}
+
+impl Entry {
+    /// Returns the size of key and value, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
 }
 
 /// The result of a lookup that must not read the disk.

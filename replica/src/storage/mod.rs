@@ -10,6 +10,7 @@
 //! | `test_engine` | an engine whose log waits or fails as a test says |
 //! | `conformance` | the test suite that every engine passes |
 //! | [`key_encoding`] | the stored form of keys: ordered by partition, then by hash |
+//! | `per_partition` | the keys of the node's own records of which each partition has one |
 //! | [`sum_block`] | blocks of hash trees, and how an engine merges changes into them |
 //! | [`data_dir`] | the directory: its lock, its format version, the node's identity |
 //! | [`atomic_file`] | small files that are replaced atomically |
@@ -45,6 +46,7 @@ pub mod memory;
 pub mod mirrored_file;
 #[cfg(feature = "simulation")]
 pub mod pace;
+mod per_partition;
 mod record_cache;
 pub mod recovery;
 mod reserve;
@@ -64,6 +66,7 @@ pub use engine::{
     Persistence, ScanLimit, Space,
 };
 pub use memory::MemoryEngine;
+pub(crate) use per_partition::PerPartition;
 pub use rocks::RocksEngine;
 pub use rocks_options::{Compaction, RocksOptions};
 pub use store::{Store, StoreError};

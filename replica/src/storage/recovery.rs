@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 
-use super::engine::{Batch, Engine, EngineError, KeyRange, Persistence, ScanLimit, Space};
+use super::engine::{Batch, Engine, EngineError, Persistence, Space};
+use super::per_partition::PerPartition;
 
 const KEY: &[u8] = b"run";
 /// Key of a mark: an earlier database of this node was lost.
@@ -20,11 +21,10 @@ const GAPS_KEY: &[u8] = b"log-had-gaps";
 /// Key of the restart count that this database took over from an earlier one, or that was set after its replicas were
 /// in doubt.
 const SETTLED_KEY: &[u8] = b"settled-generation";
-/// Prefix of the key under which the time of the last scrub is stored, in milliseconds since 1970, little-endian. The
-/// partition follows it.
+/// The time of the last scrub, in milliseconds since 1970, little-endian.
 ///
 /// During a long scrub, the block of leaves at which it goes on follows the time. Earlier programs ignore such a record.
-pub(crate) const SCRUBBED_PREFIX: &[u8] = b"scrubbed/";
+pub(crate) const SCRUBBED: PerPartition = PerPartition(b"scrubbed/");
 const FORMAT: u8 = 1;
 const OPEN: u8 = 0;
 const CLEAN: u8 = 1;
@@ -75,9 +75,7 @@ pub fn begin(engine: &dyn Engine, had_data: bool) -> Result<Recovered, EngineErr
 
 /// Records that the database has lost its last writes; on disk when this returns.
 pub fn note_cut(engine: &dyn Engine) -> Result<(), EngineError> {
-    let mut batch = Batch::new();
-    batch.put(Space::Meta, CUT_KEY, Bytes::new());
-    engine.write(&batch, Persistence::Synced)
+    engine.write(&Batch::of_meta(CUT_KEY, Bytes::new()), Persistence::Synced)
 }
 
 /// Records that writes are missing from the middle of the log, so that a vnode without a record is not necessarily
@@ -91,13 +89,8 @@ pub fn note_gaps(engine: &dyn Engine) -> Result<(), EngineError> {
 
 /// Makes a whole scrub of each vnode due; on disk when this returns.
 pub(super) fn make_scrubs_due(engine: &dyn Engine) -> Result<(), EngineError> {
-    // There is one short record for each partition at most.
     let mut batch = Batch::new();
-    for record in engine.scan(
-        Space::Meta,
-        &KeyRange::with_prefix(SCRUBBED_PREFIX),
-        ScanLimit::ALL,
-    )? {
+    for record in SCRUBBED.all(engine)? {
         batch.put(Space::Meta, record.key, 0_u64.to_le_bytes().to_vec());
     }
     engine.write(&batch, Persistence::Synced)

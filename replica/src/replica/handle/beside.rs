@@ -37,9 +37,7 @@ impl Replica {
             durable.await.unwrap_or(Err(stopped.clone()))?;
             found.await.map_err(|_| stopped)
         };
-        let written = written.await;
-        self.shared.metrics.count("aside", &written);
-        written
+        self.shared.metrics.counted("aside", written.await)
     }
 
     /// Reads a record next to the data into memory, so that the committer need not wait for the disk when work reads it.
@@ -57,9 +55,8 @@ impl Replica {
         range: KeyRange,
         limit: ScanLimit,
     ) -> Result<Vec<Entry>, ReplicaError> {
-        let engine = self.shared.engine.clone();
-        let found = self.on_disk(move || engine.scan(space, &range, limit));
-        Ok(found.await??)
+        self.on_engine(move |engine| engine.scan(space, &range, limit))
+            .await
     }
 
     /// Returns the same records as [`Self::scan_aside`], but blocks; for the node's start.

@@ -27,10 +27,8 @@ impl Replica {
     ) -> Result<(Vec<KeyDigest>, Vec<KeyRange>), ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let since = vnode.readable()?;
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || (read_page(engine.as_ref(), &mut ranges), ranges));
-        let (found, left) = read.await?;
-        let found = self.intact(&vnode, found)?;
+        let read = move |engine: &dyn Engine| Ok((read_page(engine, &mut ranges)?, ranges));
+        let (found, left) = self.read_from(&vnode, read).await?;
         let digests = found.iter().map(|entry| self.key_digest(&vnode, entry));
         let digests = digests.collect::<Result<_, _>>()?;
         vnode.still_readable(since)?;

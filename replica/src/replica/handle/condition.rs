@@ -201,11 +201,9 @@ impl Replica {
 
     /// Stores what this node knows about other nodes' disks. It is on disk with the next synced write.
     pub async fn remember(&self, record: Bytes) -> Result<(), ReplicaError> {
-        let mut batch = Batch::new();
-        batch.put(Space::Meta, OTHERS_KEY, record);
-        let engine = self.shared.engine.clone();
-        let kept = self.on_disk(move || engine.write(&batch, Persistence::Buffered));
-        Ok(kept.await??)
+        let batch = Batch::of_meta(OTHERS_KEY, record);
+        self.on_engine(move |engine| engine.write(&batch, Persistence::Buffered))
+            .await
     }
 
     /// Shuts the node down for this reason, although nothing is wrong with its disk.

@@ -17,10 +17,8 @@ impl Replica {
 
     /// Stores that the site has joined. It is on disk when this returns.
     pub async fn set_site_has_joined(&self) -> Result<(), ReplicaError> {
-        let mut batch = Batch::new();
-        batch.put(Space::Meta, KEY, Bytes::new());
-        let engine = self.shared.engine.clone();
-        let kept = self.on_disk(move || engine.write(&batch, Persistence::Synced));
-        Ok(kept.await??)
+        let batch = Batch::of_meta(KEY, Bytes::new());
+        self.on_engine(move |engine| engine.write(&batch, Persistence::Synced))
+            .await
     }
 }

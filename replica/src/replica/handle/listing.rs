@@ -52,8 +52,7 @@ impl Replica {
         wanted: HeadsWanted,
     ) -> Result<StatesPage, ReplicaError> {
         let page = self.read_heads(partition, wanted).await;
-        self.shared.metrics.count("heads", &page);
-        page
+        self.shared.metrics.counted("heads", page)
     }
 
     async fn read_heads(
@@ -76,9 +75,9 @@ impl Replica {
                 entries: entries.min(LARGEST_READ.entries),
                 ..LARGEST_READ
             };
-            let (engine, pattern) = (self.shared.engine.clone(), pattern.clone());
-            let read = self.on_disk(move || Heads::read(engine.as_ref(), &range, limit, &pattern));
-            let read = self.intact(&vnode, read.await?)?;
+            let pattern = pattern.clone();
+            let read = move |engine: &dyn Engine| Heads::read(engine, &range, limit, &pattern);
+            let read = self.read_from(&vnode, read).await?;
             states.extend(read.heads);
             last = read.last;
             if last.is_none() || states.len() >= wanted.enough {
@@ -134,15 +133,6 @@ fn end_of_token(stored: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn head(entry: &Entry) -> Result<StoredState, EngineError> {
-    let key = key_encoding::decode(&entry.key).ok_or_else(|| EngineError::Corruption {
-        operation: "list keys",
-        detail: format!("{:?} is no key", entry.key),
-    })?;
-    let state = record::decode(&entry.key, &entry.value)?;
-    Ok(StoredState {
-        keyspace: key.keyspace,
-        key: key.key,
-        member: None,
-        state: state.without_values().encode(),
-    })
+    let (key, state) = record::decode_entry(entry, "list keys")?;
+    Ok(StoredState::of(key, state.without_values().encode()))
 }

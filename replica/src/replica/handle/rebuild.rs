@@ -15,7 +15,7 @@ use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::record;
 use crate::replica::stage::{self, StageChange};
 use crate::replica::vnode::Vnode;
-use crate::storage::{Entry, ScanLimit, recovery};
+use crate::storage::{Engine, Entry, ScanLimit, recovery};
 
 /// Most states in one page.
 const STATES_PAGE_ENTRIES: usize = 4096;
@@ -53,10 +53,9 @@ impl Replica {
             let began_empty = brings_nothing(&vnode) || self.began_empty(partition).await?;
             (Vec::new(), copy_bytes, began_empty)
         } else {
-            let engine = self.shared.engine.clone();
-            let with_mark = move |found: Vec<Entry>| {
+            let with_mark = move |engine: &dyn Engine, found| {
                 // Damage in the node's own records must not keep sound states from an owner that has lost them.
-                let mark = stage::began_empty(engine.as_ref(), partition);
+                let mark = stage::began_empty(engine, partition);
                 (found, mark.unwrap_or(false))
             };
             let (found, began_empty) = self.scan(&vnode, after, limit, with_mark).await?;
@@ -159,10 +158,7 @@ impl Replica {
             };
             self.change_patiently(&vnode, change).await?;
         }
-        let shared = self.shared.clone();
-        let forgotten =
-            self.on_disk_patiently(move || recovery::forget_cut(shared.engine.as_ref()));
-        Ok(forgotten.await??)
+        patiently(|| self.on_engine(recovery::forget_cut)).await
     }
 
     /// Sets whether this node vouches for its disk. While it does not, its vnodes answer no requests. They accept
@@ -281,12 +277,7 @@ impl Replica {
     fn stored_state(&self, vnode: &Vnode, entry: &Entry) -> Result<StoredState, ReplicaError> {
         let key = self.key_of(vnode, entry)?;
         let state = self.intact(vnode, record::intact_state(&entry.key, &entry.value))?;
-        Ok(StoredState {
-            keyspace: key.keyspace,
-            key: key.key,
-            member: key.member,
-            state,
-        })
+        Ok(StoredState::of(key, state))
     }
 }
 

@@ -78,10 +78,8 @@ impl Renaming {
 }
 
 fn record(at_ms: u64, is_in_question: bool) -> Batch {
-    let mut batch = Batch::new();
     let record = [&at_ms.to_le_bytes()[..], &[u8::from(is_in_question)]];
-    batch.put(Space::Meta, KEY, record.concat());
-    batch
+    Batch::of_meta(KEY, record.concat())
 }
 
 impl Replica {

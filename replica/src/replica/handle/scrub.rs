@@ -9,8 +9,8 @@ use crate::replica::committer::Committer;
 use crate::replica::queued::Group;
 use crate::replica::stored_tree::{self, Checked};
 use crate::replica::{ReplicaError, Scrubbed};
-use crate::storage::recovery::SCRUBBED_PREFIX;
-use crate::storage::{Batch, Cursor, Engine, EngineError, KeyRange, Persistence, Space};
+use crate::storage::recovery::SCRUBBED;
+use crate::storage::{Batch, Cursor, Engine, EngineError, KeyRange, Persistence};
 
 /// Number of blocks of leaves after which one part of a scrub ends. It also ends after `PART_BYTES` of records.
 const PART_BLOCKS: u32 = 64;
@@ -68,9 +68,8 @@ impl Replica {
         &self,
         partition: PartitionId,
     ) -> Result<Option<(u64, u32)>, ReplicaError> {
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk_patiently(move || engine.get(Space::Meta, &key_of(partition)));
-        let record = read.await??;
+        let read = move |engine: &dyn Engine| SCRUBBED.get(engine, partition);
+        let record = patiently(|| self.on_engine(read)).await?;
         // A malformed record counts as none: at worst this causes one more scrub.
         Ok(record.and_then(|record| decode(&record)))
     }
@@ -101,13 +100,9 @@ impl Replica {
         partition: PartitionId,
         record: Vec<u8>,
     ) -> Result<(), ReplicaError> {
-        let engine = self.shared.engine.clone();
-        let written = self.on_disk_patiently(move || {
-            let mut batch = Batch::new();
-            batch.put(Space::Meta, key_of(partition), record);
-            engine.write(&batch, Persistence::Buffered)
-        });
-        Ok(written.await??)
+        let batch = Batch::of_meta(SCRUBBED.key(partition), record);
+        let write = move |engine: &dyn Engine| engine.write(&batch, Persistence::Buffered);
+        patiently(|| self.on_engine(write.clone())).await
     }
 }
 
@@ -162,8 +157,4 @@ fn decode(record: &[u8]) -> Option<(u64, u32)> {
     let (at_ms, rest) = record.split_first_chunk::<8>()?;
     let next = rest.try_into().map_or(0, u32::from_le_bytes);
     Some((u64::from_le_bytes(*at_ms), next))
-}
-
-fn key_of(partition: PartitionId) -> Vec<u8> {
-    [SCRUBBED_PREFIX, &partition.0.to_be_bytes()].concat()
 }

@@ -13,9 +13,7 @@ use crate::hash_tree::{Block, sum_of};
 use crate::replica::operation::StoredState;
 use crate::replica::{ReplicaError, record};
 use crate::storage::sum_block::SLOTS;
-use crate::storage::{
-    Engine, EngineError, KeyRange, ScanLimit, Space, Sum, SumBlock, key_encoding,
-};
+use crate::storage::{Engine, EngineError, KeyRange, ScanLimit, Space, Sum, SumBlock};
 
 /// Most states in one page.
 const PAGE_ENTRIES: usize = 4096;
@@ -67,9 +65,8 @@ impl Replica {
             entries: PAGE_ENTRIES,
             bytes: wanted.bytes,
         };
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || SlicesPage::read(engine.as_ref(), &range, limit));
-        let page = self.intact(&vnode, read.await?)?;
+        let read = move |engine: &dyn Engine| SlicesPage::read(engine, &range, limit);
+        let page = self.read_from(&vnode, read).await?;
         vnode.still_readable(since)?;
         Ok(page)
     }
@@ -97,18 +94,9 @@ impl SlicesPage {
             ..Self::default()
         };
         for entry in &found {
-            let key = key_encoding::decode(&entry.key).ok_or_else(|| EngineError::Corruption {
-                operation: "read states for a backup",
-                detail: format!("{:?} is no key", entry.key),
-            })?;
-            let state = record::decode(&entry.key, &entry.value)?;
+            let (key, state) = record::decode_entry(entry, "read states for a backup")?;
             page.sum = page.sum.plus(sum_of(&entry.key, Some(&state)));
-            page.states.push(StoredState {
-                keyspace: key.keyspace,
-                key: key.key,
-                member: key.member,
-                state: state.encode(),
-            });
+            page.states.push(StoredState::of(key, state.encode()));
         }
         Ok(page)
     }

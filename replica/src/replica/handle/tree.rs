@@ -16,7 +16,7 @@ use crate::hash_tree::{Block, Leaf, LeafKeys, LeafPart, PartRange};
 use crate::replica::queued::{Group, Operation};
 use crate::replica::vnode::Vnode;
 use crate::replica::{Amount, ReplicaError, stored_tree};
-use crate::storage::{EngineError, Sum, SumBlock};
+use crate::storage::{Engine, Sum, SumBlock};
 
 /// Size of the records after which reading the keys of leaves ends, in bytes.
 const LEAF_KEYS_BYTES: usize = 4 * 1024 * 1024;
@@ -28,15 +28,13 @@ impl Replica {
     /// Makes sure that this node's data has hash trees. Must be called before any partition is owned. If the data
     /// comes from a program without hash trees, this reads all of it once.
     pub async fn keep_trees(&self, partitions: PartitionCount) -> Result<(), ReplicaError> {
-        let shared = self.shared.clone();
-        let kept = self.on_disk(move || {
-            let engine = shared.engine.as_ref();
-            if !stored_tree::are_kept(engine)? {
-                stored_tree::build(engine, partitions)?;
+        self.on_engine(move |engine| {
+            if stored_tree::are_kept(engine)? {
+                return Ok(());
             }
-            Ok(())
-        });
-        kept.await?
+            stored_tree::build(engine, partitions)
+        })
+        .await
     }
 
     /// Returns the checksum of a vnode's whole tree. It is equal on two nodes that hold the same data.
@@ -95,16 +93,14 @@ impl Replica {
         } else {
             SumBlock::default()
         };
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || {
+        let read = self.read_from(&vnode, move |engine| {
             let one = |block: Block| match block {
                 Block::ROOT => Ok(root.clone()),
-                block => stored_tree::block(engine.as_ref(), partition, block),
+                block => stored_tree::block(engine, partition, block),
             };
-            let found = blocks.into_iter().map(one);
-            found.collect::<Result<Vec<_>, EngineError>>()
+            blocks.into_iter().map(one).collect()
         });
-        let found = self.intact(&vnode, read.await?)?;
+        let found = read.await?;
         vnode.still_readable(since)?;
         Ok(found)
     }
@@ -120,9 +116,8 @@ impl Replica {
         if block == Block::ROOT {
             return self.read_root(vnode).await;
         }
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || stored_tree::block(engine.as_ref(), partition, block));
-        self.intact(&vnode, read.await?)
+        let read = move |engine: &dyn Engine| stored_tree::block(engine, partition, block);
+        self.read_from(&vnode, read).await
     }
 
     /// Returns the keys of leaves, in the requested order; for crowded leaves without the keys. After some MiB the
@@ -135,20 +130,19 @@ impl Replica {
     ) -> Result<Vec<LeafKeys>, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let since = vnode.readable()?;
-        let engine = self.shared.engine.clone();
-        let read = self.on_disk(move || {
+        let read = self.read_from(&vnode, move |engine| {
             let (mut found, mut bytes) = (Vec::with_capacity(leaves.len()), 0);
             for leaf in leaves {
                 let range = leaf.range(partitions, partition);
-                let keys = stored_tree::leaf_keys(engine.as_ref(), leaf, &range, &mut bytes)?;
+                let keys = stored_tree::leaf_keys(engine, leaf, &range, &mut bytes)?;
                 found.push(keys);
                 if bytes > LEAF_KEYS_BYTES {
                     break;
                 }
             }
-            Ok::<_, EngineError>(found)
+            Ok(found)
         });
-        let found = self.intact(&vnode, read.await?)?;
+        let found = read.await?;
         vnode.still_readable(since)?;
         for leaf in found.iter().filter(|leaf| leaf.keys.is_none()) {
             // The caller learns which leaf is damaged; the vnode is marked for a rebuild.
@@ -167,12 +161,9 @@ impl Replica {
     ) -> Result<LeafPart, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let since = vnode.readable()?;
-        let (engine, range) = (
-            self.shared.engine.clone(),
-            wanted.range(partitions, partition),
-        );
-        let read = self.on_disk(move || stored_tree::leaf_part(engine.as_ref(), &range, most));
-        let found = self.intact(&vnode, read.await?)?;
+        let range = wanted.range(partitions, partition);
+        let read = move |engine: &dyn Engine| stored_tree::leaf_part(engine, &range, most);
+        let found = self.read_from(&vnode, read).await?;
         vnode.still_readable(since)?;
         if found.keys.is_none() {
             // As in [`Self::leaf_keys`], the vnode is marked for a rebuild.

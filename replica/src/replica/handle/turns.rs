@@ -1,8 +1,9 @@
-//! Runs operations on the committer of their partition, and waits for room where work must not be refused.
+//! Runs work on the committer of its partition or in the I/O pool, and waits for room where work must not be refused.
 
 use std::time::Duration;
 
 use annulus_ring::PartitionId;
+use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -11,6 +12,8 @@ use crate::replica::committer::Committer;
 use crate::replica::error::ReplicaError;
 use crate::replica::operation::Reply;
 use crate::replica::queued::{Group, Operation};
+use crate::replica::vnode::Vnode;
+use crate::storage::{Engine, EngineError};
 
 /// Pause before the next attempt to put work into a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(10);
@@ -39,6 +42,27 @@ impl Replica {
         self.in_turn(partition, move |reply| {
             Operation::errand(group, work, reply)
         })
+    }
+
+    /// Calls the engine in the I/O pool.
+    pub(in crate::replica) fn on_engine<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Engine) -> Result<T, EngineError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, ReplicaError>> {
+        let engine = self.shared.engine.clone();
+        self.on_disk(move || work(engine.as_ref()))
+            .map(|done| Ok(done??))
+    }
+
+    /// Reads data of a vnode in the I/O pool. Damage is counted, reported and noted.
+    pub(super) fn read_from<T: Send + 'static>(
+        &self,
+        vnode: &Vnode,
+        read: impl FnOnce(&dyn Engine) -> Result<T, EngineError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, ReplicaError>> {
+        let engine = self.shared.engine.clone();
+        self.on_disk(move || read(engine.as_ref()))
+            .map(move |found| self.intact(vnode, found?))
     }
 
     /// Runs work like [`Self::on_disk`], but waits while too many reads do.

@@ -92,8 +92,7 @@ impl Replica {
     /// durable.
     pub async fn apply(&self, apply: Apply) -> Result<Applied, ReplicaError> {
         let applied = self.apply_in_turn(apply).await;
-        self.shared.metrics.count("apply", &applied);
-        applied
+        self.shared.metrics.counted("apply", applied)
     }
 
     async fn apply_in_turn(&self, apply: Apply) -> Result<Applied, ReplicaError> {
@@ -132,12 +131,12 @@ impl Replica {
 
     /// Finds the ends of a list: first with a read that may wait for the disk, then on the partition's committer.
     async fn measure(&self, list: &KeyAddress, vnode: &Arc<Vnode>) -> Result<(), ReplicaError> {
-        let (engine, range) = (self.shared.engine.clone(), elements_of(list));
-        let read = self.on_disk(move || {
+        let range = elements_of(list);
+        let read = self.read_from(vnode, move |engine| {
             engine.scan_cached(&range, Direction::Forward, ScanLimit::ONE)?;
             engine.scan_cached(&range, Direction::Backward, ScanLimit::ONE)
         });
-        self.intact(vnode, read.await?)?;
+        read.await?;
         let (partition, list, vnode) = (list.partition(), list.clone(), vnode.clone());
         let measure = move |committer: &mut Committer| committer.measure(&list, &vnode);
         self.on_committer(partition, Group::Own, measure).await
@@ -161,8 +160,7 @@ impl Replica {
         readable: bool,
     ) -> Result<Crowd, ReplicaError> {
         let crowd = self.count_crowd(address, cut, readable).await;
-        self.shared.metrics.count("crowd", &crowd);
-        crowd
+        self.shared.metrics.counted("crowd", crowd)
     }
 
     async fn count_crowd(
@@ -203,10 +201,10 @@ impl Replica {
     async fn read_ahead(&self, address: &KeyAddress, vnode: &Vnode) -> Result<(), ReplicaError> {
         let through = vnode.crowds.lock().next(address).unwrap_or_default();
         let range = key_encoding::members_range(address.stored(), &[]).after(&through);
-        let engine = self.shared.engine.clone();
-        let read =
-            self.on_disk(move || engine.scan_cached(&range, Direction::Forward, COUNTED_AT_ONCE));
-        self.intact(vnode, read.await?).map(|_| ())
+        let read = move |engine: &dyn Engine| {
+            engine.scan_cached(&range, Direction::Forward, COUNTED_AT_ONCE)
+        };
+        self.read_from(vnode, read).await.map(drop)
     }
 
     /// Returns a number that changes whenever an element is pushed to this end of a list, as far as this replica knows.
@@ -225,8 +223,7 @@ impl Replica {
         wanted: MembersWanted,
     ) -> Result<MembersPage, ReplicaError> {
         let page = self.read_members(address, wanted).await;
-        self.shared.metrics.count("members", &page);
-        page
+        self.shared.metrics.counted("members", page)
     }
 
     async fn read_members(
@@ -261,14 +258,13 @@ impl Replica {
                     bytes: missing.clamp(1, FEWEST_ENTRIES) * BYTES_PER_MISSING,
                 }
             };
-            let (engine, held) = (self.shared.engine.clone(), vnode.clone());
-            let (part, cut) = (range.clone(), wanted.cut.clone());
-            let met = self.on_disk(move || {
+            let (held, part, cut) = (vnode.clone(), range.clone(), wanted.cut.clone());
+            let met = self.read_from(&vnode, move |engine| {
                 let next_gap =
                     |rest: &KeyRange| held.crowds.lock().gaps.first(rest, direction, &cut);
-                scan_around_gaps(engine.as_ref(), next_gap, part, direction, limit)
+                scan_around_gaps(engine, next_gap, part, direction, limit)
             });
-            let met = self.intact(&vnode, met.await?)?;
+            let met = met.await?;
             let known = page.members.len();
             bytes += self.add_to_page(&vnode, &met, &wanted, &mut page, &mut survey)?;
             let Some(Met::Record(last)) = met.last() else {
@@ -366,12 +362,8 @@ fn scan_around_gaps(
     let mut met = Vec::new();
     while room.entries > 0 && room.bytes > 0 {
         let Some(gap) = next_gap(&range) else {
-            met.extend(
-                engine
-                    .scan_cached(&range, direction, room)?
-                    .into_iter()
-                    .map(Met::Record),
-            );
+            let found = engine.scan_cached(&range, direction, room)?;
+            met.extend(found.into_iter().map(Met::Record));
             break;
         };
         let (near, far) = gap.divide(&range, direction);

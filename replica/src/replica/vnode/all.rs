@@ -14,9 +14,9 @@ use crate::replica::deleted::DeletedKeys;
 use crate::replica::error::ReplicaError;
 use crate::replica::operation::{HeldPartition, VnodeStatus};
 use crate::replica::rebuilding::{Origin, Rebuilding};
-use crate::replica::stage::{self, ALL_RECORDS, DatabaseCondition, NewVnode};
-use crate::replica::vnode_record::{self, KEY_PREFIX, decode_record, lease_all, put_record};
-use crate::storage::{Batch, Engine, EngineError, KeyRange, Space};
+use crate::replica::stage::{self, DatabaseCondition, NewVnode};
+use crate::replica::vnode_record::{self, VNODES, decode_record, lease_all, put_record};
+use crate::storage::{Batch, Engine, EngineError};
 use crate::watched::Watched;
 
 /// The partitions that this node holds according to the current placement, and what their new vnodes begin with.
@@ -70,8 +70,8 @@ impl Vnodes {
             node.losses.change(|count| count + 1);
         }
         let mut clocks = Vec::new();
-        for entry in engine.scan(Space::Meta, &KeyRange::with_prefix(KEY_PREFIX), ALL_RECORDS)? {
-            let (partition, record) = decode_record(&entry.key, &entry.value)?;
+        for entry in VNODES.all(engine)? {
+            let (partition, record) = decode_record(&entry)?;
             clocks.push((partition, VnodeClock::open(record, clean)));
         }
         lease_all(engine, &mut clocks)?;

@@ -98,8 +98,7 @@ impl RocksEngine {
         let bytes = self.garbage.bytes.load(Ordering::Relaxed);
         let bytes = bytes.saturating_add(lasting.being_freed);
         if bytes.abs_diff(lasting.stored) >= STORED_STEP_BYTES {
-            let mut batch = Batch::new();
-            batch.put(Space::Meta, KEY, bytes.to_le_bytes().to_vec());
+            let batch = Batch::of_meta(KEY, bytes.to_le_bytes().to_vec());
             self.write(&batch, Persistence::Buffered)?;
             lasting.stored = bytes;
         }
