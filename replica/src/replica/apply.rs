@@ -31,7 +31,7 @@ use self::looking::Found;
 pub(super) use self::records::{Records, Touched};
 use super::address::KeyAddress;
 use super::crowds::Crowd;
-use super::update::{PlacedStep, Seen, Unsure};
+use super::update::{Applied, PlacedStep, Seen, Unsure};
 use super::version::next_stamp;
 use crate::mistake::{self, Mistake};
 use crate::types::{
@@ -50,14 +50,8 @@ pub(super) enum Outcome {
         /// Timestamp of the last change.
         latest: HlcStamp,
     },
-    /// A step was refused; nothing changes.
-    Refused {
-        step: usize,
-        why: Refusal,
-        relied_on: Vec<(KeyAddress, Arc<KeyState>)>,
-    },
-    /// More must be read from other owners first; nothing changes until then.
-    Unsure(Vec<Unsure>),
+    /// Nothing changes, because a step was refused or more must be read from other owners first.
+    Unchanged(Applied),
     /// A key's cut for this vnode lies this many milliseconds in the future; nothing changes.
     CutAhead(u64),
 }
@@ -109,11 +103,11 @@ pub(super) fn apply(
             Ok(answer) => answers.push(answer),
             Err(Stop::Unsure) => {} // the next ones may be, too
             Err(Stop::Refused(why)) if turn.unsure.is_empty() => {
-                return Ok(Outcome::Refused {
+                return Ok(Outcome::Unchanged(Applied::Refused {
                     step: at,
                     why,
                     relied_on: turn.records.refused_by(step, turn.seen),
-                });
+                }));
             }
             Err(Stop::Refused(_)) => break,
             Err(Stop::CutAhead(ahead_ms)) => return Ok(Outcome::CutAhead(ahead_ms)),
@@ -121,7 +115,7 @@ pub(super) fn apply(
         }
     }
     if !turn.unsure.is_empty() {
-        return Ok(Outcome::Unsure(turn.unsure));
+        return Ok(Outcome::Unchanged(Applied::Unsure(turn.unsure)));
     }
     Ok(Outcome::Done {
         answers,
@@ -132,19 +126,15 @@ pub(super) fn apply(
 }
 
 /// The reason why a step was not applied.
+#[derive(derive_more::From)]
 enum Stop {
     Refused(Refusal),
     /// More must be read first: see [`Turn::unsure`].
     Unsure,
     /// See [`Outcome::CutAhead`].
     CutAhead(u64),
+    #[from]
     Unsound(EpochError),
-}
-
-impl From<EpochError> for Stop {
-    fn from(error: EpochError) -> Self {
-        Self::Unsound(error)
-    }
 }
 
 struct Turn<'a> {
@@ -212,8 +202,8 @@ impl Turn<'_> {
 
     fn set(&mut self, step: &PlacedStep, value: &Scalar, only: Only) -> Result<Answer, Stop> {
         // The expiry is written again. If this copy lacked a newer one, that would be lost.
-        if step.expiry == Expiry::Keep && !self.is_seen(&step.address) {
-            return Err(Stop::Unsure);
+        if step.expiry == Expiry::Keep {
+            self.require_seen(&step.address)?;
         }
         let found = self.find(&step.address)?;
         if !self.allows(&step.address, only, found.existed)? {
@@ -222,14 +212,8 @@ impl Turn<'_> {
         if self.is_past(step.expiry) {
             return self.delete(step);
         }
-        let writing = Writing {
-            content: Content::Value(Whole::One(value.clone()).encode()),
-            ends_at_ms: self.ends(step, &found),
-            cut: found.cut_all,
-            above: &Cut::default(),
-            goes_on: false,
-        };
-        self.write(&step.address, writing)?;
+        let (whole, ends_at_ms) = (Whole::One(value.clone()), self.ends(step, &found));
+        self.write_key(&step.address, Some(&whole), ends_at_ms, found.cut_all)?;
         Ok(answer(found.existed, found.whole))
     }
 
@@ -249,14 +233,8 @@ impl Turn<'_> {
         let sum = sum.ok_or_else(|| self.refused(address, Refusal::Overflow))?;
         if let Some(Whole::Members(_)) = found.whole {
             // An addition can't be stored next to a value that says "has members", so the number replaces that value.
-            let writing = Writing {
-                content: Content::Value(Whole::One(Scalar::Number(by)).encode()),
-                ends_at_ms: self.ends(step, &found),
-                cut: found.cut_all.clone(),
-                above: &Cut::default(),
-                goes_on: false,
-            };
-            self.write(address, writing)?;
+            let (whole, ends_at_ms) = (Whole::One(Scalar::Number(by)), self.ends(step, &found));
+            self.write_key(address, Some(&whole), ends_at_ms, found.cut_all)?;
         } else {
             self.add_to(address, (by, Bytes::new()), &Cut::default())?;
             self.move_end(step, &found)?;
@@ -271,8 +249,8 @@ impl Turn<'_> {
     /// Returns the key if it is a collection of this kind, or may become one.
     fn collection(&mut self, step: &PlacedStep, kind: Kind) -> Result<Collection, Stop> {
         let address = &step.address;
-        if self.may_be_cut_ahead(address) && !self.is_seen(address) {
-            return Err(Stop::Unsure);
+        if self.may_be_cut_ahead(address) {
+            self.require_seen(address)?;
         }
         let state = self.records.state(address);
         let whole = state.and_then(|state| Whole::of(state, self.now_ms));
@@ -295,9 +273,7 @@ impl Turn<'_> {
         if let Some(other) = other {
             return Err(self.refused(address, Refusal::WrongType(other)));
         }
-        if !self.is_seen(address) {
-            return Err(Stop::Unsure);
-        }
+        self.require_seen(address)?;
         // Only a change of kind deletes members: those that the former kind has hidden. Otherwise the cut stays, since a
         // wider one would cover additions that are still on their way here, and that nobody has deleted.
         let changes_kind = !found.existed && whole.is_some() && !is_of_kind;
@@ -322,20 +298,12 @@ impl Turn<'_> {
         if !puts {
             return Ok(());
         }
-        let writing = Writing {
-            content: Content::Value(Whole::Members(of.kind).encode()),
-            ends_at_ms: self.ends(step, &of.found),
-            cut: Some(of.cut),
-            above: &Cut::default(),
-            goes_on: false,
-        };
-        self.write(&step.address, writing)
+        let (whole, ends_at_ms) = (Whole::Members(of.kind), self.ends(step, &of.found));
+        self.write_key(&step.address, Some(&whole), ends_at_ms, Some(of.cut))
     }
 
     fn expire(&mut self, step: &PlacedStep) -> Result<Answer, Stop> {
-        if !self.is_seen(&step.address) {
-            return Err(Stop::Unsure);
-        }
+        self.require_seen(&step.address)?;
         let found = self.find_uncounted(&step.address)?;
         if found.existed && self.is_past(step.expiry) {
             return self.delete(step);
@@ -348,20 +316,11 @@ impl Turn<'_> {
 
     fn delete(&mut self, step: &PlacedStep) -> Result<Answer, Stop> {
         let address = &step.address;
-        if !self.is_seen(address) {
-            return Err(Stop::Unsure);
-        }
+        self.require_seen(address)?;
         let mut found = self.look(address, false);
         self.meet_members(address, &mut found)?;
         if found.existed || found.whole.is_some() {
-            let writing = Writing {
-                content: Content::Tombstone,
-                ends_at_ms: None,
-                cut: found.cut_all,
-                above: &Cut::default(),
-                goes_on: false,
-            };
-            self.write(address, writing)?;
+            self.write_key(address, None, None, found.cut_all)?;
         } else {
             self.records.rely_on(address);
         }
@@ -375,9 +334,7 @@ impl Turn<'_> {
         members: Option<MembersVersion>,
     ) -> Result<Answer, Stop> {
         let address = &step.address;
-        if !self.is_seen(address) {
-            return Err(Stop::Unsure);
-        }
+        self.require_seen(address)?;
         let found = self.find(address)?;
         if self.allows(address, only, found.existed)? && self.has_members(address, members)? {
             return Ok(answer(found.existed, found.whole));
@@ -405,9 +362,7 @@ impl Turn<'_> {
             return Ok(());
         }
         // The value is written again, with a new timestamp. If this copy lacked a newer one, that would be lost.
-        if !self.is_seen(&step.address) {
-            return Err(Stop::Unsure);
-        }
+        self.require_seen(&step.address)?;
         let state = self.records.state(&step.address);
         let nothing = &Cut::default();
         let sight = Sight {
@@ -431,6 +386,24 @@ impl Turn<'_> {
             goes_on: true,
         };
         self.write(&step.address, writing)
+    }
+
+    /// Replaces the value in a key's own record, with its expiry and its cut; `None` deletes the key.
+    fn write_key(
+        &mut self,
+        address: &KeyAddress,
+        whole: Option<&Whole>,
+        ends_at_ms: Option<u64>,
+        cut: Option<Cut>,
+    ) -> Result<(), Stop> {
+        let writing = Writing {
+            content: whole.map_or(Content::Tombstone, |whole| Content::Value(whole.encode())),
+            ends_at_ms,
+            cut,
+            above: &Cut::default(),
+            goes_on: false,
+        };
+        self.write(address, writing)
     }
 
     fn write_member(

@@ -84,18 +84,10 @@ impl Lists {
     /// Returns the ends of all lists, for the next start.
     pub(super) fn memos(&self) -> impl Iterator<Item = Memo> {
         self.known.iter().map(|(key, list)| {
-            let first = |edge: &Edge| {
-                edge.first
-                    .as_ref()
-                    .map_or_else(Bytes::new, Member::to_bytes)
-            };
+            let first = |edge: &Edge| edge.first.as_ref().map_or_default(Member::to_bytes);
             let [left, right] = list.edges.each_ref().map(first);
-            Memo::new(
-                key,
-                &list.cut,
-                list.writes,
-                Fact::Ends(EndsFact { left, right }),
-            )
+            let ends = Fact::Ends(EndsFact { left, right });
+            Memo::new(key, &list.cut, list.writes, ends)
         })
     }
 
@@ -120,26 +112,15 @@ impl Lists {
             return;
         };
         for (edge, is_back) in list.edges.iter_mut().zip([false, true]) {
-            let Edge {
-                first,
-                came,
-                pushes,
-                ..
-            } = edge;
-            if first
-                .as_ref()
-                .is_none_or(|first| is_beyond(element, first, is_back))
-            {
-                *pushes = self.used;
-                if let Some(first) = first {
+            let passes = |other: &Member| is_beyond(element, other, is_back);
+            if edge.first.as_ref().is_none_or(passes) {
+                edge.pushes = self.used;
+                if let Some(first) = &mut edge.first {
                     *first = element.detached();
                 }
             }
-            if came
-                .as_ref()
-                .is_none_or(|came| is_beyond(element, came, is_back))
-            {
-                *came = Some(element.detached());
+            if edge.came.as_ref().is_none_or(passes) {
+                edge.came = Some(element.detached());
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) const COUNTED_AT_ONCE: ScanLimit = ScanLimit {
 };
 
 impl Committer {
-    /// Applies an update. Its caller is answered before the log is written.
+    /// Applies an update. The result is handed out before the log is written, and can wait for that.
     pub(super) fn apply_update(
         &self,
         asked: &Asked<Apply>,
@@ -157,17 +157,8 @@ fn carry_out(
     batch: &mut CommitBatch,
 ) -> Result<Applied, ReplicaError> {
     Ok(match outcome {
-        Outcome::Unsure(unsure) => Applied::Unsure(unsure),
+        Outcome::Unchanged(applied) => applied,
         Outcome::CutAhead(ahead_ms) => return Err(ReplicaError::CutAhead { ahead_ms }),
-        Outcome::Refused {
-            step,
-            why,
-            relied_on,
-        } => Applied::Refused {
-            step,
-            why,
-            relied_on,
-        },
         Outcome::Done {
             answers,
             changed,

@@ -116,15 +116,10 @@ impl Turn<'_> {
         let place = (address.stored_bytes().clone(), end == End::Right);
         let mut passed = self.passed.get(&place).copied().unwrap_or(0);
         let popped = self.take_elements((address, cut), (end, elements), most, &mut passed)?;
-        let Popped {
-            taken,
-            unsure,
-            gone,
-            fills_answer,
-        } = popped;
+        let (taken, unsure) = (popped.taken, popped.unsure);
         let missing = most - taken.len() - unsure;
         let is_full = elements.is_full && !taken.is_empty();
-        let is_enough = missing == 0 || elements.are_all || is_full || fills_answer;
+        let is_enough = missing == 0 || elements.are_all || is_full || popped.fills_answer;
         let is_taken = |element: &KeyAddress| {
             let touched = self.records.get(element);
             touched.is_some_and(|touched| touched.after.is_some())
@@ -136,7 +131,7 @@ impl Turn<'_> {
         if !is_enough {
             // The next step takes the elements after these. Where some are gone, as many more may be.
             passed = passed.saturating_add(missing);
-            self.unsure.push(wanted(passed.saturating_add(gone)));
+            self.unsure.push(wanted(passed.saturating_add(popped.gone)));
         }
         self.passed.insert(place, passed);
         if unsure > 0 || !is_enough {
@@ -169,8 +164,7 @@ impl Turn<'_> {
                 let why = Refusal::WrongType(other.kind());
                 Err(self.refused(address, why))
             }
-            _ if self.is_seen(address) => Ok(None),
-            _ => Err(Stop::Unsure),
+            _ => self.require_seen(address).map(|()| None),
         }
     }
 

@@ -190,9 +190,8 @@ impl Turn<'_> {
             return Ok(crowd.clone());
         }
         // They are counted by this copy's cut, so that must be up to date first.
-        if self.is_seen(address) {
-            self.unsure.push(Unsure::Members(address.clone()));
-        }
+        self.require_seen(address)?;
+        self.unsure.push(Unsure::Members(address.clone()));
         Err(Stop::Unsure)
     }
 
@@ -205,14 +204,19 @@ impl Turn<'_> {
         is_seen
     }
 
+    /// Stops the step unless the record [is seen](Self::is_seen).
+    pub(super) fn require_seen(&mut self, address: &KeyAddress) -> Result<(), Stop> {
+        self.is_seen(address).then_some(()).ok_or(Stop::Unsure)
+    }
+
     pub(super) fn allows(
         &mut self,
         address: &KeyAddress,
         only: Only,
         existed: bool,
     ) -> Result<bool, Stop> {
-        if only != Only::Always && !self.is_seen(address) {
-            return Err(Stop::Unsure);
+        if only != Only::Always {
+            self.require_seen(address)?;
         }
         Ok(match only {
             Only::Always => true,

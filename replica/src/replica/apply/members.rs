@@ -19,8 +19,8 @@ impl Turn<'_> {
         changes: &[MemberChange],
     ) -> Result<Answer, Stop> {
         // Only the key's record shows that a member was deleted with its key.
-        if changes.iter().any(MemberChange::reads_first) && !self.is_seen(&step.address) {
-            return Err(Stop::Unsure);
+        if changes.iter().any(MemberChange::reads_first) {
+            self.require_seen(&step.address)?;
         }
         let collection = self.collection(step, kind)?;
         let (mut answers, mut puts) = (Vec::with_capacity(changes.len()), false);
@@ -123,9 +123,7 @@ impl Turn<'_> {
         let is_element = address.member().and_then(kind_of) == Some(Kind::List);
         if is_element && !existed {
             // Elements are pushed to an end of a list or inserted next to others, but never created by their ids.
-            if !self.is_seen(address) {
-                return Err(Stop::Unsure);
-            }
+            self.require_seen(address)?;
             return Ok(MemberAnswer {
                 existed,
                 done: change.to == MemberWrite::Remove,
@@ -142,8 +140,8 @@ impl Turn<'_> {
                 self.write_member(address, Content::Value(field.encode()), cut)?;
             }
             MemberWrite::Add(by) => {
-                if !existed && !self.is_seen(address) {
-                    return Err(Stop::Unsure);
+                if !existed {
+                    self.require_seen(address)?;
                 }
                 let before = value.as_ref().map_or(Some(0), Scalar::as_number);
                 let before = before.ok_or_else(|| self.refused(address, Refusal::NotANumber))?;
@@ -153,9 +151,7 @@ impl Turn<'_> {
                 value = Some(Scalar::Number(sum));
             }
             MemberWrite::Remove => {
-                if !self.is_seen(address) {
-                    return Err(Stop::Unsure);
-                }
+                self.require_seen(address)?;
                 if existed {
                     self.write_member(address, Content::Tombstone, cut)?;
                 }
