@@ -184,9 +184,7 @@ impl ReplicaError {
             | Self::Stopped { .. } => ErrorCode::Unavailable,
         }
     }
-}
 
-impl ReplicaError {
     /// Returns the message for the caller. It leaves out the storage engine's own message, which names files of this
     /// node and is in its log.
     fn told(&self) -> String {

@@ -18,7 +18,6 @@ mod tree;
 mod turns;
 mod types;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -112,7 +111,8 @@ impl Default for ReplicaOptions {
 }
 
 /// This node's replicas of all its partitions. Cheap to clone; all clones share their data.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Replica {{ generation: {}, .. }}", self.generation())]
 pub struct Replica {
     pub(super) shared: Arc<Shared>,
 }
@@ -143,15 +143,6 @@ pub(super) struct Shared {
     renaming: Renaming,
     is_sole: AtomicBool,
     log_was_cut: bool,
-}
-
-impl fmt::Debug for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let generation = self.generation();
-        f.debug_struct("Replica")
-            .field("generation", &generation)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Drop for Shared {

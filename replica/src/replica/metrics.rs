@@ -106,13 +106,9 @@ impl Collector for RoomCollector {
 }
 
 /// Reports the engine's estimates at every scrape.
+#[derive(derive_more::Debug)]
+#[debug("EngineCollector")]
 struct EngineCollector(Arc<dyn Engine>);
-
-impl fmt::Debug for EngineCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("EngineCollector")
-    }
-}
 
 impl Collector for EngineCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {

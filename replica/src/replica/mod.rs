@@ -107,9 +107,10 @@ pub use changed_leaves::{ChangedLeaves, Sweep, TakenLeaves};
 pub use crowds::Crowd;
 pub use deleted::Amount;
 pub use error::ReplicaError;
-pub use handle::SlicesWanted;
-pub use handle::{HeadsWanted, Replica, ReplicaOptions, VnodeIds, patiently};
-pub use handle::{MemberKnown, MembersPage, MembersWanted};
+pub use handle::{
+    HeadsWanted, MemberKnown, MembersPage, MembersWanted, Replica, ReplicaOptions, SlicesWanted,
+    VnodeIds, patiently,
+};
 pub use operation::{
     DigestPage, Durable, HeldPartition, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage,
     StoredState, UnsoundVnode, VnodeStatus, Write,
@@ -127,6 +128,5 @@ pub use tombstones::{
     TombstonesFound,
 };
 pub use update::{Applied, Apply, Elements, PlacedStep, Seen, Unsure};
-pub use version::next_stamp;
-pub use version::{version_at, version_of};
+pub use version::{next_stamp, version_at, version_of};
 pub use voting::{Proposal, ProposalStep, Vote};

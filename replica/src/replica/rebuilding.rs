@@ -18,8 +18,9 @@ use super::acceptor::MOST_AHEAD_US;
 use crate::mistake::{self, Mistake};
 
 /// The reason why a vnode must be filled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Origin {
     /// The node became an owner. The vnode never held anything, so it has lost nothing.
     New,
@@ -37,13 +38,7 @@ pub enum Origin {
 impl Origin {
     /// Returns its name in status and logs.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::New => "new",
-            Self::Joining => "joining",
-            Self::Lost => "lost",
-            Self::Damaged => "damaged",
-            Self::Older => "older",
-        }
+        self.into()
     }
 }
 

@@ -8,7 +8,6 @@
 mod all;
 mod state;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -35,6 +34,8 @@ use crate::watched::Watched;
 const NOT_OWNED: u64 = u64::MAX;
 
 /// One vnode: this node's replica of a partition.
+#[derive(derive_more::Debug)]
+#[debug("Vnode {{ partition: {partition:?}, .. }}")]
 pub(super) struct Vnode {
     partition: PartitionId,
     fence: AtomicU64,
@@ -75,14 +76,6 @@ pub(super) struct OfNode {
 
 /// Value of `serving` while no incarnation may answer.
 const SERVES_NOT: u64 = 0;
-
-impl fmt::Debug for Vnode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Vnode")
-            .field("partition", &self.partition)
-            .finish_non_exhaustive()
-    }
-}
 
 impl Vnode {
     fn new(new_vnode: NewVnode, clock: VnodeClock, node: Arc<OfNode>) -> Arc<Self> {
@@ -292,14 +285,16 @@ impl Vnode {
         }
     }
 
-    /// Raises the fence. Must be called under the lock `Vnodes::changing`.
-    fn raise_fence(&self, epoch: RingEpoch) {
+    /// Holds the vnode as a placement says, and raises the fence. Must be called under the lock `Vnodes::changing`.
+    fn hold(&self, wanted: &HeldPartition) {
+        self.joining
+            .store(wanted.joins.is_some(), Ordering::Release);
         let held = self.fence.load(Ordering::Acquire);
         if held == NOT_OWNED {
             self.tenures.fetch_add(1, Ordering::AcqRel);
         }
-        if held == NOT_OWNED || held < epoch.0 {
-            self.fence.store(epoch.0, Ordering::Release);
+        if held == NOT_OWNED || held < wanted.fence.0 {
+            self.fence.store(wanted.fence.0, Ordering::Release);
         }
     }
 

@@ -36,9 +36,7 @@ impl<'a> Cursor<'a> {
             self.page = self.engine.scan(Space::Data, rest, PAGE)?.into();
             self.rest = self.page.back().map(|last| rest.after(&last.key));
         }
-        match (self.page.front(), end) {
-            (Some(next), Some(end)) if *next.key >= *end => Ok(None),
-            _ => Ok(self.page.pop_front()),
-        }
+        let is_before = |next: &mut Entry| end.is_none_or(|end| *next.key < *end);
+        Ok(self.page.pop_front_if(is_before))
     }
 }

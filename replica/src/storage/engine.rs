@@ -154,18 +154,10 @@ pub struct KeyRange {
 impl KeyRange {
     /// Returns the range of all keys that begin with `prefix`.
     pub fn with_prefix(prefix: &[u8]) -> Self {
-        let mut end = prefix.to_vec();
-        while end.last() == Some(&0xff) {
-            end.pop();
-        }
-        let end = end.last().copied().map(|last| {
-            let at = end.len() - 1;
-            end[at] = last + 1;
-            end
-        });
+        let raised = prefix.iter().rposition(|byte| *byte < 0xff);
         Self {
             start: prefix.to_vec(),
-            end,
+            end: raised.map(|at| [&prefix[..at], &[prefix[at] + 1]].concat()),
         }
     }
 

@@ -5,7 +5,6 @@
 //! warning; background work may not add data; clients' values are refused; a reserve file is deleted, so that deletes
 //! and compactions still find room. Each step ends by itself when space is free again.
 
-use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,7 +19,8 @@ use super::reserve::Reserve;
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// The level of free space. A greater value means less space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Room {
     /// Enough space.
     Plenty,
@@ -38,12 +38,7 @@ impl Room {
 
     /// Returns its name in status and logs.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Plenty => "plenty",
-            Self::Low => "low",
-            Self::NoBackground => "no_background",
-            Self::NoValues => "no_values",
-        }
+        self.into()
     }
 }
 
@@ -105,20 +100,14 @@ impl FreeSpaceSteps {
 type Probe = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// Measures the free space of a disk when it is asked for, and reuses the result for a moment.
+#[derive(derive_more::Debug)]
+#[debug("FreeSpace {{ last: {last:?}, .. }}")]
 pub struct FreeSpace {
     steps: FreeSpaceSteps,
     /// A function that returns the free space in percent; `None`: not known.
     probe: Probe,
     reserve: Option<Reserve>,
     last: Mutex<Option<(Instant, Room)>>,
-}
-
-impl fmt::Debug for FreeSpace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FreeSpace")
-            .field("last", &self.last)
-            .finish_non_exhaustive()
-    }
 }
 
 impl FreeSpace {

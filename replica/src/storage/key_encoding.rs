@@ -123,14 +123,8 @@ pub fn key_of_member(stored: &Bytes) -> Option<Bytes> {
     if !is_of_member(stored) {
         return None;
     }
-    let DecodedKey {
-        partition,
-        token,
-        keyspace,
-        key,
-        member,
-    } = decode(stored)?;
-    member.map(|_| encode(partition, token, &keyspace, &key))
+    let it = decode(stored)?;
+    Some(encode(it.partition, it.token, &it.keyspace, &it.key))
 }
 
 /// Decodes a stored key; `None` if it is not valid, which means damage.

@@ -27,11 +27,8 @@ pub struct MemoryEngine {
 
 #[derive(Debug, Clone, Default)]
 struct State {
-    data: Sorted,
-    meta: Sorted,
-    hints: Sorted,
-    tree: Sorted,
-    cache: Sorted,
+    /// The records of each key space, by its number.
+    spaces: [Sorted; Space::ALL.len()],
     /// All records that were written to caches and not evicted since, in the order of writing.
     cached: VecDeque<(Bytes, Bytes)>,
     cached_bytes: u64,
@@ -43,13 +40,7 @@ struct State {
 
 impl State {
     fn space(&self, space: Space) -> &Sorted {
-        match space {
-            Space::Data => &self.data,
-            Space::Meta => &self.meta,
-            Space::Hints => &self.hints,
-            Space::Tree => &self.tree,
-            Space::Cache => &self.cache,
-        }
+        &self.spaces[space as usize]
     }
 
     fn apply(&mut self, change: &Change) {
@@ -57,19 +48,13 @@ impl State {
             Change::Put(space, key, value) => (*space, key, Some(value.clone())),
             Change::Delete(space, key) => (*space, key, None),
             Change::Combine(key, change) => {
-                let block =
-                    sum_block::combine(self.tree.get(key).map(|block| &**block), [&**change]);
+                let stored = self.space(Space::Tree).get(key);
+                let block = sum_block::combine(stored.map(|block| &**block), [&**change]);
                 (Space::Tree, key, Some(block.into()))
             }
             Change::DeleteRange(space, start, end) => return self.delete_range(*space, start, end),
         };
-        let sorted = match space {
-            Space::Data => &mut self.data,
-            Space::Meta => &mut self.meta,
-            Space::Hints => &mut self.hints,
-            Space::Tree => &mut self.tree,
-            Space::Cache => &mut self.cache,
-        };
+        let sorted = &mut self.spaces[space as usize];
         let size = |value: &Bytes| (key.len() + value.len()) as u64;
         let new_size = value.as_ref().map_or(0, size);
         if let (Space::Cache, Some(value)) = (space, &value) {
@@ -93,9 +78,9 @@ impl State {
         {
             let size = (key.len() + value.len()) as u64;
             self.cached_bytes -= size;
-            let held = self.cache.get(&key);
+            let held = self.space(Space::Cache).get(&key);
             if held.is_some_and(|held| held.as_ptr() == value.as_ptr()) {
-                self.cache.remove(&key);
+                self.spaces[Space::Cache as usize].remove(&key);
                 self.bytes -= size;
             }
         }
@@ -175,10 +160,9 @@ impl Engine for MemoryEngine {
 
     fn write(&self, batch: &Batch, _: Persistence) -> Result<(), EngineError> {
         let mut state = self.state.write();
-        batch
-            .changes()
-            .iter()
-            .for_each(|change| state.apply(change));
+        for change in batch.changes() {
+            state.apply(change);
+        }
         Ok(())
     }
 
@@ -218,7 +202,7 @@ impl Engine for MemoryEngine {
     fn estimates(&self) -> EngineEstimates {
         let state = self.state.read();
         EngineEstimates {
-            keys: state.data.len() as u64,
+            keys: state.space(Space::Data).len() as u64,
             bytes: state.bytes,
             cache_bytes: state.cached_bytes,
             ..EngineEstimates::default()

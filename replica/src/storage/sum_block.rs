@@ -8,6 +8,8 @@
 //! This is a stored format. Bytes after the last complete entry are ignored: the engine has its own checksums, and an
 //! error during a merge would stop compactions. Sums are derived data, and a wrong one is detected and repaired.
 
+use bytes::Buf as _;
+
 /// Number of slots in a block, and so of children of a node in the tree.
 pub const SLOTS: usize = 64;
 
@@ -147,14 +149,9 @@ fn put_entry(stored: &mut Vec<u8>, slot: u8, sum: Sum) {
     stored.extend_from_slice(&sum.keys.to_le_bytes());
 }
 
-fn read_entry(entry: &[u8]) -> (u8, Sum) {
-    let word = |from: usize| entry[from..from + 4].try_into().expect("four bytes");
-    let (low, high) = (u32::from_le_bytes(word(1)), u32::from_le_bytes(word(5)));
-    let sum = Sum {
-        hash: u64::from(high) << 32 | u64::from(low),
-        keys: u32::from_le_bytes(word(9)),
-    };
-    (entry[0], sum)
+fn read_entry(mut entry: &[u8]) -> (u8, Sum) {
+    let (slot, hash, keys) = (entry.get_u8(), entry.get_u64_le(), entry.get_u32_le());
+    (slot, Sum { hash, keys })
 }
 
 #[cfg(test)]

@@ -177,10 +177,7 @@ impl Vnodes {
         let held: BTreeMap<_, _> = wanted.held.iter().map(|it| (it.partition, it)).collect();
         for (partition, vnode) in self.by_partition.read().iter() {
             match held.get(partition) {
-                Some(held) if !vnode.is_leftover(held) => {
-                    vnode.joining.store(held.joins.is_some(), Ordering::Release);
-                    vnode.raise_fence(held.fence);
-                }
+                Some(held) if !vnode.is_leftover(held) => vnode.hold(held),
                 _ => vnode.release(),
             }
         }
@@ -258,10 +255,7 @@ impl Vnodes {
         if let Some(waiting) = waiting {
             self.make_missing(engine, randomness, &wanted, (false, now_ms))?;
             if let Some(vnode) = self.by_partition.read().get(&partition) {
-                vnode
-                    .joining
-                    .store(waiting.joins.is_some(), Ordering::Release);
-                vnode.raise_fence(waiting.fence);
+                vnode.hold(waiting);
             }
         }
         Ok(true)
@@ -280,7 +274,7 @@ impl Vnodes {
         })
     }
 
-    /// Returns all vnodes that are owned.
+    /// Returns all vnodes that are owned, by partition.
     pub(in crate::replica) fn owned(&self) -> Vec<Arc<Vnode>> {
         let vnodes = self.by_partition.read();
         let owned = vnodes.values().filter(|vnode| vnode.is_owned());
@@ -294,20 +288,15 @@ impl Vnodes {
 
     /// Returns the status of all vnodes that are owned, by partition.
     pub(in crate::replica) fn statuses(&self) -> Vec<VnodeStatus> {
-        let mut statuses: Vec<_> = self.owned().iter().map(|vnode| status(vnode)).collect();
-        statuses.sort_unstable_by_key(|status| status.partition);
-        statuses
+        self.owned().iter().map(|vnode| status(vnode)).collect()
     }
 
     /// Returns the records to write at a clean stop.
     pub(in crate::replica) fn shutdown_batch(&self) -> Batch {
         let mut batch = Batch::new();
         for vnode in self.by_partition.read().values() {
-            put_record(
-                &mut batch,
-                vnode.partition,
-                &vnode.clock.lock().clone().close(),
-            );
+            let record = vnode.clock.lock().clone().close();
+            put_record(&mut batch, vnode.partition, &record);
         }
         batch
     }
