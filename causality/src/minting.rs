@@ -42,7 +42,8 @@ pub const SIBLINGS_MAX: usize = 64;
 pub const KEY_BYTES_MAX: usize = (4 << 20) - (512 << 10);
 
 /// How a keyspace resolves concurrent writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Deserialize, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ConflictPolicy {
     /// All concurrent values are kept, and readers see all of them.
     Siblings,
@@ -54,6 +55,13 @@ pub enum ConflictPolicy {
     /// There are no concurrent writes: the owners agree on each state by [ballots](crate::ballot), and no vnode writes
     /// alone.
     Strong,
+}
+
+impl ConflictPolicy {
+    /// Returns whether keys are grouped by slots. Keys of one slot can be changed in one request.
+    pub fn has_slots(self) -> bool {
+        self == Self::Types
+    }
 }
 
 /// A write that has no dot yet.

@@ -22,44 +22,13 @@ mod rules;
 
 use annulus_proto::model::{Consistency, KeyspaceName, TimeToLive};
 
+pub use annulus_causality::ConflictPolicy;
 pub use known::Keyspaces;
 pub use rules::KeyspaceRules;
 pub use rules::{Levels, MAX_VALUE_BYTES};
 
 /// Default limit for the size of a value, in bytes.
 pub const DEFAULT_MAX_VALUE_BYTES: usize = 1024 * 1024;
-
-/// How concurrent writes of a key are resolved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Deserialize, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ConflictPolicy {
-    /// All concurrent values are kept until a client merges them.
-    Siblings,
-    /// Last write wins: the value with the highest hybrid logical timestamp.
-    Lww,
-    /// Values have types, and concurrent changes merge by the rules of their type (`types`).
-    Types,
-    /// There are no concurrent writes: a majority of the owners agrees on each change, one after the other.
-    Strong,
-}
-
-impl From<ConflictPolicy> for annulus_causality::ConflictPolicy {
-    fn from(policy: ConflictPolicy) -> Self {
-        match policy {
-            ConflictPolicy::Siblings => Self::Siblings,
-            ConflictPolicy::Lww => Self::Lww,
-            ConflictPolicy::Types => Self::Types,
-            ConflictPolicy::Strong => Self::Strong,
-        }
-    }
-}
-
-impl ConflictPolicy {
-    /// Returns whether keys are grouped by slots. Keys of one slot can be changed in one request.
-    pub fn has_slots(self) -> bool {
-        self == Self::Types
-    }
-}
 
 /// What an acknowledged write guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Deserialize, serde::Serialize)]

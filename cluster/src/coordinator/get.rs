@@ -174,7 +174,7 @@ impl Coordinator {
         read: &Read,
         mut room: Room<'a>,
     ) -> Result<Attempt, RoundError> {
-        let policy = read.address.keyspace().conflict.into();
+        let policy = read.address.keyspace().conflict;
         let min_context = read.min_context.clone();
         let now_ms = self.0.clock.wall_ms();
         let mut plan = ReadPlan::new(

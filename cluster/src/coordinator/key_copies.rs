@@ -42,7 +42,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<KeyCopies, RequestError> {
         let keyspace = self.0.keyspaces.of_bytes(keyspace)?;
-        let policy = keyspace.conflict.into();
+        let policy = keyspace.conflict;
         let placement = self.0.placement.require()?;
         let address = KeyAddress::of(&placement, keyspace, key);
         let partition = address.partition();

@@ -128,7 +128,7 @@ impl Coordinator {
     async fn part(&self, partition: PartitionId, wanted: &Wanted) -> Result<Part, RequestError> {
         let round = |placement| self.part_round(placement, partition, wanted);
         let known = self.in_rounds(wanted.deadline, round).await?;
-        let policy = wanted.keyspace.conflict.into();
+        let policy = wanted.keyspace.conflict;
         Ok(merge(known, policy, self.0.clock.wall_ms()))
     }
 

@@ -177,7 +177,7 @@ impl Coordinator {
         if !is_plain || candidates.len() < read.needed.count {
             return None;
         }
-        let policy = read.address.keyspace().conflict.into();
+        let policy = read.address.keyspace().conflict;
         let now_ms = self.0.clock.wall_ms();
         let mut plan = ReadPlan::new(candidates.len(), read.needed.count, policy, None, now_ms);
         let Step::Wait(questions) = plan.start() else {

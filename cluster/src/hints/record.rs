@@ -190,7 +190,7 @@ pub(super) mod tests {
                 expires_at_ms: None,
                 request_id: None,
             };
-            let policy = ConflictPolicy::Siblings.into();
+            let policy = ConflictPolicy::Siblings;
             let minted = clock.mint(state.as_ref(), &VersionVector::new(), write, policy);
             state = Some(minted.unwrap().state);
         }

@@ -215,7 +215,7 @@ impl Owners<'_> {
             return; // without one copy the others can't be judged
         };
         let states = copies.iter().map(Option::as_ref);
-        let policy = address.keyspace().conflict.into();
+        let policy = address.keyspace().conflict;
         let merged = merge_replies(states, policy);
         let Some(merged) = merged.filter(|merged| merged.ended_at_ms().is_some()) else {
             return;

@@ -49,7 +49,7 @@ pub(super) fn mint(
         let is_retry = |id| local.known_request(id).is_some();
         !is_overgrown(&write.address, local) || write.request_id.is_some_and(is_retry)
     });
-    let policy = write.address.keyspace().conflict.into();
+    let policy = write.address.keyspace().conflict;
     let partition = write.address.partition();
     let minted = vnode
         .mint(local, &write.context, new, policy)
@@ -95,7 +95,7 @@ pub(super) fn receive(
         !is_overgrown(&merge.address, local) || merge.state.max_stamp() <= local.max_stamp()
     });
     let partition = merge.address.partition();
-    let policy = merge.address.keyspace().conflict.into();
+    let policy = merge.address.keyspace().conflict;
     let received = vnode.receive(local, incoming(merge), policy);
     let received = received.map_err(|error| ReplicaError::VnodeUnsound { partition, error })?;
     check_size(local, &received.state)?;
