@@ -28,6 +28,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("shapes.rs"), shapes(&descriptors)?)?;
     tonic_prost_build::configure()
         .bytes(".")
+        // Errors name the kind of a reply that was not expected.
+        .enum_attribute(
+            ".annulus.peer.v1.Reply.body",
+            r#"#[derive(strum::IntoStaticStr)] #[strum(serialize_all = "snake_case")]"#,
+        )
         .codec_path("crate::weight::WeighingCodec")
         .compile_fds(descriptors)?;
     Ok(())

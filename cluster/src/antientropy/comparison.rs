@@ -160,7 +160,8 @@ impl Comparison<'_> {
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
         let asked =
             self.peers
-                .tree_blocks(self.peer, epoch, self.partition, &blocks, unless, deadline);
+                .to(self.peer, epoch, deadline)
+                .tree_blocks(self.partition, &blocks, unless);
         let theirs = asked.await?;
         self.pay(theirs.bytes, throttle).await;
         self.metrics.blocks.inc_by(blocks.len() as u64);
@@ -183,7 +184,8 @@ impl Comparison<'_> {
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
         let asked = self
             .peers
-            .leaf_keys(self.peer, epoch, self.partition, &leaves, deadline);
+            .to(self.peer, epoch, deadline)
+            .leaf_keys(self.partition, &leaves);
         let theirs = asked.await?;
         self.pay(theirs.bytes, throttle).await;
         let partitions = self.placement.partitions();
@@ -236,10 +238,11 @@ impl Comparison<'_> {
             let mine = here(self.deadline(), mine).await?;
             let through = mine.last.clone().or_else(|| range.through.clone());
             let range = PartRange { through, ..range };
-            let (question, deadline) = ((self.partition, &range), self.deadline());
+            let deadline = self.deadline();
             let theirs = self
                 .peers
-                .leaf_part(self.peer, epoch, question, mine.sum, deadline);
+                .to(self.peer, epoch, deadline)
+                .leaf_part(partition, &range, mine.sum);
             let theirs = theirs.await?;
             self.pay(theirs.bytes, throttle).await;
             parts.compared(mine, theirs.answer, matters);
@@ -316,7 +319,7 @@ impl Comparison<'_> {
             return Err(ReplicaError::DiskFull.into());
         }
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
-        let theirs = self.peers.read(self.peer, epoch, address, deadline);
+        let theirs = self.peers.to(self.peer, epoch, deadline).read(address);
         let theirs = theirs.await?;
         let Some(state) = theirs else {
             return Ok(false); // gone since it was listed
@@ -370,7 +373,8 @@ impl Comparison<'_> {
         let bytes = MOVE_BYTES + state.len();
         let repaired = self
             .peers
-            .repair(self.peer, epoch, address, state, deadline)
+            .to(self.peer, epoch, deadline)
+            .repair(address, state)
             .await;
         if matches!(&repaired, Err(PeerFailure::Refused(why)) if why.code == ErrorCode::DiskFull) {
             is_full.store(true, Ordering::Relaxed);

@@ -309,7 +309,10 @@ impl AntiEntropy {
             return Ok(());
         }
         let (epoch, deadline) = (parts.placement.epoch(), parts.clock.now() + PATIENCE);
-        let forgotten = parts.peers.forget_caches(peer, epoch, partition, deadline);
+        let forgotten = parts
+            .peers
+            .to(peer, epoch, deadline)
+            .forget_caches(partition);
         forgotten.await?;
         parts.hints.forgot_caches(partition, peer, mark);
         Ok(())

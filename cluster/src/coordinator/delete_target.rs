@@ -65,13 +65,8 @@ impl Coordinator {
                 needed = needed.min(write.write_quorum);
             }
         }
-        let read = Read {
-            address: address.clone(),
-            needed,
-            min_context: None,
-            deadline,
-        };
-        let state = self.read_round(placement, &read).await?.unwrap_or_default();
+        let read = Read::new(placement, address.clone(), needed, deadline);
+        let state = self.read_round(&read).await?.unwrap_or_default();
         let sight = sight(&state, write, now_ms);
         if state.known_request(write.request_id).is_some() {
             // Once this node's copy knows the first try, too, the delete is not made a second time.

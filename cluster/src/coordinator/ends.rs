@@ -14,16 +14,16 @@ use std::time::Duration;
 use annulus_causality::Sight;
 use annulus_replica::replica::{Elements, KeyAddress, PlacedStep, Seen, Unsure};
 use annulus_replica::types::{Answer, Change, End, Field, Kind};
-use annulus_ring::{Placement, RingEpoch};
+use annulus_ring::RingEpoch;
 use bytes::Bytes;
 use futures::future::join;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::last_moment::{last_moment, missed_turn};
-use super::members::Wanted;
+use super::members::first_members;
 use super::update::Placed;
-use super::update_reads::{as_read, once_each};
+use super::update_reads::once_each;
 use super::{Coordinator, RoundError};
 
 /// Number of ends that are remembered at most.
@@ -246,7 +246,6 @@ impl Coordinator {
     /// Finds the elements that an update removes from the ends of lists.
     pub(super) async fn give_elements(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         wanted: &[Unsure],
         seen: &mut Seen,
@@ -255,9 +254,7 @@ impl Coordinator {
             let Unsure::Elements { list, end, most } = one else {
                 continue;
             };
-            let found = self
-                .next_elements(placement, placed, (list, *end, *most))
-                .await?;
+            let found = self.next_elements(placed, (list, *end, *most)).await?;
             let now = self.0.clock.now();
             self.0.ends.count_given(found.elements.len(), now);
             found.note(list, *end, seen);
@@ -267,7 +264,6 @@ impl Coordinator {
 
     async fn next_elements(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         (list, end, most): (&KeyAddress, End, usize),
     ) -> Result<EndFound, RoundError> {
@@ -277,7 +273,7 @@ impl Coordinator {
         let mut known = known.map_err(|_| missed_turn())?;
         loop {
             let state = State {
-                epoch: placement.epoch(),
+                epoch: placed.placement.epoch(),
                 pushes: self.0.replica.pushes(list, end),
                 additions: list_end.additions.load(Ordering::Relaxed),
             };
@@ -292,7 +288,7 @@ impl Coordinator {
             let given = known.given.len();
             let least = if most == 1 { 1 } else { most + given };
             let limits = (least, most + given + SPARE);
-            let found = self.read_some(placement, placed, (list, end), (limits, &known.given));
+            let found = self.read_some(placed, (list, end), (limits, &known.given));
             let found = found.await?;
             if let Some(found) = known.fill(most, now, found) {
                 return Ok(found);
@@ -304,12 +300,11 @@ impl Coordinator {
     /// Reads the first or last `most` elements of a list.
     pub(super) async fn read_end(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         (list, end, most): (&KeyAddress, End, usize),
     ) -> Result<EndFound, RoundError> {
         let others = BTreeMap::new();
-        self.read_some(placement, placed, (list, end), ((most, most), &others))
+        self.read_some(placed, (list, end), ((most, most), &others))
             .await
     }
 
@@ -317,31 +312,25 @@ impl Coordinator {
     /// at most so many. Those that were given to others don't count for the size.
     async fn read_some(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         (list, end): (&KeyAddress, End),
         ((least, most), given): ((usize, usize), &BTreeMap<Bytes, Instant>),
     ) -> Result<EndFound, RoundError> {
-        let read = as_read(list, placed);
-        let mut wanted = Wanted {
-            kind: Kind::List,
-            after: None,
-            backwards: end == End::Right,
-            most,
-            cut: self.own_cut(placement, placed, list).await?,
-        };
+        let read = placed.read(list);
+        let mut wanted = first_members(Kind::List, most, self.own_cut(placed, list).await?);
+        wanted.backwards = end == End::Right;
         let (mut elements, mut bytes) = (Vec::new(), 0);
         // This node's copy may lack a deletion of the list. The others are asked while they send the first page.
-        let seen = self.see_record(placement, placed, list);
-        let (seen, first) = join(seen, self.page_of_whole_pushes(placement, &read, &wanted)).await;
+        let seen = self.see_record(placed, list);
+        let (seen, first) = join(seen, self.page_of_whole_pushes(&read, &wanted)).await;
         seen?;
-        let cut = self.own_cut(placement, placed, list).await?;
+        let cut = self.own_cut(placed, list).await?;
         let mut first = (cut == wanted.cut).then_some(first?);
         wanted.cut = cut;
         loop {
             let page = match first.take() {
                 Some(page) => page,
-                None => self.page_of_whole_pushes(placement, &read, &wanted).await?,
+                None => self.page_of_whole_pushes(&read, &wanted).await?,
             };
             let (cut, now_ms) = (&wanted.cut, 0); // elements don't end by themselves
             let there = page
@@ -373,6 +362,7 @@ mod tests {
     use annulus_proto::model::{Key, KeyspaceName};
     use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
     use annulus_replica::storage::key_encoding::Member;
+    use annulus_ring::Placement;
 
     use super::*;
     use crate::placement::examples::document_of;

@@ -16,11 +16,11 @@ use std::sync::Arc;
 use annulus_proto::model::{ErrorCode, Key, Outcome, RequestError};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::KeyAddress;
-use annulus_ring::{Node, NodeId, NodeIndex, Placement, RingEpoch};
+use annulus_ring::{Node, NodeIndex, Placement};
 use tokio::time::Instant;
 
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing};
-use crate::peer::{PeerFailure, Reachability};
+use crate::peer::{Peer, PeerFailure, Reachability};
 
 /// A client's request that one of the key's owners is to carry out.
 pub(super) trait Forwardable: Sync {
@@ -40,9 +40,8 @@ pub(super) trait Forwardable: Sync {
     fn there(
         &self,
         coordinator: &Coordinator,
-        to: (NodeId, RingEpoch),
+        peer: Peer<'_>,
         is_again: bool,
-        deadline: Instant,
     ) -> impl Future<Output = Result<Self::Answer, PeerFailure>> + Send;
 
     /// Returns whether another owner may be asked after one that may have carried out the request.
@@ -97,11 +96,8 @@ impl Coordinator {
     ) -> Result<E::Answer, RequestError> {
         let mut progress = Progress::default();
         for _ in 0..MAX_ROUNDS {
-            let placement = self
-                .0
-                .placement
-                .require()
-                .map_err(|error| progress.end(error))?;
+            let placement = self.0.placement.require();
+            let placement = placement.map_err(|error| progress.end(error))?;
             let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
             match self
                 .try_owners(&placement, &address, request, deadline, &mut progress)
@@ -212,9 +208,8 @@ impl Coordinator {
         progress: &mut Progress,
     ) -> Result<Option<E::Answer>, RoundError> {
         self.0.metrics.forwarded_writes.inc();
-        let to = (placement.node(owner).id, placement.epoch());
-        let is_again = progress.may_have_happened;
-        match request.there(self, to, is_again, deadline).await {
+        let peer = self.peer(placement, owner, deadline);
+        match request.there(self, peer, progress.may_have_happened).await {
             Ok(answer) => Ok(Some(answer)),
             Err(PeerFailure::Stale(epoch)) => Err(RoundError::Stale(epoch)),
             Err(PeerFailure::Refused(error)) if worth_trying_next_owner(request, &error) => {

@@ -11,6 +11,7 @@ use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::get::Read;
+use super::replicate::Replication;
 use super::{Coordinator, RoundError, placement_keeps_changing, quorum_of};
 use crate::site_notes::SiteNotes;
 
@@ -42,8 +43,14 @@ impl Coordinator {
         if mistake::is_made(Mistake::MergesAreNoted) {
             self.0.site_notes.note(&address, self.0.clock.now());
         }
-        let given = self.give_to_all(placement, address, state.into(), (write_quorum, deadline));
-        match given.await {
+        let job = Replication {
+            placement,
+            address,
+            write_quorum,
+            sloppy: false,
+            deadline,
+        };
+        match self.give_to_all(job, state.into()).await {
             Ok(()) => Ok(()),
             Err(RoundError::Failed(error)) => Err(error),
             Err(RoundError::Stale(_)) => Err(placement_keeps_changing()),
@@ -60,13 +67,10 @@ impl Coordinator {
     ) -> Result<Option<u64>, RequestError> {
         let (keyspace, key) = (&keyspace, &key);
         let round = |placement: Arc<Placement>| async move {
-            let read = Read {
-                needed: quorum_of("r", None, level, &placement)?,
-                address: KeyAddress::of(&placement, keyspace.clone(), key.clone()),
-                min_context: None,
-                deadline,
-            };
-            self.find_and_mend(&placement, &read).await
+            let needed = quorum_of("r", None, level, &placement)?;
+            let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
+            let read = Read::new(&placement, address, needed, deadline);
+            self.find_and_mend(&read).await
         };
         let finding = self.in_rounds(deadline, round).await?;
         // A read does not repair old tombstones, nor wait for more owners than the keyspace asks for writes.

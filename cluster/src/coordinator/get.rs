@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_causality::{KeyState, VersionVector};
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::KeyAddress;
+use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::{NodeIndex, Placement};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -28,13 +29,39 @@ pub(super) const LONGEST_PATIENCE: Duration = Duration::from_millis(100);
 
 /// A read of one key under one placement.
 #[derive(Debug, Clone)]
-pub(super) struct Read {
+pub(super) struct Read<'a> {
+    pub(super) placement: &'a Arc<Placement>,
     pub(super) address: KeyAddress,
     /// Number of owners that must answer.
     pub(super) needed: Quorum,
     /// Version vector that the answer must cover; `None`: no requirement.
     pub(super) min_context: Option<VersionVector>,
     pub(super) deadline: Instant,
+}
+
+impl<'a> Read<'a> {
+    /// Returns a read that takes whatever the owners hold.
+    pub(super) fn new(
+        placement: &'a Arc<Placement>,
+        address: KeyAddress,
+        needed: Quorum,
+        deadline: Instant,
+    ) -> Self {
+        Self {
+            placement,
+            address,
+            needed,
+            min_context: None,
+            deadline,
+        }
+    }
+
+    /// Returns the same read of one of the key's members.
+    pub(super) fn of_member(&self, member: &Member) -> Self {
+        let mut read = self.clone();
+        read.address = read.address.with_member(Some(member.clone()));
+        read
+    }
 }
 
 /// How an attempt to ask the owners ends.
@@ -58,12 +85,13 @@ impl Coordinator {
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require()?;
             let read = Read {
+                placement: &placement,
                 needed: quorum_of("r", get.read, keyspace.read, &placement)?,
                 address: KeyAddress::of(&placement, keyspace.clone(), get.key.clone()),
                 min_context: min_context.clone(),
                 deadline: get.deadline,
             };
-            match self.read_round(&placement, &read).await {
+            match self.read_round(&read).await {
                 Ok(state) => {
                     let state = state.unwrap_or_default();
                     return Ok(Found {
@@ -80,20 +108,13 @@ impl Coordinator {
 
     /// Reads a key under one placement, and repairs the owners that turn out to be stale. Waits for the repair only
     /// if the answer depends on it.
-    pub(super) async fn read_round(
-        &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-    ) -> Result<Option<KeyState>, RoundError> {
-        Ok(self.find_and_mend(placement, read).await?.merged)
+    pub(super) async fn read_round(&self, read: &Read<'_>) -> Result<Option<KeyState>, RoundError> {
+        Ok(self.find_and_mend(read).await?.merged)
     }
 
     /// Reads a key like [`Self::read_round`], and also tells which owners were stale before the repair.
-    pub(super) async fn find_and_mend(
-        &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-    ) -> Result<Finding, RoundError> {
+    pub(super) async fn find_and_mend(&self, read: &Read<'_>) -> Result<Finding, RoundError> {
+        let placement = read.placement;
         let owners = self.by_preference(placement, read.address.partition());
         let count = owners.len();
         let candidates = self.up(placement, owners);
@@ -112,13 +133,13 @@ impl Coordinator {
         let read = fewer.as_ref().unwrap_or(read);
         let (_under_way, joins) = self.0.gathering.begin(self.0.clock.now());
         let found = if joins {
-            self.find_with_others(placement, &candidates, read).await
+            self.find_with_others(&candidates, read).await
         } else {
             None
         };
         let finding = match found {
             Some(found) => found,
-            None => self.find(placement, &candidates, read).await?,
+            None => self.find(&candidates, read).await?,
         };
         let asks_for_more = read
             .min_context
@@ -138,23 +159,18 @@ impl Coordinator {
         let sets = placement.write_sets(read.address.partition());
         let may_lack = differs || sets.second.is_some();
         let is_reaped =
-            differs && Box::pin(self.is_being_reaped(placement, &candidates, read, &finding)).await;
+            differs && Box::pin(self.is_being_reaped(&candidates, read, &finding)).await;
         if may_lack && !is_reaped {
-            Box::pin(self.mend(placement, &candidates, read, &finding)).await?;
+            Box::pin(self.mend(&candidates, read, &finding)).await?;
         }
         Ok(finding)
     }
 
     /// Asks owners until the read has its result. Begins again if it has to wait for room for a large value.
-    async fn find(
-        &self,
-        placement: &Arc<Placement>,
-        candidates: &[NodeIndex],
-        read: &Read,
-    ) -> Result<Finding, RoundError> {
+    async fn find(&self, candidates: &[NodeIndex], read: &Read<'_>) -> Result<Finding, RoundError> {
         let mut room = None;
         loop {
-            let bytes = match self.try_to_find(placement, candidates, read, room).await? {
+            let bytes = match self.try_to_find(candidates, read, room).await? {
                 Attempt::Found(finding) => return Ok(finding),
                 Attempt::NoRoom(bytes) => bytes,
             };
@@ -169,11 +185,11 @@ impl Coordinator {
     /// Asks owners until the read has its result, or a value has no room. Answers that come later are dropped.
     async fn try_to_find<'a>(
         &'a self,
-        placement: &Arc<Placement>,
         candidates: &[NodeIndex],
-        read: &Read,
+        read: &Read<'_>,
         mut room: Room<'a>,
     ) -> Result<Attempt, RoundError> {
+        let placement = read.placement;
         let policy = read.address.keyspace().conflict;
         let min_context = read.min_context.clone();
         let now_ms = self.0.clock.wall_ms();
@@ -193,9 +209,8 @@ impl Coordinator {
         loop {
             match step {
                 Step::Wait(questions) => {
-                    answers.extend(questions.into_iter().map(|question| {
-                        self.ask(placement, candidates[question.0], question, read)
-                    }));
+                    let ask = |question: Question| self.ask(candidates[question.0], question, read);
+                    answers.extend(questions.into_iter().map(ask));
                 }
                 Step::Done(finding) => return Ok(Attempt::Found(finding)),
                 Step::OutOfReach { answered } => {
@@ -236,11 +251,11 @@ impl Coordinator {
 
     async fn ask(
         &self,
-        placement: &Arc<Placement>,
         owner: NodeIndex,
         question: Question,
-        read: &Read,
+        read: &Read<'_>,
     ) -> (Question, Result<Answer, RoundError>) {
+        let placement = read.placement;
         let (address, deadline) = (&read.address, read.deadline);
         let answer = match question.1 {
             Ask::State => self
@@ -305,7 +320,7 @@ impl Coordinator {
 
     pub(super) fn unanswered(
         &self,
-        read: &Read,
+        read: &Read<'_>,
         answered: usize,
         last: Option<&RequestError>,
     ) -> RequestError {

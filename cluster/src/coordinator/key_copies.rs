@@ -81,8 +81,7 @@ impl Coordinator {
         if self.is_self(placement, owner) {
             return self.0.replica.ancestries(address);
         }
-        let (owner, epoch) = (placement.node(owner).id, placement.epoch());
-        let asked = self.0.peers.ancestries(owner, epoch, address, deadline);
+        let asked = self.peer(placement, owner, deadline).ancestries(address);
         asked.await.unwrap_or_default()
     }
 

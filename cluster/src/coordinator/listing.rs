@@ -166,11 +166,9 @@ impl Coordinator {
             let heads = in_time(deadline, heads).await?;
             self.still_own(placement, partition, heads)?
         } else {
-            let (owner, epoch) = (placement.node(owner), placement.epoch());
-            let question = (partition, &question);
-            let page = self.0.peers.heads(owner.id, epoch, question, deadline);
-            page.await
-                .map_err(|failure| RoundError::of_peer(failure, owner))?
+            let peer = self.peer(placement, owner, deadline);
+            let page = peer.heads(partition, &question).await;
+            page.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))?
         };
         read_page(placement, page).ok_or_else(|| {
             let message = format!("{} sent no page of keys", placement.node(owner).name);

@@ -10,14 +10,13 @@
 mod compared;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::{Cut, KeyState, Sight};
 use annulus_replica::replica::{Crowd, MembersPage, MembersWanted};
 use annulus_replica::storage::key_encoding::Member;
 use annulus_replica::types::{Field, Kind, MOST_MEMBERS, id_of};
-use annulus_ring::{NodeIndex, Placement};
+use annulus_ring::NodeIndex;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -66,30 +65,27 @@ pub(super) struct Known {
     pub(super) is_own: bool,
 }
 
-/// Request for one page of a key's members.
-#[derive(Debug, Clone)]
-pub(super) struct Wanted {
-    pub(super) kind: Kind,
-    /// Id of the member after which the page begins; `None`: at the start.
-    pub(super) after: Option<Bytes>,
-    /// Whether to go from the last member to the first.
-    pub(super) backwards: bool,
-    /// Most members of the page.
-    pub(super) most: usize,
-    /// The key's cut, which says which members were removed by a deletion of the whole key.
-    pub(super) cut: Cut,
+/// Asks for the first members of a kind, with their states, apart from those that `cut` removes.
+pub(super) fn first_members(kind: Kind, most: usize, cut: Cut) -> MembersWanted {
+    MembersWanted {
+        kind,
+        after: None,
+        backwards: false,
+        most,
+        cut,
+        states: true,
+    }
 }
 
 impl Coordinator {
     /// Returns a page of a key's members. `read` is the read of the key itself.
     pub(super) async fn page(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-        wanted: &Wanted,
+        read: &Read<'_>,
+        wanted: &MembersWanted,
     ) -> Result<Page, RoundError> {
-        let pages = self.ask_pages(placement, read, wanted).await?;
-        self.merge_pages(placement, read, wanted, pages).await
+        let pages = self.ask_pages(read, wanted).await?;
+        self.merge_pages(read, wanted, pages).await
     }
 
     /// Returns a page of a list that has all elements of each push by this node, or none.
@@ -98,11 +94,11 @@ impl Coordinator {
     /// not hold if this node's disk is so slow that it is not among the owners that answer.
     pub(super) async fn page_of_whole_pushes(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-        wanted: &Wanted,
+        read: &Read<'_>,
+        wanted: &MembersWanted,
     ) -> Result<Page, RoundError> {
-        let mut pages = self.ask_pages(placement, read, wanted).await?;
+        let placement = read.placement;
+        let mut pages = self.ask_pages(read, wanted).await?;
         if let Some(at) = pages
             .iter()
             .position(|(owner, _)| self.is_self(placement, *owner))
@@ -111,15 +107,18 @@ impl Coordinator {
             let settled = self.0.replica.settled_in(read.address.partition());
             let settled = in_time(read.deadline, settled).await?;
             settled.map_err(|error| RoundError::of_own(error, placement))?;
-            pages[at] = self
-                .members_of(placement, pages[at].0, read, (wanted, true))
-                .await?;
+            pages[at] = self.members_of(pages[at].0, read, (wanted, true)).await?;
         }
-        self.merge_pages(placement, read, wanted, pages).await
+        self.merge_pages(read, wanted, pages).await
     }
 
     /// Returns whether other pages have an element that is not in this node's page, and that it has not removed.
-    async fn lacks_elements(&self, read: &Read, own: &MembersPage, pages: &[OwnerPage]) -> bool {
+    async fn lacks_elements(
+        &self,
+        read: &Read<'_>,
+        own: &MembersPage,
+        pages: &[OwnerPage],
+    ) -> bool {
         let listed: BTreeSet<_> = own.members.iter().map(|it| &it.member).collect();
         for (_, page) in pages {
             for known in &page.members {
@@ -140,16 +139,15 @@ impl Coordinator {
 
     async fn ask_pages(
         &self,
-        placement: &Placement,
-        read: &Read,
-        wanted: &Wanted,
+        read: &Read<'_>,
+        wanted: &MembersWanted,
     ) -> Result<Vec<OwnerPage>, RoundError> {
+        let placement = read.placement;
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
         // The preferred owner sends whole states, and those that are asked beside it send digests. An owner that is asked
         // later may stand in for the preferred one, so it sends states: otherwise each member would be read by itself.
-        let ask =
-            |owner, is_beside: bool| self.members_of(placement, owner, read, (wanted, !is_beside));
+        let ask = |owner, is_beside: bool| self.members_of(owner, read, (wanted, !is_beside));
         let what = "listed the members";
         let pages = self.ask_several(placement, (partition, needed), what, ask);
         pages.await
@@ -157,14 +155,13 @@ impl Coordinator {
 
     async fn merge_pages(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
-        wanted: &Wanted,
+        read: &Read<'_>,
+        wanted: &MembersWanted,
         pages: Vec<OwnerPage>,
     ) -> Result<Page, RoundError> {
         let is_asked = pages
             .iter()
-            .any(|(owner, _)| self.is_self(placement, *owner));
+            .any(|(owner, _)| self.is_self(read.placement, *owner));
         let pages = pages.into_iter().map(|(_, page)| page).collect();
         let Compared { members, through } = compare(pages, wanted.backwards);
         let mut page = Page {
@@ -174,7 +171,7 @@ impl Coordinator {
         for some in members.chunks(READ_AT_ONCE) {
             let states = some.iter().map(|(member, known)| {
                 let known = known.as_ref();
-                self.settle(placement, read, (member, known))
+                self.settle(read, (member, known))
             });
             let states = try_join_all(states).await?;
             for ((member, known), state) in some.iter().zip(states) {
@@ -193,30 +190,24 @@ impl Coordinator {
     /// Returns a member's state; reads it if the owners differ on it (`known` is `None`).
     async fn settle(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         (member, known): (&Member, Option<&KeyState>),
     ) -> Result<Option<KeyState>, RoundError> {
         if let Some(known) = known {
             return Ok(Some(known.clone()));
         }
-        let read = Read {
-            address: read.address.clone().with_member(Some(member.clone())),
-            ..read.clone()
-        };
-        self.read_round(placement, &read).await
+        self.read_round(&read.of_member(member)).await
     }
 
     /// Counts the members that a key has, apart from those that `cut` removes. The result also has a cut that would
     /// remove them all. If the owners differ, the count of each kind may end once it has reached `enough`.
     pub(super) async fn crowd(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         cut: &Cut,
         enough: usize,
     ) -> Result<Crowd, RoundError> {
-        let Counts { crowds, all, .. } = self.crowds(placement, read, cut, enough).await?;
+        let Counts { crowds, all, .. } = self.crowds(read, cut, enough).await?;
         if let Some(same) = agreed(&crowds) {
             return Ok(Crowd {
                 cut: all,
@@ -224,8 +215,7 @@ impl Coordinator {
             });
         }
         let kinds = &Kind::OF_MEMBERS;
-        self.crowd_by_pages(placement, read, (cut, all), (kinds, enough))
-            .await
+        self.crowd_by_pages(read, (cut, all), (kinds, enough)).await
     }
 
     /// Returns about how many members of one kind a key has, apart from those that `cut` removes.
@@ -236,16 +226,16 @@ impl Coordinator {
     /// alone.
     pub(super) async fn count_about(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         (cut, kind): (&Cut, Kind),
     ) -> Result<u64, RoundError> {
+        let placement = read.placement;
         let has_some = |crowds: &[Crowd]| crowds.iter().all(|crowd| crowd.count(kind) > 0);
-        let mut counts = self.crowds(placement, read, cut, 0).await?;
+        let mut counts = self.crowds(read, cut, 0).await?;
         if counts.are_still && has_some(&counts.crowds) {
             let before = digests(&counts.crowds);
             sleep(STILL).await;
-            counts = self.crowds(placement, read, cut, 0).await?;
+            counts = self.crowds(read, cut, 0).await?;
             counts.are_still &= digests(&counts.crowds) == before;
         }
         if let Some(same) = agreed(&counts.crowds) {
@@ -253,12 +243,12 @@ impl Coordinator {
         }
         if counts.are_still || !has_some(&counts.crowds) {
             if counts.largest() > PAGE
-                && let Some(same) = self.crowd_of_any_quorum(placement, read, cut).await
+                && let Some(same) = self.crowd_of_any_quorum(read, cut).await
             {
                 return Ok(same.count(kind));
             }
             let (cuts, kinds) = ((cut, counts.all), [kind]);
-            let crowd = self.crowd_by_pages(placement, read, cuts, (&kinds, usize::MAX));
+            let crowd = self.crowd_by_pages(read, cuts, (&kinds, usize::MAX));
             return Ok(crowd.await?.count(kind));
         }
         let numbers = counts.crowds.iter().map(|crowd| crowd.count(kind));
@@ -267,7 +257,7 @@ impl Coordinator {
         // After a crash, that owner may take minutes to count.
         let known = match owners.first() {
             Some(owner) => {
-                let asked = self.crowd_of(placement, *owner, read, (cut, false));
+                let asked = self.crowd_of(*owner, read, (cut, false));
                 timeout_at(self.after_a_quarter(read.deadline), asked)
                     .await
                     .ok()
@@ -287,17 +277,13 @@ impl Coordinator {
 
     /// Asks all owners, and returns a count that a read quorum of them agrees on: the one that differs may have been away.
     /// This may take a quarter of the time that is left.
-    async fn crowd_of_any_quorum(
-        &self,
-        placement: &Placement,
-        read: &Read,
-        cut: &Cut,
-    ) -> Option<Crowd> {
+    async fn crowd_of_any_quorum(&self, read: &Read<'_>, cut: &Cut) -> Option<Crowd> {
+        let placement = read.placement;
         let owners = self.by_preference(placement, read.address.partition());
         let needed = self
             .needed(placement, &read.address, read.needed)
             .among(owners.len());
-        let ask = |owner| self.crowd_of(placement, owner, read, (cut, false));
+        let ask = |owner| self.crowd_of(owner, read, (cut, false));
         let mut answers: FuturesUnordered<_> =
             self.up(placement, owners).into_iter().map(ask).collect();
         let until = self.after_a_quarter(read.deadline);
@@ -319,39 +305,32 @@ impl Coordinator {
     /// Mostly the first member tells. If there are thousands of deleted ones before it, the members are counted.
     pub(super) async fn has_any_member(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         (cut, kind): (&Cut, Kind),
     ) -> Result<bool, RoundError> {
-        let wanted = Wanted {
-            kind,
-            after: None,
-            backwards: false,
-            most: 1,
-            cut: cut.clone(),
-        };
-        let page = self.page(placement, read, &wanted).await?;
+        let wanted = first_members(kind, 1, cut.clone());
+        let page = self.page(read, &wanted).await?;
         let now_ms = 0; // members don't end by themselves
         let is_there = |known: &Known| Field::of(&known.state, Sight { cut, now_ms }).is_some();
         let has_any = page.members.iter().any(is_there);
         if has_any || page.next.is_none() {
             return Ok(has_any);
         }
-        Ok(self.crowd(placement, read, cut, 1).await?.count(kind) > 0)
+        Ok(self.crowd(read, cut, 1).await?.count(kind) > 0)
     }
 
     /// Asks the owners of a read quorum for their counts, a few times if these don't agree at once. It
     /// asks once more for each page that the caller would read otherwise, up to `enough` members: busy owners agree now and then.
     async fn crowds(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         cut: &Cut,
         enough: usize,
     ) -> Result<Counts, RoundError> {
+        let placement = read.placement;
         let partition = read.address.partition();
         let needed = self.needed(placement, &read.address, read.needed);
-        let ask = |owner, _| self.crowd_of(placement, owner, read, (cut, enough == ALL_MEMBERS));
+        let ask = |owner, _| self.crowd_of(owner, read, (cut, enough == ALL_MEMBERS));
         let mut counts = Counts::default();
         for asked in 1.. {
             let what = "counted the members";
@@ -373,8 +352,7 @@ impl Coordinator {
     /// Counts the members of these kinds by reading them, because the owners differ on some: all, or `enough` of each.
     async fn crowd_by_pages(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         (cut, all): (&Cut, Cut),
         (kinds, enough): (&[Kind], usize),
     ) -> Result<Crowd, RoundError> {
@@ -383,15 +361,9 @@ impl Coordinator {
             ..Crowd::default()
         };
         for &kind in kinds {
-            let mut wanted = Wanted {
-                kind,
-                after: None,
-                backwards: false,
-                most: enough,
-                cut: cut.clone(),
-            };
+            let mut wanted = first_members(kind, enough, cut.clone());
             loop {
-                let page = self.page(placement, read, &wanted).await?;
+                let page = self.page(read, &wanted).await?;
                 for Known { member, state, .. } in &page.members {
                     crowd.meet(member, state, cut);
                 }
@@ -407,51 +379,43 @@ impl Coordinator {
     /// Asks one owner for a page of members.
     async fn members_of(
         &self,
-        placement: &Placement,
         owner: NodeIndex,
-        read: &Read,
-        (wanted, states): (&Wanted, bool),
+        read: &Read<'_>,
+        (wanted, states): (&MembersWanted, bool),
     ) -> Result<OwnerPage, RoundError> {
+        let placement = read.placement;
         let (address, deadline) = (&read.address, read.deadline);
         let question = MembersWanted {
-            kind: wanted.kind,
-            after: wanted.after.clone(),
-            backwards: wanted.backwards,
             most: wanted.most.min(PAGE),
-            cut: wanted.cut.clone(),
             states,
+            ..wanted.clone()
         };
         if self.is_self(placement, owner) {
             let page = in_time(deadline, self.0.replica.members(address, question)).await?;
             let page = self.still_own(placement, address.partition(), page)?;
             return Ok((owner, page));
         }
-        let (peer, epoch) = (placement.node(owner), placement.epoch());
-        let question = (address, &question);
-        let page = self.0.peers.members(peer.id, epoch, question, deadline);
-        let page = page.await;
-        let page = page.map_err(|failure| RoundError::of_peer(failure, peer))?;
+        let peer = self.peer(placement, owner, deadline);
+        let page = peer.members(address, &question).await;
+        let page = page.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))?;
         Ok((owner, page))
     }
 
     async fn crowd_of(
         &self,
-        placement: &Placement,
         owner: NodeIndex,
-        read: &Read,
+        read: &Read<'_>,
         (cut, readable): (&Cut, bool),
     ) -> Result<Crowd, RoundError> {
+        let placement = read.placement;
         let (address, deadline) = (&read.address, read.deadline);
         if self.is_self(placement, owner) {
             let crowd = in_time(deadline, self.0.replica.crowd(address, cut, readable)).await?;
             return self.still_own(placement, address.partition(), crowd);
         }
-        let (owner, epoch) = (placement.node(owner), placement.epoch());
-        let question = (address, cut, readable);
-        let crowd = self.0.peers.crowd(owner.id, epoch, question, deadline);
-        crowd
-            .await
-            .map_err(|failure| RoundError::of_peer(failure, owner))
+        let peer = self.peer(placement, owner, deadline);
+        let crowd = peer.crowd(address, cut, readable).await;
+        crowd.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))
     }
 }
 

@@ -165,29 +165,17 @@ struct Inner {
 impl Coordinator {
     /// Creates a coordinator.
     pub fn new(parts: &NodeParts, disks: DiskStanding, metrics: CoordinatorMetrics) -> Self {
-        let NodeParts {
-            placement,
-            keyspaces,
-            replica,
-            peers,
-            membership,
-            hints,
-            site_notes,
-            clock,
-            randomness,
-            ..
-        } = parts.clone();
         Self(Arc::new(Inner {
-            placement,
-            keyspaces,
-            replica,
-            peers,
-            membership,
+            placement: parts.placement.clone(),
+            keyspaces: parts.keyspaces.clone(),
+            replica: parts.replica.clone(),
+            peers: parts.peers.clone(),
+            membership: parts.membership.clone(),
             disks,
-            hints,
-            site_notes,
-            clock,
-            randomness,
+            hints: parts.hints.clone(),
+            site_notes: parts.site_notes.clone(),
+            clock: parts.clock.clone(),
+            randomness: parts.randomness.clone(),
             tasks: parts.tasks.requests.clone(),
             metrics,
             speculation: Mutex::new(SpeculationBudget::new()),
@@ -249,19 +237,14 @@ impl Coordinator {
 
 /// Reason why one round of a request, which is one attempt under one placement, ended without a result, or why an
 /// owner did not do its part of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
 enum RoundError {
     /// Another node already uses a newer placement, of this epoch: start over under that one. This round has had no
     /// effect that counts.
     Stale(RingEpoch),
     /// The request or the owner failed; the error's outcome says whether there may have been an effect.
+    #[from]
     Failed(RequestError),
-}
-
-impl From<RequestError> for RoundError {
-    fn from(error: RequestError) -> Self {
-        Self::Failed(error)
-    }
 }
 
 /// Converts the level that a request asks for, or else its keyspace's, to a number of the key's owners.

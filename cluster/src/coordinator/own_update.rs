@@ -4,12 +4,11 @@
 //! update in one step, and replicates each changed record like a write. All of this runs in a background task, so
 //! that a client that goes away can't leave changes on one owner alone.
 
-use std::sync::Arc;
-
-use annulus_proto::model::{ErrorCode, Outcome, RequestError};
-use annulus_replica::replica::{Applied, Apply, KeyAddress, Minted, PlacedStep, Seen};
+use annulus_proto::model::{ErrorCode, RequestError};
+use annulus_replica::replica::{
+    Applied, Apply, KeyAddress, MembersWanted, Minted, PlacedStep, Seen,
+};
 use annulus_replica::types::{Change, Kind, Updated, between, id_of, member_at};
-use annulus_ring::Placement;
 use futures::future::{TryFutureExt as _, join, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
@@ -17,30 +16,26 @@ use tokio::time::Instant;
 
 use super::ends::may_leave_given;
 use super::last_moment::missed_turn;
-use super::members::Wanted;
+use super::members::first_members;
 use super::own_write::verdict_in_time;
 use super::unchanged::Holding;
 use super::update::Placed;
-use super::update_reads::{AT_ONCE, as_read, surely_unsure};
+use super::update_reads::{AT_ONCE, surely_unsure};
 use super::{Coordinator, RoundError};
 
 impl Coordinator {
     /// Makes an update as one of the owners of its keys. If this fails because the placement is stale, nothing was
     /// changed.
-    pub(super) async fn update_as_owner(
-        &self,
-        placement: &Arc<Placement>,
-        placed: &Placed,
-    ) -> Result<Updated, RoundError> {
-        let address = placed.address();
+    pub(super) async fn update_as_owner(&self, placed: &Placed) -> Result<Updated, RoundError> {
+        let (placement, address) = (&placed.placement, placed.address());
+        let (write_quorum, deadline) = (placed.write_quorum, placed.deadline);
         self.check_mints(placement, address)?;
-        let job = placed.to_write(address.clone(), self.0.clock.now());
-        self.check_enough_reachable(placement, address, &job.write, placed.deadline)
+        self.check_enough_reachable(placement, address, write_quorum, None, deadline)
             .await?;
         let (sender, verdict) = oneshot::channel();
-        let (coordinator, placement, job) = (self.clone(), placement.clone(), placed.clone());
+        let (coordinator, mut job) = (self.clone(), placed.clone());
         self.0.tasks.spawn(async move {
-            let updated = coordinator.make(&placement, &job).await;
+            let updated = coordinator.make(&mut job).await;
             // Pops that time out in a long line must not make all others read again.
             let has_missed =
                 matches!(&updated, Err(RoundError::Failed(it)) if *it == missed_turn());
@@ -50,46 +45,32 @@ impl Coordinator {
             }
             let _ = sender.send(updated); // nobody may be waiting any more
         });
-        verdict_in_time(placed.deadline, verdict, placed.write_quorum).await
+        verdict_in_time(deadline, verdict, write_quorum).await
     }
 
-    async fn make(
-        &self,
-        placement: &Arc<Placement>,
-        placed: &Placed,
-    ) -> Result<Updated, RoundError> {
-        let mut seen = nothing_seen(placement, placed);
+    async fn make(&self, placed: &mut Placed) -> Result<Updated, RoundError> {
+        let mut seen = nothing_seen(placed);
         let (records, ends) = surely_unsure(&placed.steps);
-        if let Some(refused) = self
-            .see_named(placement, placed, records, &mut seen)
-            .await?
-        {
+        if let Some(refused) = self.see_named(placed, records, &mut seen).await? {
             return Ok(refused);
         }
         if self.0.membership.absence().is_behind(self.0.clock.now()) {
-            Box::pin(self.read_missed(placement, placed, &mut seen)).await?;
+            Box::pin(self.read_missed(placed, &mut seen)).await?;
         }
-        let placed = &self.place_insertions(placement, placed).await?;
-        self.give_elements(placement, placed, &ends, &mut seen)
-            .await?;
+        self.place_insertions(placed).await?;
+        self.give_elements(placed, &ends, &mut seen).await?;
         let began = self.0.clock.now();
         loop {
             let apply = Apply {
                 steps: placed.steps.clone(),
                 seen: seen.clone(),
                 deadline: placed.deadline,
-                fence: placement.epoch(),
+                fence: placed.placement.epoch(),
             };
             let applied = self.0.replica.apply(apply).await;
-            let applied = applied.map_err(|error| match error.outcome() {
-                Outcome::Rejected => RoundError::of_own(error, placement),
-                // The update may have been made, so it must not start over: that would claim that nothing was
-                // changed.
-                Outcome::Unknown => RoundError::Failed(error.into()),
-            });
-            match applied? {
+            match applied.map_err(|error| RoundError::of_change(error, &placed.placement))? {
                 Applied::Unsure(unsure) => {
-                    self.clear_up(placement, placed, &unsure, &mut seen).await?;
+                    self.clear_up(placed, &unsure, &mut seen).await?;
                 }
                 Applied::Refused {
                     step,
@@ -97,7 +78,7 @@ impl Coordinator {
                     relied_on,
                 } => {
                     // The refusal stands if this fails: after an error, an owner without the record might make the update.
-                    let _ = self.replicate_unchanged(placement, placed, relied_on).await;
+                    let _ = self.replicate_unchanged(placed, relied_on).await;
                     return Ok(Updated::Refused { step, why });
                 }
                 Applied::Done {
@@ -108,8 +89,8 @@ impl Coordinator {
                     if may_leave_given(placed, &answers) {
                         self.0.ends.take_back(&placed.steps);
                     }
-                    let spread = self.replicate_all(placement, (placed, began), written);
-                    let replicated = self.replicate_unchanged(placement, placed, relied_on);
+                    let spread = self.replicate_all(placed, began, written);
+                    let replicated = self.replicate_unchanged(placed, relied_on);
                     let (spread, replicated) = join(spread, replicated).await;
                     self.0.ends.note_added(&placed.steps);
                     spread.and(replicated)?;
@@ -120,14 +101,10 @@ impl Coordinator {
     }
 
     /// Finds ids for elements that are inserted beside another one: they lie between that element and its neighbour.
-    async fn place_insertions(
-        &self,
-        placement: &Arc<Placement>,
-        placed: &Placed,
-    ) -> Result<Placed, RoundError> {
+    async fn place_insertions(&self, placed: &mut Placed) -> Result<(), RoundError> {
         let inserts = |step: &PlacedStep| matches!(step.change, Change::Insert { .. });
         if !placed.steps.iter().any(inserts) {
-            return Ok(placed.clone());
+            return Ok(());
         }
         let mut steps = placed.steps.to_vec();
         for step in &mut steps {
@@ -138,15 +115,14 @@ impl Coordinator {
             let Some(beside) = step.members[0].member().map(id_of) else {
                 continue; // no element has such an id: it will not be found
             };
-            let wanted = Wanted {
-                kind: Kind::List,
+            let cut = self.own_cut(placed, &step.address).await?;
+            let wanted = MembersWanted {
                 after: Some(beside.clone()),
                 backwards: before,
-                most: 1,
-                cut: self.own_cut(placement, placed, &step.address).await?,
+                ..first_members(Kind::List, 1, cut)
             };
-            let read = as_read(&step.address, placed);
-            let page = self.page(placement, &read, &wanted).await?;
+            let read = placed.read(&step.address);
+            let page = self.page(&read, &wanted).await?;
             let neighbour = page.members.first().map(|known| id_of(&known.member));
             let (neighbour, beside) = (neighbour.as_deref(), Some(&beside[..]));
             let ids = if before {
@@ -165,10 +141,8 @@ impl Coordinator {
             let places: Vec<_> = places.collect();
             step.members.extend(places);
         }
-        Ok(Placed {
-            steps: steps.into(),
-            ..placed.clone()
-        })
+        placed.steps = steps.into();
+        Ok(())
     }
 
     /// Replicates all changed records to all owners, even if some of them fail. The changes are made already, so the
@@ -177,8 +151,8 @@ impl Coordinator {
     /// Tombstones are sent last: if this node dies meanwhile, what was moving between keys is rather in both than in none.
     async fn replicate_all(
         &self,
-        placement: &Arc<Placement>,
-        (placed, began): (&Placed, Instant),
+        placed: &Placed,
+        began: Instant,
         mut written: Vec<(KeyAddress, Minted)>,
     ) -> Result<(), RoundError> {
         written.sort_by_cached_key(|(_, minted)| minted.state.ended_at_ms().is_some());
@@ -190,11 +164,10 @@ impl Coordinator {
                 let is_collection = minted.state.cut(self.0.clock.wall_ms()).is_some();
                 let holding = is_collection
                     .then(|| Holding::new(&address, &minted.state, placed.write_quorum));
-                let job = placed.to_write(address, began);
+                let job = placed.replication(address);
                 let (sender, verdict) = oneshot::channel();
-                let (coordinator, placement) = (self.clone(), placement.clone());
-                let spread =
-                    async move { coordinator.replicate(placement, job, minted, sender).await };
+                let coordinator = self.clone();
+                let spread = async move { coordinator.replicate(job, minted, began, sender).await };
                 let verdict = verdict_in_time(placed.deadline, verdict, placed.write_quorum);
                 let verdict = verdict.inspect_ok(move |_| {
                     if let Some(holding) = holding {
@@ -214,9 +187,10 @@ impl Coordinator {
 }
 
 /// Returns what an update knows before it has read anything.
-fn nothing_seen(placement: &Placement, placed: &Placed) -> Seen {
+fn nothing_seen(placed: &Placed) -> Seen {
     let mut seen = Seen::new(placed.short_pops);
-    if placement.owners(placed.address().partition()).len() == 1 {
+    let partition = placed.address().partition();
+    if placed.placement.owners(partition).len() == 1 {
         seen.no_other_owner();
     }
     seen

@@ -6,12 +6,11 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{KeyState, MintError, RequestId, VersionVector};
+use annulus_causality::{KeyState, MintError, VersionVector};
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge, Minted, ReplicaError, Write};
 use annulus_ring::Placement;
-use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::delete_target::DeleteTarget;
 use super::get::{Read, context_not_reached};
 use super::owners::{are_up, too_few};
+use super::replicate::Replication;
 use super::{Coordinator, RoundError};
 use crate::peer::{Quorum, QuorumWrite, Reachability, Written};
 
@@ -33,7 +33,8 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Written, RoundError> {
         self.check_mints(placement, address)?;
-        self.check_enough_reachable(placement, address, write, deadline)
+        let sloppy = write.sloppy.then_some(write);
+        self.check_enough_reachable(placement, address, write.write_quorum, sloppy, deadline)
             .await?;
         let mut write = write.clone();
         if address.keyspace().is_cache() {
@@ -46,59 +47,57 @@ impl Coordinator {
                 DeleteTarget::Nothing { clock } => {
                     return Ok(Written {
                         clock,
-                        version: 0,
-                        existed: false,
-                        sloppy: false,
+                        ..Written::default()
                     });
                 }
                 DeleteTarget::Something { context } => write.context = context,
             }
         }
-        let write_quorum = write.write_quorum;
-        let job = OwnWrite {
+        // A delete only gets here if there was something to delete.
+        let (write_quorum, existed) = (write.write_quorum, write.value.is_none());
+        let job = Replication {
+            placement: placement.clone(),
             address: address.clone(),
-            write,
-            began: self.0.clock.now(),
+            write_quorum,
+            sloppy: write.sloppy,
             deadline,
         };
+        let began = self.0.clock.now();
         let (sender, verdict) = oneshot::channel();
-        let (coordinator, placement) = (self.clone(), placement.clone());
-        self.0
-            .tasks
-            .spawn(async move { coordinator.mint_and_replicate(placement, job, sender).await });
-        verdict_in_time(deadline, verdict, write_quorum).await
-    }
-
-    async fn mint_and_replicate(
-        &self,
-        placement: Arc<Placement>,
-        job: OwnWrite,
-        verdict: oneshot::Sender<Result<Written, RoundError>>,
-    ) {
-        match self.mint(&placement, &job).await {
-            Ok(minted) => self.replicate(placement, job, minted, verdict).await,
-            Err(error) => {
-                let _ = verdict.send(Err(error)); // nobody may be waiting any more
+        let coordinator = self.clone();
+        self.0.tasks.spawn(async move {
+            match coordinator.mint(&job, &write).await {
+                Ok(minted) => coordinator.replicate(job, minted, began, sender).await,
+                Err(error) => {
+                    let _ = sender.send(Err(error)); // nobody may be waiting any more
+                }
             }
-        }
+        });
+        let written = verdict_in_time(deadline, verdict, write_quorum).await?;
+        Ok(Written { existed, ..written })
     }
 
     /// Mints the write's dot. In `lww` keyspaces the write's context may be ahead of this copy. Then the copy first
     /// has to learn what the client saw: otherwise the write might lose to what it replaces.
-    async fn mint(&self, placement: &Arc<Placement>, job: &OwnWrite) -> Result<Minted, RoundError> {
-        let first = self.0.replica.mint(job.to_mint(placement)).await;
+    async fn mint(&self, job: &Replication, write: &QuorumWrite) -> Result<Minted, RoundError> {
+        let to_mint = || Write {
+            address: job.address.clone(),
+            content: write.value.clone(),
+            context: write.context.clone(),
+            ttl: write.ttl,
+            request_id: Some(write.request_id),
+            deadline: job.deadline,
+            fence: job.placement.epoch(),
+        };
+        let first = self.0.replica.mint(to_mint()).await;
         let minted = match first {
             Err(ReplicaError::NotMinted(MintError::ContextAhead)) => {
-                Box::pin(self.catch_up(placement, &job.address, &job.write, job.deadline)).await?;
-                self.0.replica.mint(job.to_mint(placement)).await
+                Box::pin(self.catch_up(&job.placement, &job.address, write, job.deadline)).await?;
+                self.0.replica.mint(to_mint()).await
             }
             first => first,
         };
-        minted.map_err(|error| match error.outcome() {
-            Outcome::Rejected => RoundError::of_own(error, placement),
-            // The write may have its dot, so it must not start over: that would claim that nothing was minted.
-            Outcome::Unknown => RoundError::Failed(error.into()),
-        })
+        minted.map_err(|error| RoundError::of_change(error, &job.placement))
     }
 
     /// Reads a state that covers the write's context, and merges it into this node's copy.
@@ -109,18 +108,14 @@ impl Coordinator {
         write: &QuorumWrite,
         deadline: Instant,
     ) -> Result<(), RoundError> {
-        let mut read = Read {
-            address: address.clone(),
-            needed: write.read_quorum,
-            min_context: Some(write.context.clone()),
-            deadline,
-        };
-        let state = match self.read_round(placement, &read).await {
+        let mut read = Read::new(placement, address.clone(), write.read_quorum, deadline);
+        read.min_context = Some(write.context.clone());
+        let state = match self.read_round(&read).await {
             // The key may have been reaped and written again. Only all owners together can tell.
             Err(RoundError::Failed(error)) if error == context_not_reached() => {
                 read.needed = Quorum::exactly(placement.replication_factor().get().into());
                 read.min_context = None;
-                self.read_round(placement, &read).await?
+                self.read_round(&read).await?
             }
             state => state?,
         };
@@ -164,16 +159,17 @@ impl Coordinator {
     }
 
     /// Refuses a write that can't reach its quorum, while that still means that nothing was written. If the quorum
-    /// depends on nodes whose first connection is being made, waits for these. For a sloppy write, nodes that can
-    /// stand in for owners count too.
+    /// depends on nodes whose first connection is being made, waits for these. `sloppy`: the write, if it is
+    /// sloppy; then nodes that can stand in for owners count too.
     pub(super) async fn check_enough_reachable(
         &self,
         placement: &Arc<Placement>,
         address: &KeyAddress,
-        write: &QuorumWrite,
+        write_quorum: Quorum,
+        sloppy: Option<&QuorumWrite>,
         deadline: Instant,
     ) -> Result<(), RequestError> {
-        let mut reachable = self.write_tally(placement, address, write.write_quorum);
+        let mut reachable = self.write_tally(placement, address, write_quorum);
         let mut down = 0;
         let mut pending = FuturesUnordered::new();
         let targets = placement.write_sets(address.partition()).targets();
@@ -200,7 +196,7 @@ impl Coordinator {
                     reachable.ack(owner);
                 }
                 Some((_, false)) => {}
-                None if write.sloppy => {
+                None if let Some(write) = sloppy => {
                     let missing = reachable.missing();
                     let found = self.find_room(placement, address, write, missing, deadline);
                     return Box::pin(found).await;
@@ -257,60 +253,6 @@ pub(super) async fn verdict_in_time<T>(
             let needed = write_quorum.count;
             let message = format!("fewer than {needed} replicas confirmed the write in time");
             Err(RequestError::unknown(ErrorCode::Timeout, message).into())
-        }
-    }
-}
-
-/// A write in progress at the owner that mints its dot.
-#[derive(Debug, Clone)]
-pub(super) struct OwnWrite {
-    pub(super) address: KeyAddress,
-    /// The write, with the context that it is minted with.
-    pub(super) write: QuorumWrite,
-    /// Time at which the write began, before it got its timestamp.
-    pub(super) began: Instant,
-    pub(super) deadline: Instant,
-}
-
-impl OwnWrite {
-    /// Describes a record that exists already as a write, because it is replicated like one.
-    pub(super) fn of_record(
-        address: KeyAddress,
-        write_quorum: Quorum,
-        (began, deadline): (Instant, Instant),
-    ) -> Self {
-        let write = QuorumWrite {
-            keyspace: address.keyspace().name.clone(),
-            key: address.key().clone(),
-            value: Some(Bytes::new()),
-            context: VersionVector::new(),
-            ttl: None,
-            write_quorum,
-            read_quorum: Quorum::exactly(1),
-            request_id: RequestId {
-                client: 0,
-                sequence: 0,
-            },
-            first_tried_ms: None,
-            sloppy: false,
-        };
-        Self {
-            address,
-            write,
-            began,
-            deadline,
-        }
-    }
-
-    fn to_mint(&self, placement: &Placement) -> Write {
-        Write {
-            address: self.address.clone(),
-            content: self.write.value.clone(),
-            context: self.write.context.clone(),
-            ttl: self.write.ttl,
-            request_id: Some(self.write.request_id),
-            deadline: self.deadline,
-            fence: placement.epoch(),
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::quorum::Tally;
 use super::{Coordinator, RoundError};
 use crate::membership::Liveness;
-use crate::peer::{PeerFailure, Quorum, Reachability};
+use crate::peer::{Peer, PeerFailure, Quorum, Reachability};
 
 impl RoundError {
     /// Converts an error of this node's own replica, which is an owner under `placement`. If the replica says that it
@@ -28,6 +28,15 @@ impl RoundError {
                 Self::Stale(epoch.next().unwrap_or(epoch))
             }
             other => Self::Failed(other.into()),
+        }
+    }
+
+    /// Converts the error of a change that this node's replica was to make. If the change may have been made, the request
+    /// must not start over: that would claim that nothing was changed.
+    pub(super) fn of_change(error: ReplicaError, placement: &Placement) -> Self {
+        match error.outcome() {
+            Outcome::Rejected => Self::of_own(error, placement),
+            Outcome::Unknown => Self::Failed(error.into()),
         }
     }
 
@@ -99,8 +108,7 @@ impl Coordinator {
     }
 
     /// Returns the owners that are not believed to be down, in the same order.
-    pub(super) fn up(&self, placement: &Placement, owners: Vec<NodeIndex>) -> Vec<NodeIndex> {
-        let mut owners = owners;
+    pub(super) fn up(&self, placement: &Placement, mut owners: Vec<NodeIndex>) -> Vec<NodeIndex> {
         owners.retain(|owner| !self.is_down(placement, *owner));
         owners
     }
@@ -146,6 +154,17 @@ impl Coordinator {
         placement.node(owner).id == self.0.placement.node()
     }
 
+    /// Returns another node, to be asked under this placement.
+    pub(super) fn peer(
+        &self,
+        placement: &Placement,
+        node: NodeIndex,
+        deadline: Instant,
+    ) -> Peer<'_> {
+        let (node, epoch) = (placement.node(node).id, placement.epoch());
+        self.0.peers.to(node, epoch, deadline)
+    }
+
     /// Reads an owner's state of a key; `None`: it has no record.
     pub(super) async fn read_state(
         &self,
@@ -158,9 +177,8 @@ impl Coordinator {
             let state = in_time(deadline, self.0.replica.read(address)).await?;
             return self.still_own(placement, address.partition(), state);
         }
-        let (owner, epoch) = (placement.node(owner), placement.epoch());
-        let read = self.0.peers.read(owner.id, epoch, address, deadline).await;
-        read.map_err(|failure| RoundError::of_peer(failure, owner))
+        let read = self.peer(placement, owner, deadline).read(address).await;
+        read.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))
     }
 
     /// Reads the digest of an owner's state of a key; `None`: it has no record.
@@ -175,10 +193,8 @@ impl Coordinator {
             let digest = in_time(deadline, self.0.replica.digest(address)).await?;
             return self.still_own(placement, address.partition(), digest);
         }
-        let (owner, epoch) = (placement.node(owner), placement.epoch());
-        let digest = self.0.peers.digest(owner.id, epoch, address, deadline);
-        let digest = digest.await;
-        digest.map_err(|failure| RoundError::of_peer(failure, owner))
+        let digest = self.peer(placement, owner, deadline).digest(address).await;
+        digest.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))
     }
 
     /// Returns what this node's replica has read, if it still counts under the placement of the request. Otherwise
@@ -217,20 +233,10 @@ impl Coordinator {
                 .map(|_| ())
                 .map_err(|error| RoundError::of_own(error, placement));
         }
-        let (owner, epoch) = (placement.node(owner), placement.epoch());
-        let merged = self
-            .0
-            .peers
-            .merge(
-                owner.id,
-                epoch,
-                address,
-                state.encoded.clone(),
-                (reason, state.stamped),
-                deadline,
-            )
-            .await;
-        merged.map_err(|failure| RoundError::of_peer(failure, owner))
+        let peer = self.peer(placement, owner, deadline);
+        let merged = peer.merge(address, state.encoded.clone(), reason, state.stamped);
+        let merged = merged.await;
+        merged.map_err(|failure| RoundError::of_peer(failure, placement.node(owner)))
     }
 }
 
@@ -242,6 +248,17 @@ pub(super) struct SharedState {
     /// Time just before a new client write got its timestamp; `None`: no new write. Owners refuse the write if its
     /// timestamp is older than this.
     pub(super) stamped: Option<Instant>,
+}
+
+impl SharedState {
+    /// Encodes a state that is no new write.
+    pub(super) fn of(state: Arc<KeyState>) -> Self {
+        Self {
+            encoded: state.encode(),
+            state,
+            stamped: None,
+        }
+    }
 }
 
 pub(super) async fn in_time<T>(
@@ -278,7 +295,6 @@ pub(super) fn too_few(
     };
     let retry_after = last.and_then(|last| last.retry_after);
     RequestError {
-        code,
         outcome,
         retry_after,
         ..RequestError::rejected(code, message)

@@ -8,7 +8,7 @@ use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_proto::peer::v1::MergeReason;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_ring::{NodeIndex, OwnerSet, Placement};
+use annulus_ring::{NodeIndex, OwnerSet};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
@@ -32,11 +32,11 @@ impl Coordinator {
     /// must cover. Tombstones that are kept for other sites are not being removed.
     pub(super) async fn is_being_reaped(
         &self,
-        placement: &Arc<Placement>,
         candidates: &[NodeIndex],
-        read: &Read,
+        read: &Read<'_>,
         finding: &Finding,
     ) -> bool {
+        let placement = read.placement;
         let obstacle = self.0.site_notes.obstacle(read.address.keyspace());
         if obstacle.is_some() {
             return false;
@@ -71,11 +71,11 @@ impl Coordinator {
     /// Repairs stale owners, and waits for as many of them as the answer needs.
     pub(super) async fn mend(
         &self,
-        placement: &Arc<Placement>,
         candidates: &[NodeIndex],
-        read: &Read,
+        read: &Read<'_>,
         finding: &Finding,
     ) -> Result<(), RoundError> {
+        let placement = read.placement;
         // Quorums are those of all owners, also if some are down and thus no candidates.
         let owners = placement.owners(read.address.partition()).len();
         let level = read.address.keyspace().write;
@@ -117,11 +117,7 @@ impl Coordinator {
             .read_repairs
             .get_or_create(&RepairLabels { kind })
             .inc();
-        let state = SharedState {
-            encoded: merged.encode(),
-            state: Arc::new(merged),
-            stamped: None,
-        };
+        let state = SharedState::of(Arc::new(merged));
         // Owners that the read did not ask are used only if a stale one fails or is slow.
         let stale = finding.stale.iter().map(|place| candidates[*place]);
         let spare = (0..candidates.len())
@@ -133,23 +129,21 @@ impl Coordinator {
         let readers = placement.readers(read.address.partition());
         let beside = sets.targets().filter(|node| !readers.contains(node));
         let targets = stale.chain(beside).collect();
-        self.merge_until(placement, read, state, (targets, spare), tally)
-            .await
+        self.merge_until(read, state, (targets, spare), tally).await
     }
 
     /// Merges a state into all `targets`. With a tally, waits until that is reached, and uses a spare owner for each
     /// one that fails or is slow; without a tally, does not wait.
     async fn merge_until(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         state: SharedState,
         (targets, mut spare): (Vec<NodeIndex>, Vec<NodeIndex>),
         tally: Option<Tally>,
     ) -> Result<(), RoundError> {
         let mut waiting = targets.len();
         let (sender, mut results) = mpsc::channel((waiting + spare.len()).max(1));
-        self.merge_in_background(placement, read, state.clone(), targets, sender.clone());
+        self.merge_in_background(read, state.clone(), targets, sender.clone());
         let Some(mut tally) = tally else {
             return Ok(());
         };
@@ -172,7 +166,7 @@ impl Coordinator {
             } else if let Some(next) = spare.pop() {
                 waiting += 1;
                 let (state, sender) = (state.clone(), sender.clone());
-                self.merge_in_background(placement, read, state, vec![next], sender);
+                self.merge_in_background(read, state, vec![next], sender);
             } else if waiting == 0 {
                 let what = "hold what the read repairs";
                 let (held, needed) = tally.progress();
@@ -185,21 +179,20 @@ impl Coordinator {
     /// Merges a state into the targets in a background task, which goes on even if nobody waits for the results.
     fn merge_in_background(
         &self,
-        placement: &Arc<Placement>,
-        read: &Read,
+        read: &Read<'_>,
         state: SharedState,
         targets: Vec<NodeIndex>,
         sender: mpsc::Sender<(NodeIndex, Result<(), RoundError>)>,
     ) {
-        let (coordinator, placement, read) = (self.clone(), placement.clone(), read.clone());
+        let (coordinator, placement) = (self.clone(), read.placement.clone());
+        let (address, deadline) = (read.address.clone(), read.deadline);
         self.0.tasks.spawn(async move {
             let mut merges: FuturesUnordered<_> = targets
                 .into_iter()
                 .map(|owner| {
                     let reason = MergeReason::ReadRepair;
-                    let (address, deadline) = (&read.address, read.deadline);
                     let merged = coordinator
-                        .merge_into(&placement, owner, address, &state, reason, deadline);
+                        .merge_into(&placement, owner, &address, &state, reason, deadline);
                     async move { (owner, merged.await) }
                 })
                 .collect();
@@ -210,7 +203,7 @@ impl Coordinator {
     }
 }
 
-fn late(read: &Read) -> RoundError {
+fn late(read: &Read<'_>) -> RoundError {
     let message = format!(
         "the read of {} found a write on too few replicas, and could not repair it in time",
         read.address.key()

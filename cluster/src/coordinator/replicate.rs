@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{KeyState, VersionVector};
+use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_proto::peer::v1::MergeReason;
 use annulus_replica::mistake::{self, Mistake};
@@ -16,7 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::own_write::{OwnWrite, verdict_in_time};
+use super::own_write::verdict_in_time;
 use super::owners::{SharedState, too_few};
 use super::quorum::{Tally, Verdict};
 use super::sloppy::{Holder, StandingIn};
@@ -26,153 +26,122 @@ use crate::peer::{Quorum, Written};
 
 type Answer = Result<Written, RoundError>;
 
-/// Channel that tells the client the result, once. The client may have gone.
-struct Client(Option<oneshot::Sender<Answer>>);
+/// Where a record's state has to go, and how many of its owners must hold it by when.
+#[derive(Debug)]
+pub(super) struct Replication {
+    pub(super) placement: Arc<Placement>,
+    pub(super) address: KeyAddress,
+    pub(super) write_quorum: Quorum,
+    /// Whether fallback nodes may stand in for owners.
+    pub(super) sloppy: bool,
+    pub(super) deadline: Instant,
+}
+
+/// Channel that tells the client the result, once, and what it is told of a success. The client may have gone.
+struct Client(Option<(oneshot::Sender<Answer>, Written)>);
 
 impl Client {
-    fn tell(&mut self, answer: impl FnOnce() -> Answer) {
-        if let Some(sender) = self.0.take() {
-            let _ = sender.send(answer());
+    fn tell(&mut self, answer: impl FnOnce(Written) -> Answer) {
+        if let Some((sender, written)) = self.0.take() {
+            let _ = sender.send(answer(written));
         }
     }
 }
 
 impl Coordinator {
     /// Sends a minted write to all owners, and tells `verdict` the result. Ends by the write's deadline.
+    ///
+    /// `began`: when the write began, before it got its timestamp.
     pub(super) async fn replicate(
         &self,
-        placement: Arc<Placement>,
-        job: OwnWrite,
+        job: Replication,
         minted: Minted,
+        began: Instant,
         verdict: oneshot::Sender<Answer>,
     ) {
         self.0.site_notes.note(&job.address, self.0.clock.now());
-        let Minted {
-            state,
-            encoded,
-            clock,
-            version,
-            replayed,
-            durable,
-            ..
-        } = minted;
         let state = SharedState {
-            state,
-            encoded,
-            stamped: (!replayed).then_some(job.began),
+            state: minted.state,
+            encoded: minted.encoded,
+            stamped: (!minted.replayed).then_some(began),
         };
-        // A delete only gets here if there was something to delete.
-        let existed = job.write.value.is_none();
-        let answer = Written {
-            clock,
-            version,
-            existed,
-            sloppy: false,
+        let written = Written {
+            clock: minted.clock,
+            version: minted.version,
+            ..Written::default()
         };
-        let what = (state, answer, Some(durable));
-        self.replicate_state(placement, job, what, verdict).await;
+        let client = Client(Some((verdict, written)));
+        self.replicate_state(job, state, Some(minted.durable), client)
+            .await;
     }
 
     /// Merges a state that was not written here into all owners' copies, in a background task. Once this succeeds,
-    /// `write_quorum` owners hold it.
+    /// a write quorum holds it.
     pub(super) async fn give_to_all(
         &self,
-        placement: Arc<Placement>,
-        address: KeyAddress,
+        job: Replication,
         state: Arc<KeyState>,
-        (write_quorum, deadline): (Quorum, Instant),
     ) -> Result<(), RoundError> {
-        let times = (self.0.clock.now(), deadline);
-        let job = OwnWrite::of_record(address, write_quorum, times);
-        let state = SharedState {
-            encoded: state.encode(),
-            state,
-            stamped: None,
-        };
-        let answer = Written {
-            clock: VersionVector::new(),
-            version: 0,
-            existed: false,
-            sloppy: false,
-        };
+        let (write_quorum, deadline) = (job.write_quorum, job.deadline);
+        let state = SharedState::of(state);
         let (sender, verdict) = oneshot::channel();
-        let coordinator = self.clone();
-        self.0.tasks.spawn(async move {
-            let what = (state, answer, None);
-            coordinator
-                .replicate_state(placement, job, what, sender)
-                .await;
-        });
+        let (coordinator, client) = (self.clone(), Client(Some((sender, Written::default()))));
+        self.0
+            .tasks
+            .spawn(async move { coordinator.replicate_state(job, state, None, client).await });
         let given = verdict_in_time(deadline, verdict, write_quorum).await;
         given.map(|_| ())
     }
 
-    /// Sends a state to all owners, and tells `verdict` the result. If `durable` is given, this node has the state
+    /// Sends a state to all owners, and tells the client the result. If `durable` is given, this node has the state
     /// already, durably once that resolves.
     async fn replicate_state(
         &self,
-        mut placement: Arc<Placement>,
-        job: OwnWrite,
-        (state, answer, mut durable): (SharedState, Written, Option<Durable>),
-        verdict: oneshot::Sender<Answer>,
+        mut job: Replication,
+        state: SharedState,
+        mut durable: Option<Durable>,
+        mut client: Client,
     ) {
-        let mut client = Client(Some(verdict));
         for _ in 0..MAX_ROUNDS {
-            let round = ReplicationRound {
-                placement: &placement,
-                job: &job,
-                state: &state,
-                answer: &answer,
-            };
             let Some(epoch) = self
-                .replicate_round(round, durable.take(), &mut client)
+                .replicate_round(&job, &state, durable.take(), &mut client)
                 .await
             else {
                 return;
             };
             self.await_placement(epoch, job.deadline).await;
-            placement = self.0.placement.current().unwrap_or(placement);
+            job.placement = self.0.placement.current().unwrap_or(job.placement);
         }
         // Each round ended at its first stale reply, so any owner may lack the write.
-        let round = ReplicationRound {
-            placement: &placement,
-            job: &job,
-            state: &state,
-            answer: &answer,
-        };
-        for owner in placement.write_sets(job.address.partition()).targets() {
-            self.keep_for(round, owner);
+        for owner in job.placement.write_sets(job.address.partition()).targets() {
+            self.keep_for(&job, &state, owner);
         }
         let error = RequestError {
             outcome: Outcome::Unknown,
             ..placement_keeps_changing()
         };
-        client.tell(|| Err(error.into()));
+        client.tell(|_| Err(error.into()));
     }
 
     /// Sends the state to the owners of one placement. Returns the epoch of a newer placement if some owner uses one
     /// already; `None`: the write is finished.
     async fn replicate_round(
         &self,
-        round: ReplicationRound<'_>,
-        durable: Option<Durable>,
+        job: &Replication,
+        state: &SharedState,
+        mut durable: Option<Durable>,
         client: &mut Client,
     ) -> Option<RingEpoch> {
-        let mut tally = self.write_tally(
-            round.placement,
-            &round.job.address,
-            round.job.write.write_quorum,
-        );
+        let mut tally = self.write_tally(&job.placement, &job.address, job.write_quorum);
         let mut by_owners = tally.clone();
-        let sets = round.placement.write_sets(round.job.address.partition());
-        let mut durable = durable;
+        let sets = job.placement.write_sets(job.address.partition());
         let standing_in = StandingIn::default();
         let mut replies: FuturesUnordered<_> = sets
             .targets()
             .map(|owner| {
-                let is_self = self.is_self(round.placement, owner);
+                let is_self = self.is_self(&job.placement, owner);
                 let durable = if is_self { durable.take() } else { None };
-                self.give_to(round, owner, durable, &standing_in)
+                self.give_to(job, state, owner, durable, &standing_in)
             })
             .collect();
         let mut last = None;
@@ -180,28 +149,26 @@ impl Coordinator {
             let verdict = match result {
                 Ok(Holder::Owner) => {
                     by_owners.ack(owner);
-                    self.0.hints.reached(round.placement.node(owner).id);
+                    self.0.hints.reached(job.placement.node(owner).id);
                     tally.ack(owner)
                 }
                 Ok(Holder::Fallback) => tally.ack(owner),
                 Err(RoundError::Stale(epoch)) => return Some(epoch),
                 Err(RoundError::Failed(error)) => {
                     self.0.metrics.replica_write_failures.inc();
-                    self.keep_for(round, owner);
+                    self.keep_for(job, state, owner);
                     last = Some(error);
                     tally.fail(owner)
                 }
             };
             match verdict {
                 Verdict::Pending => {}
-                Verdict::Reached => client.tell(|| {
-                    Ok(Written {
-                        sloppy: by_owners.verdict() != Verdict::Reached,
-                        ..round.answer.clone()
-                    })
+                Verdict::Reached => client.tell(|written| {
+                    let sloppy = by_owners.verdict() != Verdict::Reached;
+                    Ok(Written { sloppy, ..written })
                 }),
                 Verdict::Impossible => {
-                    client.tell(|| Err(self.missed(round.job, &tally, last.as_ref()).into()));
+                    client.tell(|_| Err(self.missed(job, &tally, last.as_ref()).into()));
                 }
             }
         }
@@ -211,23 +178,26 @@ impl Coordinator {
     /// Sends the state to one owner or, if the owner fails and the write is sloppy, to a node that stands in for it.
     async fn give_to(
         &self,
-        round: ReplicationRound<'_>,
+        job: &Replication,
+        state: &SharedState,
         owner: NodeIndex,
         durable: Option<Durable>,
         standing_in: &StandingIn,
     ) -> (NodeIndex, Result<Holder, RoundError>) {
-        let deadline = round.job.deadline;
-        if !round.job.write.sloppy || self.is_self(round.placement, owner) {
-            let given = self.give_to_owner(round, owner, durable, deadline).await;
+        let deadline = job.deadline;
+        if !job.sloppy || self.is_self(&job.placement, owner) {
+            let given = self
+                .give_to_owner(job, state, owner, durable, deadline)
+                .await;
             return (owner, given.map(|()| Holder::Owner));
         }
         // An owner that hangs must leave time for those who stand in for it.
         let left = deadline.saturating_duration_since(self.0.clock.now());
-        let given = self.give_to_owner(round, owner, durable, deadline - left / 2);
+        let given = self.give_to_owner(job, state, owner, durable, deadline - left / 2);
         let given = match given.await {
             Err(RoundError::Failed(error)) => {
                 // On the heap: otherwise a write would have room for this once for each owner.
-                Box::pin(self.give_to_fallback(round, owner, standing_in, error)).await
+                Box::pin(self.give_to_fallback(job, state, owner, standing_in, error)).await
             }
             ended => ended.map(|()| Holder::Owner),
         };
@@ -236,14 +206,14 @@ impl Coordinator {
 
     /// Keeps a hint, from which an owner that missed the write gets it later. This includes writes that failed: they
     /// are on this node's disk and will reach the other owners some day; better soon.
-    fn keep_for(&self, round: ReplicationRound<'_>, owner: NodeIndex) {
-        if self.is_self(round.placement, owner) {
+    fn keep_for(&self, job: &Replication, state: &SharedState, owner: NodeIndex) {
+        if self.is_self(&job.placement, owner) {
             return; // a node keeps no hint for itself
         }
         self.0.hints.keep_later(KeepFor {
-            target: round.placement.node(owner).id,
-            address: round.job.address.clone(),
-            state: KeyState::clone(&round.state.state),
+            target: job.placement.node(owner).id,
+            address: job.address.clone(),
+            state: KeyState::clone(&state.state),
         });
     }
 
@@ -251,17 +221,13 @@ impl Coordinator {
     /// it is durable.
     async fn give_to_owner(
         &self,
-        round: ReplicationRound<'_>,
+        job: &Replication,
+        state: &SharedState,
         owner: NodeIndex,
         durable: Option<Durable>,
         deadline: Instant,
     ) -> Result<(), RoundError> {
-        let ReplicationRound {
-            placement,
-            job,
-            state,
-            ..
-        } = round;
+        let placement = &job.placement;
         let given = async {
             if let Some(durable) = durable {
                 return durable
@@ -277,14 +243,16 @@ impl Coordinator {
         };
         timeout_at(deadline, given).await.unwrap_or_else(|_| {
             let message = "an owner did not confirm the write in time";
-            Err(RoundError::Failed(RequestError::unknown(
-                ErrorCode::Timeout,
-                message,
-            )))
+            Err(RequestError::unknown(ErrorCode::Timeout, message).into())
         })
     }
 
-    fn missed(&self, job: &OwnWrite, tally: &Tally, last: Option<&RequestError>) -> RequestError {
+    fn missed(
+        &self,
+        job: &Replication,
+        tally: &Tally,
+        last: Option<&RequestError>,
+    ) -> RequestError {
         let (held, needed) = tally.progress();
         let mut error = too_few("hold the write", held, needed, last, Outcome::Unknown);
         if mistake::is_made(Mistake::RejectedThoughApplied) {
@@ -304,12 +272,4 @@ impl Coordinator {
 pub(super) fn passed_over(placement: &Placement, owner: NodeIndex) -> RoundError {
     let message = format!("{} is down", placement.node(owner).name);
     RoundError::Failed(RequestError::rejected(ErrorCode::Unavailable, message))
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct ReplicationRound<'a> {
-    pub(super) placement: &'a Placement,
-    pub(super) job: &'a OwnWrite,
-    pub(super) state: &'a SharedState,
-    answer: &'a Written,
 }

@@ -24,6 +24,24 @@ pub struct Get {
     pub deadline: Instant,
 }
 
+impl Get {
+    /// Returns a read that takes whatever the owners hold.
+    pub(super) fn new(
+        keyspace: &KeyspaceName,
+        key: &Key,
+        read: Option<Consistency>,
+        deadline: Instant,
+    ) -> Self {
+        Self {
+            keyspace: keyspace.clone(),
+            key: key.clone(),
+            read,
+            min_context: None,
+            deadline,
+        }
+    }
+}
+
 /// Answer to a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {

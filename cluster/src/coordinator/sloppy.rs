@@ -11,8 +11,8 @@ use annulus_ring::{NodeIndex, Placement};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::owners::too_few;
-use super::replicate::ReplicationRound;
+use super::owners::{SharedState, too_few};
+use super::replicate::Replication;
 use super::{Coordinator, RoundError};
 use crate::hints::fallbacks;
 use crate::peer::{PeerFailure, QuorumWrite, Reachability};
@@ -51,26 +51,18 @@ impl Coordinator {
     /// does.
     pub(super) async fn give_to_fallback(
         &self,
-        round: ReplicationRound<'_>,
+        job: &Replication,
+        state: &SharedState,
         owner: NodeIndex,
         standing_in: &StandingIn,
         why: RequestError,
     ) -> Result<Holder, RoundError> {
-        let ReplicationRound {
-            placement,
-            job,
-            state,
-            ..
-        } = round;
+        let placement = &job.placement;
         let candidates = self.reachable_fallbacks(placement, &job.address, owner);
-        let (target, epoch) = (placement.node(owner).id, placement.epoch());
+        let target = placement.node(owner).id;
         while let Some(fallback) = standing_in.take(&candidates) {
-            let write = (&job.address, state.encoded.clone());
-            let node = placement.node(fallback).id;
-            let kept = self
-                .0
-                .peers
-                .keep_sloppy(node, epoch, target, write, job.deadline);
+            let fallback = self.peer(placement, fallback, job.deadline);
+            let kept = fallback.keep_sloppy(target, &job.address, state.encoded.clone());
             match kept.await {
                 Ok(()) => {
                     self.0.metrics.sloppy_writes.inc();
@@ -100,13 +92,8 @@ impl Coordinator {
             if found == missing {
                 break;
             }
-            let (node, epoch) = (placement.node(fallback).id, placement.epoch());
-            let has_room = self
-                .0
-                .peers
-                .has_sloppy_room(node, epoch, bytes, deadline)
-                .await;
-            found += usize::from(has_room.unwrap_or(false));
+            let fallback = self.peer(placement, fallback, deadline);
+            found += usize::from(fallback.has_sloppy_room(bytes).await.unwrap_or(false));
         }
         if found == missing {
             return Ok(());

@@ -38,15 +38,14 @@ use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, Outcome, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::replica::KeyAddress;
-use annulus_ring::{NodeId, Placement, RingEpoch};
+use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::forwarding::{Forwardable, Progress};
 use super::request::WriteRequest;
 use super::{Coordinator, RoundError};
-use crate::peer::PeerFailure;
-use crate::peer::Written;
 use crate::peer::intent::{Agreed, Change, Intent, Wanted};
+use crate::peer::{Peer, PeerFailure, Written};
 
 pub(super) use look::may_be_old;
 pub(super) use turns::Turns;
@@ -67,14 +66,11 @@ impl Forwardable for Wanted {
 
     async fn there(
         &self,
-        coordinator: &Coordinator,
-        (node, epoch): (NodeId, RingEpoch),
+        _: &Coordinator,
+        peer: Peer<'_>,
         is_again: bool,
-        deadline: Instant,
     ) -> Result<Agreed, PeerFailure> {
-        let wanted = once_more(self, is_again);
-        let peers = &coordinator.0.peers;
-        peers.propose(node, epoch, &wanted, deadline).await
+        peer.propose(&once_more(self, is_again)).await
     }
 
     fn judge(&self, answer: Agreed, progress: &Progress) -> Result<Agreed, RequestError> {
@@ -129,10 +125,9 @@ impl Coordinator {
         let changed = self.change(place, change, request.tried_for, request.deadline);
         let (version, existed) = changed.await?;
         Ok(Written {
-            clock: VersionVector::default(),
             version,
             existed: existed && is_delete,
-            sloppy: false,
+            ..Written::default()
         })
     }
 

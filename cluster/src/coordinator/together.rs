@@ -102,16 +102,12 @@ impl Coordinator {
         };
         let (mut places, mut parts) = (Vec::new(), Vec::new());
         for (place, key) in keys.iter().take(MOST_TOGETHER).enumerate() {
-            let read = Read {
-                address: KeyAddress::of(&placement, keyspace.clone(), key.clone()),
-                needed,
-                min_context: None,
-                deadline,
-            };
+            let address = KeyAddress::of(&placement, keyspace.clone(), key.clone());
+            let read = Read::new(&placement, address, needed, deadline);
             let partition = read.address.partition();
             let candidates = self.up(&placement, self.by_preference(&placement, partition));
             let moves = placement.write_sets(partition).second.is_some();
-            if !moves && let Some(part) = self.part_for(&placement, &candidates, &read) {
+            if !moves && let Some(part) = self.part_for(&candidates, &read) {
                 places.push(place);
                 parts.push(part);
             }
@@ -134,13 +130,12 @@ impl Coordinator {
     /// its time is left for that.
     pub(super) async fn find_with_others(
         &self,
-        placement: &Arc<Placement>,
         candidates: &[NodeIndex],
-        read: &Read,
+        read: &Read<'_>,
     ) -> Option<Finding> {
         let now = self.0.clock.now();
         let half = now + read.deadline.saturating_duration_since(now) / 2;
-        let part = self.part_for(placement, candidates, read)?;
+        let part = self.part_for(candidates, read)?;
         let (result, found) = oneshot::channel();
         if let Some(group) = self.0.gathering.join((part, result)) {
             self.0.tasks.spawn(self.clone().carry_out(group));
@@ -165,12 +160,8 @@ impl Coordinator {
 
     /// Prepares a read; `None`: it must ask by itself, because this node is not the owner to ask first, or because more
     /// than a key's own record is wanted.
-    fn part_for(
-        &self,
-        placement: &Arc<Placement>,
-        candidates: &[NodeIndex],
-        read: &Read,
-    ) -> Option<Part> {
+    fn part_for(&self, candidates: &[NodeIndex], read: &Read<'_>) -> Option<Part> {
+        let placement = read.placement;
         let own = candidates.first().copied();
         let own = own.filter(|first| self.is_self(placement, *first))?;
         let is_plain = read.min_context.is_none() && read.address.member().is_none();
@@ -215,9 +206,10 @@ impl Coordinator {
         let own = parts.iter().map(|part| self.own_state(part, until));
         let others = questions.iter().map(|((owner, epoch, keyspace), asked)| {
             let keys = asked.iter().map(|(at, _)| parts[*at].address.key());
-            let what = (keyspace, keys.map(Key::to_bytes).collect());
+            let keys = keys.map(Key::to_bytes).collect();
+            let owner = self.0.peers.to(*owner, *epoch, until);
             // Before an owner answers, it may first have to be given the placement, which can take longer.
-            timeout_at(until, self.0.peers.digests(*owner, *epoch, what, until))
+            timeout_at(until, owner.digests(keyspace, keys))
         });
         let (own, others) = join(join_all(own), join_all(others)).await;
         for (part, kept) in parts.iter_mut().zip(own) {

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use annulus_causality::KeyState;
 use annulus_replica::replica::KeyAddress;
-use annulus_ring::Placement;
 use futures::stream::{self, StreamExt as _};
 
 use super::update::Placed;
@@ -68,7 +67,6 @@ impl Coordinator {
     /// error is `unknown`.
     pub(super) async fn replicate_unchanged(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         mut records: Vec<(KeyAddress, Arc<KeyState>)>,
     ) -> Result<(), RoundError> {
@@ -80,8 +78,7 @@ impl Coordinator {
             let holding = Holding::new(&address, &state, write_quorum);
             let replicated = &self.0.replicated;
             (!replicated.knows(holding)).then_some(async move {
-                let asked = (write_quorum, placed.deadline);
-                let given = self.give_to_all(placement.clone(), address, state, asked);
+                let given = self.give_to_all(placed.replication(address), state);
                 given.await.map(|()| replicated.note(holding))
             })
         });

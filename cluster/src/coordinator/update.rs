@@ -11,18 +11,20 @@ use annulus_replica::keyspace::Keyspace;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, PlacedStep};
 use annulus_replica::types::{Change, Kind, Step, Update, Updated, check, member_named};
-use annulus_ring::{NodeId, Placement, RingEpoch};
+use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::forwarding::{Forwardable, Progress};
+use super::get::Read;
 use super::hot_keys::Use;
-use super::own_write::OwnWrite;
+use super::replicate::Replication;
 use super::{Coordinator, MAX_ROUNDS, RoundError, placement_keeps_changing, quorum_of};
-use crate::peer::{PeerFailure, Quorum};
+use crate::peer::{Peer, PeerFailure, Quorum};
 
 /// An update whose keys have been located under one placement.
 #[derive(Debug, Clone)]
 pub(super) struct Placed {
+    pub(super) placement: Arc<Placement>,
     /// Steps of the update. All their keys lie in the same partition.
     pub(super) steps: Arc<[PlacedStep]>,
     /// Number of owners that must hold the update.
@@ -40,9 +42,25 @@ impl Placed {
         &self.steps[0].address
     }
 
-    /// Describes one of the records that the update changes as a write, because it is replicated like one.
-    pub(super) fn to_write(&self, address: KeyAddress, began: Instant) -> OwnWrite {
-        OwnWrite::of_record(address, self.write_quorum, (began, self.deadline))
+    /// Describes the replication of one of the update's records, which is like that of a write.
+    pub(super) fn replication(&self, address: KeyAddress) -> Replication {
+        Replication {
+            placement: self.placement.clone(),
+            address,
+            write_quorum: self.write_quorum,
+            sloppy: false,
+            deadline: self.deadline,
+        }
+    }
+
+    /// Describes the read of a record that the update depends on.
+    pub(super) fn read(&self, address: &KeyAddress) -> Read<'_> {
+        Read::new(
+            &self.placement,
+            address.clone(),
+            self.read_quorum,
+            self.deadline,
+        )
     }
 }
 
@@ -58,23 +76,20 @@ impl Forwardable for Offer<'_> {
     async fn here(
         &self,
         coordinator: &Coordinator,
-        (placement, _): (&Arc<Placement>, &KeyAddress),
+        _place: (&Arc<Placement>, &KeyAddress),
         _is_again: bool,
         _deadline: Instant,
     ) -> Result<Updated, RoundError> {
-        coordinator.update_as_owner(placement, self.placed).await
+        coordinator.update_as_owner(self.placed).await // it holds the same placement
     }
 
     async fn there(
         &self,
-        coordinator: &Coordinator,
-        (node, epoch): (NodeId, RingEpoch),
+        _: &Coordinator,
+        peer: Peer<'_>,
         _is_again: bool,
-        deadline: Instant,
     ) -> Result<Updated, PeerFailure> {
-        let question = (self.update, self.placed.write_quorum);
-        let peers = &coordinator.0.peers;
-        peers.update(node, epoch, question, deadline).await
+        peer.update(self.update, self.placed.write_quorum).await
     }
 
     fn may_repeat(&self) -> bool {
@@ -107,7 +122,7 @@ impl Coordinator {
         for _ in 0..MAX_ROUNDS {
             let placement = self.0.placement.require();
             let placement = placement.map_err(|error| progress.end(error))?;
-            let placed = self.place(&placement, &keyspace, &update);
+            let placed = self.place(placement, &keyspace, &update);
             let placed = placed.map_err(|error| progress.end(error))?;
             let offer = Offer {
                 update: &update,
@@ -115,7 +130,7 @@ impl Coordinator {
             };
             let (address, deadline) = (placed.address(), update.deadline);
             match self
-                .try_owners(&placement, address, &offer, deadline, &mut progress)
+                .try_owners(&placed.placement, address, &offer, deadline, &mut progress)
                 .await
             {
                 Ok(updated) => return offer.judge(updated, &progress),
@@ -131,15 +146,15 @@ impl Coordinator {
         let keyspace = self.typed(&update.keyspace)?;
         check(&update, &keyspace)?;
         let round = |placement: Arc<Placement>| {
-            let placed = self.place(&placement, &keyspace, &update);
-            async move { self.update_as_owner(&placement, &placed?).await }
+            let placed = self.place(placement, &keyspace, &update);
+            async move { self.update_as_owner(&placed?).await }
         };
         self.in_rounds(update.deadline, round).await
     }
 
     fn place(
         &self,
-        placement: &Placement,
+        placement: Arc<Placement>,
         keyspace: &Arc<Keyspace>,
         update: &Update,
     ) -> Result<Placed, RequestError> {
@@ -149,13 +164,14 @@ impl Coordinator {
         // Steps that insert elements at the same place need lots of their own.
         let steps = update.steps.iter().zip(0..);
         let steps =
-            steps.map(|(step, at)| place_step(placement, keyspace, step, lot.wrapping_add(at)));
+            steps.map(|(step, at)| place_step(&placement, keyspace, step, lot.wrapping_add(at)));
         Ok(Placed {
             steps: steps.collect(),
-            write_quorum: quorum_of("w", update.write, keyspace.write, placement)?,
-            read_quorum: quorum_of("r", update.read, keyspace.read, placement)?,
+            write_quorum: quorum_of("w", update.write, keyspace.write, &placement)?,
+            read_quorum: quorum_of("r", update.read, keyspace.read, &placement)?,
             short_pops: update.short_pops,
             deadline: update.deadline,
+            placement,
         })
     }
 }

@@ -3,7 +3,6 @@
 //! Other updates may have their turn after such a read. So it says only what this copy had missed, not what is there now.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use annulus_causality::{Cut, KeyState};
 use annulus_replica::replica::{Crowd, KeyAddress, MembersWanted, PlacedStep, Seen, Unsure};
@@ -15,7 +14,6 @@ use futures::stream::{FuturesOrdered, TryStreamExt as _};
 use tokio::time::timeout_at;
 
 use super::ends::EndFound;
-use super::get::Read;
 use super::members::ALL_MEMBERS;
 use super::update::Placed;
 use super::{Coordinator, RoundError};
@@ -37,7 +35,6 @@ impl Coordinator {
     /// answer: reading the rest would use up the time, and the client would not learn that smaller updates succeed.
     pub(super) async fn see_named(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         records: Vec<Named<'_>>,
         seen: &mut Seen,
@@ -46,7 +43,7 @@ impl Coordinator {
         for some in records.chunks(AT_ONCE) {
             let mut reads = FuturesOrdered::new();
             for (_, address) in some {
-                reads.push_back(self.see_record(placement, placed, address));
+                reads.push_back(self.see_record(placed, address));
             }
             for &(step, address) in some {
                 let shown = reads.try_next().await?.unwrap_or_default();
@@ -67,7 +64,6 @@ impl Coordinator {
     /// restart makes no update fail that needs no read quorum otherwise.
     pub(super) async fn read_missed(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         seen: &mut Seen,
     ) -> Result<(), RoundError> {
@@ -80,7 +76,7 @@ impl Coordinator {
             .map(Unsure::Record)
             .collect();
         let until = self.after_a_quarter(placed.deadline);
-        match timeout_at(until, self.clear_up(placement, placed, &records, seen)).await {
+        match timeout_at(until, self.clear_up(placed, &records, seen)).await {
             Ok(Err(stale @ RoundError::Stale(_))) => Err(stale),
             _ => Ok(()),
         }
@@ -90,16 +86,13 @@ impl Coordinator {
     /// keys have.
     pub(super) async fn clear_up(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         unsure: &[Unsure],
         seen: &mut Seen,
     ) -> Result<(), RoundError> {
         let enough = members_needed(&placed.steps);
         for some in once_each(unsure).chunks(AT_ONCE) {
-            let looks = some
-                .iter()
-                .map(|one| self.look_at(placement, placed, one, enough));
+            let looks = some.iter().map(|one| self.look_at(placed, one, enough));
             for sight in try_join_all(looks).await? {
                 match sight {
                     Sight::Record(address) => seen.record(&address),
@@ -117,22 +110,22 @@ impl Coordinator {
     /// Reads what an update is unsure of. `enough`: see [`members_needed`].
     async fn look_at(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         unsure: &Unsure,
         enough: usize,
     ) -> Result<Sight, RoundError> {
+        let placement = &placed.placement;
         match unsure {
             Unsure::Record(address) => {
-                self.see_record(placement, placed, address).await?;
+                self.see_record(placed, address).await?;
                 Ok(Sight::Record(address.clone()))
             }
             Unsure::Members(address) => {
-                let cut = self.own_cut(placement, placed, address).await?;
-                let read = as_read(address, placed);
-                let crowd = self.crowd(placement, &read, &cut, enough).await?;
+                let cut = self.own_cut(placed, address).await?;
+                let read = placed.read(address);
+                let crowd = self.crowd(&read, &cut, enough).await?;
                 if crowd.is_empty() {
-                    Box::pin(self.see_own_members(placement, placed, address, &cut)).await?;
+                    Box::pin(self.see_own_members(placed, address, &cut)).await?;
                 }
                 Ok(Sight::Members(address.clone(), crowd))
             }
@@ -142,15 +135,15 @@ impl Coordinator {
                 let whole = own.as_ref().and_then(|own| Whole::of(own, now_ms));
                 let has_any = if let Some(Whole::Members(kind)) = whole {
                     let cut = own.as_ref().and_then(|own| own.cut(now_ms));
-                    let (read, cut) = (as_read(address, placed), cut.unwrap_or_default());
-                    self.has_any_member(placement, &read, (&cut, kind)).await?
+                    let (read, cut) = (placed.read(address), cut.unwrap_or_default());
+                    self.has_any_member(&read, (&cut, kind)).await?
                 } else {
                     false
                 };
                 Ok(Sight::AnyMember(address.clone(), own, has_any))
             }
             Unsure::Elements { list, end, most } => {
-                let found = self.read_end(placement, placed, (list, *end, *most));
+                let found = self.read_end(placed, (list, *end, *most));
                 Ok(Sight::Elements(list.clone(), *end, found.await?))
             }
         }
@@ -160,14 +153,14 @@ impl Coordinator {
     /// whole key. That the key has expired is believed only of a read quorum: this copy may have missed a later end.
     pub(super) async fn own_cut(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         address: &KeyAddress,
     ) -> Result<Cut, RoundError> {
+        let placement = &placed.placement;
         let mut own = self.own_record(placement, address).await?;
         let now_ms = self.trusted_ms(placement)?;
         if own.as_ref().is_some_and(|own| own.ended(now_ms).is_some()) {
-            Box::pin(self.see_record(placement, placed, address)).await?;
+            Box::pin(self.see_record(placed, address)).await?;
             own = self.own_record(placement, address).await?;
         }
         Ok(own.and_then(|own| own.cut(now_ms)).unwrap_or_default())
@@ -185,12 +178,12 @@ impl Coordinator {
     /// Brings one record of this node's copy up to what a read quorum knows.
     pub(super) async fn see_record(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         address: &KeyAddress,
     ) -> Result<Shown, RoundError> {
-        let read = as_read(address, placed);
-        let Some(state) = self.read_round(placement, &read).await? else {
+        let placement = &placed.placement;
+        let read = placed.read(address);
+        let Some(state) = self.read_round(&read).await? else {
             return Ok(Shown::default());
         };
         let (bytes, digest) = (state.value_bytes(), Some(state.digest()));
@@ -206,14 +199,12 @@ impl Coordinator {
     /// Brings the members that this node's copy has of a key up to what a read quorum knows.
     async fn see_own_members(
         &self,
-        placement: &Arc<Placement>,
         placed: &Placed,
         key: &KeyAddress,
         cut: &Cut,
     ) -> Result<(), RoundError> {
-        let (replica, failed) = (&self.0.replica, |error| {
-            RoundError::of_own(error, placement)
-        });
+        let replica = &self.0.replica;
+        let failed = |error| RoundError::of_own(error, &placed.placement);
         let own = replica.crowd(key, cut, false).await.map_err(failed)?;
         for kind in Kind::OF_MEMBERS {
             let (mut left, mut after) = (own.count(kind), None);
@@ -230,7 +221,7 @@ impl Coordinator {
                 left = left.saturating_sub(page.members.len() as u64);
                 let seen = page.members.into_iter().map(|known| async {
                     let member = key.clone().with_member(Some(known.member));
-                    self.see_record(placement, placed, &member).await
+                    self.see_record(placed, &member).await
                 });
                 try_join_all(seen).await?;
                 let Some(through) = page.through else { break };
@@ -260,15 +251,6 @@ enum Sight {
     AnyMember(KeyAddress, Option<KeyState>, bool),
     /// A list's elements from one end.
     Elements(KeyAddress, End, EndFound),
-}
-
-pub(super) fn as_read(address: &KeyAddress, placed: &Placed) -> Read {
-    Read {
-        address: address.clone(),
-        needed: placed.read_quorum,
-        min_context: None,
-        deadline: placed.deadline,
-    }
 }
 
 /// Returns how many members of a key an update must know of: all if it compares any, and otherwise one more than it

@@ -9,7 +9,7 @@ use std::time::Duration;
 use annulus_causality::{Cut, KeyState, Sight};
 use annulus_proto::model::{Consistency, ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
-use annulus_replica::replica::KeyAddress;
+use annulus_replica::replica::{KeyAddress, MembersWanted};
 use annulus_replica::storage::key_encoding::Member as MemberName;
 use annulus_replica::types::{
     Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, MembersVersion,
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::get::Read;
 use super::hot_keys::Use;
-use super::members::{ALL_MEMBERS, Wanted};
+use super::members::{ALL_MEMBERS, first_members};
 use super::{Coordinator, RoundError, quorum_of};
 
 /// Most members that are looked up at the same time.
@@ -44,8 +44,8 @@ const PAGE_TIME: Duration = Duration::from_secs(1);
 const FEWEST: usize = 16;
 
 /// A key's own record, without its members, as a read quorum knows it.
-struct Root {
-    read: Read,
+struct Root<'a> {
+    read: Read<'a>,
     /// The key's cut, which says which members were removed by a deletion of the whole key.
     cut: Cut,
     head: Head,
@@ -115,17 +115,11 @@ impl Coordinator {
         asked: &ReadValue,
     ) -> Result<Option<ValuePage>, RoundError> {
         let (key, how) = (&asked.key, (asked.read, asked.deadline));
-        let root = self.root(&placement, keyspace, key, how).await?;
-        let Some(Root {
-            read,
-            cut,
-            head,
-            whole,
-        }) = root
-        else {
+        let Some(root) = self.root(&placement, keyspace, key, how).await? else {
             return Ok(None);
         };
-        let kind = match whole {
+        let head = root.head;
+        let kind = match root.whole {
             Whole::One(scalar) => {
                 let content = Content::One(scalar);
                 return Ok(Some(ValuePage { head, content }));
@@ -139,17 +133,15 @@ impl Coordinator {
         let mut next = asked.after.clone();
         loop {
             let missing = asked.limit.saturating_sub(members.len());
-            let wanted = Wanted {
-                kind,
+            let wanted = MembersWanted {
                 after: next,
                 backwards: asked.backwards && kind == Kind::List,
-                most: missing.max(FEWEST),
-                cut: cut.clone(),
+                ..first_members(kind, missing.max(FEWEST), root.cut.clone())
             };
-            let page = Box::pin(self.page(&placement, &read, &wanted)).await?;
+            let page = Box::pin(self.page(&root.read, &wanted)).await?;
             next = page.next;
             for known in page.members {
-                let shown = show(&known.member, &known.state, &cut, head.now_ms);
+                let shown = show(&known.member, &known.state, &root.cut, head.now_ms);
                 let Some(member) = shown else {
                     continue;
                 };
@@ -188,22 +180,21 @@ impl Coordinator {
             let members = vec![None; asked.names.len()];
             return Ok(Some(MembersFound { head, members }));
         }
-        let members = self.look_up_all(&placement, &root, &asked.names).await?;
+        let members = self.look_up_all(&root, &asked.names).await?;
         Ok(Some(MembersFound { head, members }))
     }
 
     /// Returns the members with these names, in their order. Each counts towards the limits as soon as it is found.
     async fn look_up_all(
         &self,
-        placement: &Arc<Placement>,
-        root: &Root,
+        root: &Root<'_>,
         names: &[Bytes],
     ) -> Result<Vec<Option<Member>>, RoundError> {
         let (mut members, mut bytes, mut room) = (vec![None; names.len()], 0, None);
         for first in (0..names.len()).step_by(LOOKED_UP_AT_ONCE) {
             let some = (first..names.len()).take(LOOKED_UP_AT_ONCE);
             let found = some.map(|at| {
-                let found = self.look_up(placement, root, &names[at]);
+                let found = self.look_up(root, &names[at]);
                 found.map_ok(move |member| (at, member))
             });
             let mut found: FuturesUnordered<_> = found.collect();
@@ -224,20 +215,11 @@ impl Coordinator {
         Ok(members)
     }
 
-    async fn look_up(
-        &self,
-        placement: &Arc<Placement>,
-        root: &Root,
-        name: &Bytes,
-    ) -> Result<Option<Member>, RoundError> {
-        let Some(name) = member_named(placement.hash_seed(), root.head.kind, name) else {
+    async fn look_up(&self, root: &Root<'_>, name: &Bytes) -> Result<Option<Member>, RoundError> {
+        let Some(name) = member_named(root.read.placement.hash_seed(), root.head.kind, name) else {
             return Ok(None);
         };
-        let read = Read {
-            address: root.read.address.clone().with_member(Some(name.clone())),
-            ..root.read.clone()
-        };
-        let state = self.read_round(placement, &read).await?;
+        let state = self.read_round(&root.read.of_member(&name)).await?;
         Ok(state.and_then(|state| show(&name, &state, &root.cut, root.head.now_ms)))
     }
 
@@ -251,20 +233,19 @@ impl Coordinator {
         let Some(root) = self.root(&placement, keyspace, key, how).await? else {
             return Ok(None);
         };
-        let (placement, read, cut) = (&placement, &root.read, &root.cut);
+        let (read, cut) = (&root.read, &root.cut);
         let unknown = MembersVersion::default();
         let (members, members_version) = match (root.whole, asked.precision) {
             (Whole::One(_), _) => (1, unknown),
             (Whole::Members(kind), Precision::Presence) => {
-                let has_any = self.has_any_member(placement, read, (cut, kind)).await?;
+                let has_any = self.has_any_member(read, (cut, kind)).await?;
                 (has_any.into(), unknown)
             }
-            (Whole::Members(kind), Precision::Estimate) => (
-                self.count_about(placement, read, (cut, kind)).await?,
-                unknown,
-            ),
+            (Whole::Members(kind), Precision::Estimate) => {
+                (self.count_about(read, (cut, kind)).await?, unknown)
+            }
             (Whole::Members(kind), Precision::Exact) => {
-                let crowd = self.crowd(placement, read, cut, ALL_MEMBERS).await?;
+                let crowd = self.crowd(read, cut, ALL_MEMBERS).await?;
                 (crowd.count(kind), crowd.version(root.head.now_ms))
             }
         };
@@ -277,21 +258,18 @@ impl Coordinator {
     }
 
     /// Reads the key's own record from a read quorum; `None`: there is no such key.
-    async fn root(
+    async fn root<'a>(
         &self,
-        placement: &Arc<Placement>,
+        placement: &'a Arc<Placement>,
         keyspace: Arc<Keyspace>,
         key: &Key,
         (level, deadline): (Option<Consistency>, Instant),
-    ) -> Result<Option<Root>, RoundError> {
+    ) -> Result<Option<Root<'a>>, RoundError> {
         self.0.heat.count(Use::Read, &keyspace.name, key);
-        let read = Read {
-            needed: quorum_of("r", level, keyspace.read, placement)?,
-            address: KeyAddress::of(placement, keyspace, key.clone()),
-            min_context: None,
-            deadline,
-        };
-        let Some(state) = self.read_round(placement, &read).await? else {
+        let needed = quorum_of("r", level, keyspace.read, placement)?;
+        let address = KeyAddress::of(placement, keyspace, key.clone());
+        let read = Read::new(placement, address, needed, deadline);
+        let Some(state) = self.read_round(&read).await? else {
             return Ok(None);
         };
         let now_ms = self.0.clock.wall_ms();
@@ -299,7 +277,7 @@ impl Coordinator {
         let mut whole = Whole::of(&state, now_ms);
         if let (None, Some(cut)) = (&whole, &cut) {
             // The key is deleted, but members that were added at the same time are still there.
-            let crowd = Box::pin(self.crowd(placement, &read, cut, 1)).await?;
+            let crowd = Box::pin(self.crowd(&read, cut, 1)).await?;
             whole = crowd.kind(None).map(Whole::Members);
         }
         let root = whole.map(|whole| Root {

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use annulus_causality::{Dot, HlcStamp, KeyState, MAX_SKEW_MS, RequestId, VersionVector};
 use annulus_proto::model::phrases::OF_CONDITION;
-use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, KeyspaceName, RequestError};
+use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, RequestError};
 use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, version_at, version_of};
-use annulus_ring::{NodeId, Placement, RingEpoch};
+use annulus_ring::Placement;
 use tokio::time::Instant;
 
 use super::forwarding::Forwardable;
 use super::hot_keys::Use;
-use super::request::{Found, Get, WriteRequest};
+use super::request::{Get, WriteRequest};
 use super::{Coordinator, RoundError, quorum_of};
-use crate::peer::{PeerFailure, QuorumWrite, Written};
+use crate::peer::{Peer, PeerFailure, QuorumWrite, Written};
 
 impl Forwardable for QuorumWrite {
     type Answer = Written;
@@ -37,14 +37,12 @@ impl Forwardable for QuorumWrite {
     async fn there(
         &self,
         coordinator: &Coordinator,
-        (node, epoch): (NodeId, RingEpoch),
+        peer: Peer<'_>,
         is_again: bool,
-        deadline: Instant,
     ) -> Result<Written, PeerFailure> {
-        let write = coordinator.next_try(self, is_again, deadline).await;
+        let write = coordinator.next_try(self, is_again, peer.deadline).await;
         let write = write.map_err(PeerFailure::Refused)?;
-        let peers = &coordinator.0.peers;
-        peers.write(node, epoch, &write, deadline).await
+        peer.write(&write).await
     }
 }
 
@@ -139,8 +137,8 @@ impl Coordinator {
         // A majority that the write needs anyway is asked even if reads ask fewer: those may have missed the first try.
         let asks_more = reads < majority && writes >= majority && !request.sloppy;
         let read = asks_more.then_some(Consistency::Quorum);
-        let key = (&keyspace.name, &request.key);
-        let state = self.look_back(key, read, request.deadline).await?.state;
+        let get = Get::new(&keyspace.name, &request.key, read, request.deadline);
+        let state = self.get(get).await?.state;
         find_first_try(&state, id, Some(since_ms))
     }
 
@@ -151,8 +149,8 @@ impl Coordinator {
         written: &Written,
         deadline: Instant,
     ) -> Result<(), RequestError> {
-        let read = Some(Consistency::Quorum);
-        let found = self.look_back((&keyspace.name, key), read, deadline).await;
+        let get = Get::new(&keyspace.name, key, Some(Consistency::Quorum), deadline);
+        let found = self.get(get).await;
         let found = found.map_err(|error| RequestError::unknown(error.code, error.message))?;
         if version_of(&found.state) <= written.version {
             return Ok(());
@@ -176,13 +174,12 @@ impl Coordinator {
         if keyspace.conflict != ConflictPolicy::Lww || keyspace.is_cache() {
             return Ok(Cow::Borrowed(write));
         }
-        let key = (&write.keyspace, &write.key);
         let now = self.0.clock.now();
         let half = now + deadline.saturating_duration_since(now) / 2;
         // The owner that was asked before may hang. In keyspaces whose reads ask all owners, the write would fail, too.
-        let read = Some(Consistency::Quorum);
+        let get = Get::new(&write.keyspace, &write.key, Some(Consistency::Quorum), half);
         let owners = usize::from(self.0.placement.require()?.replication_factor().get());
-        let found = match Box::pin(self.look_back(key, read, half)).await {
+        let found = match Box::pin(self.get(get)).await {
             Err(_) if needs_no_quorum(write, owners) => return Ok(Cow::Borrowed(write)),
             found => found?,
         };
@@ -199,23 +196,6 @@ impl Coordinator {
             read_quorum,
             ..write.clone()
         }))
-    }
-
-    /// Reads a key that an earlier try of a request may have written. `read`: as in [`Get`].
-    async fn look_back(
-        &self,
-        (keyspace, key): (&KeyspaceName, &Key),
-        read: Option<Consistency>,
-        deadline: Instant,
-    ) -> Result<Found, RequestError> {
-        let get = Get {
-            keyspace: keyspace.clone(),
-            key: key.clone(),
-            read,
-            min_context: None,
-            deadline,
-        };
-        self.get(get).await
     }
 
     /// Draws a random request id. Its client is never 0, which means "no client" in messages between nodes.

@@ -189,7 +189,9 @@ impl Replayer {
         let (peers, epoch) = (self.0.parts.peers.clone(), placement.epoch());
         let deadline = self.0.parts.clock.now() + DELIVERY_TIMEOUT;
         let sent = async move {
-            let sent = peers.deliver_hints(receiver, epoch, handed_over, deadline);
+            let sent = peers
+                .to(receiver, epoch, deadline)
+                .deliver_hints(handed_over);
             sent.await
         };
         if mistake::is_made(Mistake::HintRemovedBeforeSync) {
@@ -221,7 +223,8 @@ impl Replayer {
                 .0
                 .parts
                 .peers
-                .hint_credit(receiver, epoch, bytes, deadline)
+                .to(receiver, epoch, deadline)
+                .hint_credit(bytes)
                 .await?;
             match granted {
                 Grant::Send => return Ok(()),

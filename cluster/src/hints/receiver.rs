@@ -41,7 +41,7 @@ impl Hints {
             let taken = self
                 .take_one((placement, own), delivered_hint, deadline)
                 .await;
-            self.0.metrics.received(taken.as_str());
+            self.0.metrics.received(taken.into());
             taken
         });
         join_all(each).await

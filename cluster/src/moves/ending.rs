@@ -84,7 +84,10 @@ impl Moves {
             ..ScanStates::default()
         };
         let deadline = parts.clock.now() + ANSWER_WITHIN;
-        let asked = parts.peers.states(owner, placement.epoch(), who, deadline);
+        let asked = parts
+            .peers
+            .to(owner, placement.epoch(), deadline)
+            .states(who);
         asked
             .await
             .is_ok_and(|page| page.serving && !page.began_empty)

@@ -3,61 +3,46 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{Actor, Ballot, KeyEpoch, KeyState, RequestId, VnodeId};
+use annulus_causality::{Actor, Ballot, KeyEpoch, RequestId, VnodeId};
 use annulus_proto::model::{Condition, FieldRefused, TimeToLive};
-use annulus_proto::peer::v1::{self as pb, condition::Kind, propose_reply, reply, request};
+use annulus_proto::peer::v1::{self as pb, condition::Kind, propose_reply, request};
 use annulus_replica::replica::{KeyAddress, Vote};
-use annulus_ring::{NodeId, RingEpoch};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::intent::{Agreed, Change, Intent, Wanted};
-use super::peers::{PeerFailure, Peers};
+use super::peers::{Peer, PeerFailure, reply_of};
 use super::wire;
 
 /// Longest time for which a request can have been retried. A peer that reports more has a fault, or a wrong clock.
 const LONGEST_TRIED: Duration = Duration::from_hours(24);
 
-impl Peers {
+impl Peer<'_> {
     /// Asks an owner to promise a ballot (the first phase of consensus).
-    pub async fn prepare(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        ballot: Ballot,
-        deadline: Instant,
-    ) -> Result<Vote, PeerFailure> {
+    pub async fn prepare(self, address: &KeyAddress, ballot: Ballot) -> Result<Vote, PeerFailure> {
         let body = request::Body::Prepare(pb::Prepare {
             key: Some(wire::record_ref(address)),
             ballot: Some(write_ballot(ballot)),
         });
-        let reply = self.ask_for_vote(to, epoch, body, deadline).await?;
+        let reply = self.ask(body, reply_of!(Vote)).await?;
         if reply.overtaken > 0 {
             let round = reply.overtaken;
             return Ok(Vote::Overtaken { round });
         }
         let accepted = wire::read_state(reply.accepted.as_ref());
-        let accepted = accepted.map_err(|error| self.sent_bad_state(to, &error))?;
+        let accepted = accepted.map_err(|error| self.sent_bad("state", &error))?;
         let accepted = accepted.map(Arc::new);
         Ok(Vote::Promised { ballot, accepted })
     }
 
     /// Asks an owner to accept a state, in causality's encoding (the second phase of consensus). If this succeeds, the
     /// state is durable there.
-    pub async fn accept(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        state: Bytes,
-        deadline: Instant,
-    ) -> Result<Vote, PeerFailure> {
+    pub async fn accept(self, address: &KeyAddress, state: Bytes) -> Result<Vote, PeerFailure> {
         let body = request::Body::Accept(pb::Accept {
             key: Some(wire::record_ref(address)),
             state,
         });
-        let reply = self.ask_for_vote(to, epoch, body, deadline).await?;
+        let reply = self.ask(body, reply_of!(Vote)).await?;
         Ok(match reply.overtaken {
             0 => Vote::Accepted,
             round => Vote::Overtaken { round },
@@ -65,14 +50,8 @@ impl Peers {
     }
 
     /// Asks an owner to propose what a client wants.
-    pub async fn propose(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        wanted: &Wanted,
-        deadline: Instant,
-    ) -> Result<Agreed, PeerFailure> {
-        let lifetime = deadline.saturating_duration_since(wanted.tried);
+    pub async fn propose(self, wanted: &Wanted) -> Result<Agreed, PeerFailure> {
+        let lifetime = self.deadline.saturating_duration_since(wanted.tried);
         let body = request::Body::Propose(pb::Propose {
             key: Some(wire::key_ref(&wanted.keyspace, &wanted.key, None)),
             change: match &wanted.intent {
@@ -83,24 +62,8 @@ impl Peers {
             lifetime_ms: wire::milliseconds(lifetime),
             again: wanted.is_again,
         });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Propose(reply) => read_agreed(reply)
-                .map_err(|error| self.bad_answer(to, &format!("a bad answer: {error}"))),
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    async fn ask_for_vote(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        body: request::Body,
-        deadline: Instant,
-    ) -> Result<pb::VoteReply, PeerFailure> {
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Vote(reply) => Ok(reply),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(Propose)).await?;
+        read_agreed(reply).map_err(|error| self.sent_bad("answer", &error))
     }
 }
 
@@ -169,12 +132,9 @@ pub fn read_wanted(
 }
 
 fn read_change(change: pb::Change) -> Result<Change, FieldRefused> {
-    let ttl = i64::try_from(change.ttl).unwrap_or(i64::MAX);
     Ok(Change {
         value: change.value,
-        ttl: (ttl != 0)
-            .then(|| TimeToLive::from_seconds(ttl))
-            .transpose()?,
+        ttl: wire::read_ttl(change.ttl)?,
         ends_at_ms: change.ends_at_ms,
         condition: change.condition.map(read_condition).transpose()?,
         request_id: RequestId {
@@ -224,9 +184,7 @@ pub fn write_agreed(agreed: &Agreed) -> pb::ProposeReply {
 fn read_agreed(reply: pb::ProposeReply) -> Result<Agreed, FieldRefused> {
     match reply.outcome {
         Some(propose_reply::Outcome::Holds(state)) => {
-            let state = KeyState::decode(&state);
-            let state = state.map_err(|error| FieldRefused::invalid("holds", error.to_string()))?;
-            Ok(Agreed::Holds(Arc::new(state)))
+            Ok(Agreed::Holds(Arc::new(wire::state_in("holds", &state)?)))
         }
         Some(propose_reply::Outcome::Changed(changed)) => Ok(Agreed::Changed {
             version: changed.version,

@@ -5,15 +5,14 @@ use std::time::Duration;
 use annulus_causality::HlcStamp;
 use annulus_proto::model::{FieldRefused, Key, KeyspaceName};
 use annulus_proto::peer::v1::{
-    DeliverHints, Hint, HintCredit, HintOutcome, KeepSloppy, SloppyRoom, reply, request,
+    DeliverHints, Hint, HintCredit, HintOutcome, KeepSloppy, SloppyRoom, request,
 };
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::storage::key_encoding::Member;
-use annulus_ring::{NodeId, RingEpoch};
+use annulus_ring::NodeId;
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use super::peers::{PeerFailure, Peers};
+use super::peers::{Peer, PeerFailure, reply_of};
 use super::wire;
 
 /// Answer to a node that asks for permission to send hints.
@@ -42,8 +41,9 @@ pub struct DeliveredHint {
     pub sloppy: bool,
 }
 
-/// What the receiver did with a hint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What the receiver did with a hint. Metrics show its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum HintReceipt {
     /// It was merged, and is as durable as its keyspace requires.
     Applied,
@@ -57,101 +57,63 @@ pub enum HintReceipt {
     Failed,
 }
 
-impl HintReceipt {
-    /// Returns its name in metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Applied => "applied",
-            Self::Expired => "expired",
-            Self::NotOwner => "not_owner",
-            Self::Refused => "refused",
-            Self::Failed => "failed",
-        }
-    }
-}
-
-impl Peers {
+impl Peer<'_> {
     /// Asks a peer for permission to deliver hints of this many bytes.
-    pub async fn hint_credit(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        bytes: u64,
-        deadline: Instant,
-    ) -> Result<Grant, PeerFailure> {
+    pub async fn hint_credit(self, bytes: u64) -> Result<Grant, PeerFailure> {
         let body = request::Body::HintCredit(HintCredit { bytes });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::HintCredit(reply) if reply.wait_ms == 0 => Ok(Grant::Send),
-            reply::Body::HintCredit(reply) => {
-                Ok(Grant::Wait(Duration::from_millis(reply.wait_ms.into())))
-            }
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(HintCredit)).await?;
+        Ok(match reply.wait_ms {
+            0 => Grant::Send,
+            wait_ms => Grant::Wait(Duration::from_millis(wait_ms.into())),
+        })
     }
 
     /// Delivers hints, and returns what the peer did with each.
     pub async fn deliver_hints(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
+        self,
         hints: Vec<DeliveredHint>,
-        deadline: Instant,
     ) -> Result<Vec<HintReceipt>, PeerFailure> {
         let hints = hints.into_iter().map(write_delivered).collect();
         let body = request::Body::DeliverHints(DeliverHints { hints });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::DeliverHints(reply) => Ok(reply.outcomes().map(read_outcome).collect()),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(DeliverHints)).await?;
+        Ok(reply.outcomes().map(read_outcome).collect())
     }
 
     /// Asks whether a fallback node would keep a sloppy write of this many bytes.
-    pub async fn has_sloppy_room(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        bytes: usize,
-        deadline: Instant,
-    ) -> Result<bool, PeerFailure> {
+    pub async fn has_sloppy_room(self, bytes: usize) -> Result<bool, PeerFailure> {
         let bytes = bytes as u64;
         let body = request::Body::SloppyRoom(SloppyRoom { bytes });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::SloppyRoom(reply) => Ok(reply.has_room),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(SloppyRoom)).await?;
+        Ok(reply.has_room)
     }
 
     /// Asks a fallback node to keep a write for an owner. If this succeeds, the write is durable there.
     pub async fn keep_sloppy(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
+        self,
         target: NodeId,
-        (address, state): (&KeyAddress, Bytes),
-        deadline: Instant,
+        address: &KeyAddress,
+        state: Bytes,
     ) -> Result<(), PeerFailure> {
         let body = request::Body::KeepSloppy(KeepSloppy {
             key: Some(wire::record_ref(address)),
             state,
             target: Bytes::copy_from_slice(target.0.as_bytes()),
         });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::KeepSloppy(_) => Ok(()),
-            other => Err(self.unexpected(to, &other)),
-        }
+        self.ask(body, reply_of!(KeepSloppy)).await?;
+        Ok(())
     }
 }
 
-fn write_delivered(delivered_hint: DeliveredHint) -> Hint {
+fn write_delivered(hint: DeliveredHint) -> Hint {
     Hint {
         key: Some(wire::key_ref(
-            &delivered_hint.keyspace,
-            &delivered_hint.key,
-            delivered_hint.member.as_ref(),
+            &hint.keyspace,
+            &hint.key,
+            hint.member.as_ref(),
         )),
-        state: delivered_hint.state,
-        written: delivered_hint.written.0,
-        sloppy: delivered_hint.sloppy,
+        state: hint.state,
+        written: hint.written.0,
+        sloppy: hint.sloppy,
     }
 }
 

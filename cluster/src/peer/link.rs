@@ -102,37 +102,45 @@ enum SessionError {
 /// Permission to reconnect a stream for new certificates. A node reconnects one stream at a time.
 type Turn = OwnedMutexGuard<()>;
 
-/// The link to one peer. [`Self::run`] keeps it connected.
+/// What all links of a node work with.
 #[derive(Debug)]
-pub(super) struct Link {
-    pub(super) peer: NodeId,
-    pub(super) outbox: Arc<Outbox>,
+pub(super) struct OwnSide {
     pub(super) network: Network,
     pub(super) cluster_name: ClusterName,
     pub(super) placement: PlacementStore,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) randomness: Arc<dyn Randomness>,
+    /// Locked by the link that is being reconnected for new certificates, so that it is only one at a time.
     pub(super) renewals: Arc<AsyncMutex<()>>,
-    pub(super) made_with: MadeWith,
-    pub(super) called_from: CalledFrom,
 }
 
-/// The IP address that the peer has last called from, and when; `None`: it has never called.
-pub(super) type CalledFrom = Arc<Watched<Option<(IpAddr, Instant)>>>;
-
-/// The certificates that a link's last stream was made with.
-pub(super) type MadeWith = Arc<Mutex<Option<Arc<Held>>>>;
+/// The link to one peer. [`Self::run`] keeps it connected.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) own: Arc<OwnSide>,
+    pub(super) peer: NodeId,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) stop: CancellationToken,
+    /// The certificates that the last stream was made with.
+    pub(super) made_with: Mutex<Option<Arc<Held>>>,
+    /// The IP address that the peer has last called from, and when; `None`: it has never called.
+    pub(super) called_from: Watched<Option<(IpAddr, Instant)>>,
+}
 
 impl Link {
+    pub(super) fn is_connected(&self) -> bool {
+        self.outbox.reachability().get() == Reachability::Connected
+    }
+
     /// Keeps the peer connected until the link is stopped.
-    pub(super) async fn run(self, stop: CancellationToken) {
+    pub(super) async fn run(self: Arc<Self>) {
         let mut attempt = Attempt::default();
         let mut turn = None;
-        while !stop.is_cancelled() {
-            let (began, called) = (self.clock.now(), self.called_from.get());
+        while !self.stop.is_cancelled() {
+            let (began, called) = (self.own.clock.now(), self.called_from.get());
             let stood_long = tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
+                () = self.stop.cancelled() => break,
                 stood_long = self.session(attempt, &mut turn) => stood_long,
             };
             if stood_long {
@@ -146,7 +154,7 @@ impl Link {
             attempt.failures += 1;
             tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
+                () = self.stop.cancelled() => break,
                 () = sleep(self.pause(attempt.failures)) => {}
                 () = self.called_after(began) => {}
             }
@@ -169,7 +177,7 @@ impl Link {
     /// Returns the IP address that the peer has called from within [`ORIGIN_LASTS`].
     fn origin(&self) -> Option<IpAddr> {
         let (origin, at) = self.called_from.get()?;
-        (self.clock.now() < at + ORIGIN_LASTS).then_some(origin)
+        (self.own.clock.now() < at + ORIGIN_LASTS).then_some(origin)
     }
 
     /// Makes one attempt to connect, and carries requests while the stream lasts. Returns `true` if the stream lasted
@@ -177,7 +185,7 @@ impl Link {
     async fn session(&self, attempt: Attempt, turn: &mut Option<Turn>) -> bool {
         let session = self.outbox.begin_session();
         let peer = self.peer;
-        let held = self.network.held();
+        let held = self.own.network.held();
         let greeted = timeout(CONNECT_TIMEOUT, self.greet(session, attempt)).await;
         *turn = None;
         match greeted {
@@ -185,7 +193,7 @@ impl Link {
                 tracing::info!(%peer, "peer connected");
                 self.made_with.lock().clone_from(&held);
                 self.outbox.open(session);
-                let opened = self.clock.now();
+                let opened = self.own.clock.now();
                 let error = self.carry(session, replies, held.as_ref(), turn).await;
                 let is_renewed = matches!(error, SessionError::Renewed);
                 if !is_renewed {
@@ -193,7 +201,7 @@ impl Link {
                 }
                 self.outbox
                     .close("the connection broke", Reachability::Connecting);
-                is_renewed || self.clock.now() >= opened + SHORT_LIFE
+                is_renewed || self.own.clock.now() >= opened + SHORT_LIFE
             }
             failed => {
                 let error = match failed {
@@ -213,7 +221,7 @@ impl Link {
 
     /// Returns the peer's address in the placement, which is usually a name.
     fn address(&self) -> Option<String> {
-        let placement = self.placement.current()?;
+        let placement = self.own.placement.current()?;
         Some(placement.node_by_id(self.peer)?.addresses.peer.clone())
     }
 
@@ -223,7 +231,11 @@ impl Link {
         session: u64,
         attempt: Attempt,
     ) -> Result<Streaming<ReplyFrame>, SessionError> {
-        let placement = self.placement.current().ok_or(SessionError::NotPlaced)?;
+        let placement = self
+            .own
+            .placement
+            .current()
+            .ok_or(SessionError::NotPlaced)?;
         let node = placement
             .node_by_id(self.peer)
             .ok_or(SessionError::NotPlaced)?;
@@ -236,7 +248,7 @@ impl Link {
         let endpoint = endpoint(address, CONNECT_TIMEOUT, pings).map_err(failed)?;
         let channel = tokio::select! {
             biased;
-            channel = self.network.connect(&endpoint, node, attempt) => channel,
+            channel = self.own.network.connect(&endpoint, node, attempt) => channel,
             Some(channel) = self.call_back(&endpoint, node, attempt) => Ok(channel),
         };
         let channel = channel.map_err(failed)?;
@@ -247,10 +259,10 @@ impl Link {
             hello: Some(self.hello(&placement)),
             #[cfg(debug_assertions)]
             unknown: versions::next::unknown_request(),
-            began: self.clock.now(),
+            began: self.own.clock.now(),
             session,
             outbox: self.outbox.clone(),
-            clock: self.clock.clone(),
+            clock: self.own.clock.clone(),
             has_waited: false,
         };
         let mut replies = client
@@ -280,21 +292,21 @@ impl Link {
         node: &Node,
         beside: Attempt,
     ) -> Option<Channel> {
-        self.called_after(self.clock.now()).await;
+        self.called_after(self.own.clock.now()).await;
         let origin = self.origin();
         if origin == beside.origin {
             return None;
         }
         let attempt = Attempt { origin, ..beside };
-        self.network.connect(endpoint, node, attempt).await.ok()
+        self.own.network.connect(endpoint, node, attempt).await.ok()
     }
 
     fn hello(&self, placement: &Placement) -> Hello {
         Hello {
             cluster_id: placement.cluster_id().to_string(),
-            from: self.placement.node().to_string(),
+            from: self.own.placement.node().to_string(),
             to: self.peer.to_string(),
-            cluster_name: self.cluster_name.to_wire(),
+            cluster_name: self.own.cluster_name.to_wire(),
             speaks: versions::own().peer,
             padding: PADDING.into(),
         }
@@ -323,7 +335,7 @@ impl Link {
                 }
             };
             self.outbox.pause();
-            let deadline = self.clock.now() + FINISH_WITHIN;
+            let deadline = self.own.clock.now() + FINISH_WITHIN;
             while self.outbox.has_in_flight() {
                 match timeout_at(deadline, replies.message()).await {
                     Ok(frame) => {
@@ -346,9 +358,9 @@ impl Link {
     /// Waits until the node has other certificates than the stream was made with, and it is this stream's turn to be
     /// reconnected.
     async fn renewal(&self, held: Option<&Arc<Held>>, pause: Duration) -> Turn {
-        self.network.replaced(held).await;
+        self.own.network.replaced(held).await;
         sleep(pause).await;
-        self.renewals.clone().lock_owned().await
+        self.own.renewals.clone().lock_owned().await
     }
 
     fn take(&self, frame: Result<Option<ReplyFrame>, tonic::Status>) -> Result<(), SessionError> {
@@ -365,7 +377,7 @@ impl Link {
     /// randomly by half in either direction, so that many nodes don't reconnect to a restarted one at the same moment.
     fn pause(&self, failures: u32) -> Duration {
         let pause = BACKOFF.pause(failures.saturating_sub(1));
-        let percent = u32::try_from(50 + self.randomness.u64() % 100).expect("below 150");
+        let percent = u32::try_from(50 + self.own.randomness.u64() % 100).expect("below 150");
         pause * percent / 100
     }
 }
@@ -450,7 +462,6 @@ mod tests {
     use annulus_replica::clock::SystemClock;
     use annulus_ring::RingEpoch;
     use futures::StreamExt as _;
-    use uuid::Uuid;
 
     use super::super::transport::Call;
     use super::*;
@@ -463,7 +474,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_asks_at_the_same_time_shares_a_frame() {
-        let outbox = Arc::new(Outbox::new(NodeId(Uuid::from_u128(1))));
+        let outbox = Arc::new(Outbox::new());
         let session = outbox.begin_session();
         outbox.open(session);
         let mut requests = Requests {

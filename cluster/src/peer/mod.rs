@@ -43,7 +43,7 @@ pub use cluster_name::ClusterName;
 pub use hint_calls::{DeliveredHint, Grant, HintReceipt};
 pub(crate) use link::endpoint;
 pub use link::{MAX_MESSAGE_BYTES, WINDOW_BYTES};
-pub use peers::{PeerFailure, Peers};
+pub use peers::{Peer, PeerFailure, Peers};
 pub use quorum::Quorum;
 pub use quorum_write::{QuorumWrite, Written};
 pub use reclaiming::{MAX_TOMBSTONES, NamedTombstone};

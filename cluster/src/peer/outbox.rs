@@ -16,7 +16,6 @@ use std::task::{Context, Poll, Waker};
 use annulus_proto::peer::v1::{Request, RequestFrame, Sealed, Tombstone, reply, request};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::watched::Watched;
-use annulus_ring::NodeId;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -54,14 +53,14 @@ type Answer = Result<reply::Body, PeerCallError>;
 struct Queued {
     id: u64,
     call: Call,
-    bytes: usize,
     deadline: Instant,
-    answer: oneshot::Sender<Answer>,
+    caller: Caller,
 }
 
-struct InFlight {
+/// Who waits for the answer to a request, and the bytes that the request counts for until then.
+struct Caller {
     bytes: usize,
-    answer: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<Answer>,
 }
 
 #[derive(Default)]
@@ -73,24 +72,17 @@ struct State {
     ended_session: u64,
     last_id: u64,
     queue: VecDeque<Queued>,
-    in_flight: BTreeMap<u64, InFlight>,
+    in_flight: BTreeMap<u64, Caller>,
     bytes: usize,
     stream: Option<Waker>,
 }
 
 /// The requests on one link: queued and in flight.
+#[derive(derive_more::Debug)]
 pub(super) struct Outbox {
-    peer: NodeId,
+    #[debug(skip)]
     state: Mutex<State>,
     reachability: Watched<Reachability>,
-}
-
-impl std::fmt::Debug for Outbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outbox")
-            .field("peer", &self.peer)
-            .finish_non_exhaustive()
-    }
 }
 
 /// A request in the outbox whose answer the caller waits for.
@@ -102,9 +94,8 @@ pub(super) struct Ticket {
 
 impl Outbox {
     /// Creates the outbox of a peer that is about to be connected to for the first time.
-    pub(super) fn new(peer: NodeId) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            peer,
             state: Mutex::default(),
             reachability: Watched::new(Reachability::Connecting),
         }
@@ -120,14 +111,16 @@ impl Outbox {
         let mut state = self.state.lock();
         // Checked under the lock, so that no request gets in after `close`.
         if self.reachability.get() == Reachability::Unreachable {
-            return Err(self.not_sent("it can't be reached"));
+            return Err(PeerCallError::NotSent("it can't be reached"));
         }
         let goes_first = goes_first(&call.body);
         let room_bytes = if goes_first { GOSSIP_ROOM_BYTES } else { 0 };
         let room_calls = room_bytes / REQUEST_OVERHEAD_BYTES;
         let calls = state.queue.len() + state.in_flight.len();
         if calls >= MAX_CALLS + room_calls || state.bytes + bytes > MAX_CALL_BYTES + room_bytes {
-            return Err(self.not_sent("too many requests to it wait for an answer"));
+            return Err(PeerCallError::NotSent(
+                "too many requests to it wait for an answer",
+            ));
         }
         let (sender, answer) = oneshot::channel();
         state.last_id += 1;
@@ -136,9 +129,8 @@ impl Outbox {
         let queued = Queued {
             id,
             call,
-            bytes,
             deadline,
-            answer: sender,
+            caller: Caller { bytes, sender },
         };
         if goes_first {
             state.queue.push_front(queued);
@@ -157,14 +149,11 @@ impl Outbox {
     pub(super) fn give_up(&self, id: u64, why: &'static str) -> PeerCallError {
         let mut state = self.state.lock();
         if let Some(place) = state.queue.iter().position(|queued| queued.id == id) {
-            state.bytes -= state.queue.remove(place).map_or(0, |queued| queued.bytes);
-            return self.not_sent(why);
+            state.bytes -= state.queue.remove(place).map_or(0, |it| it.caller.bytes);
+            return PeerCallError::NotSent(why);
         }
-        state.bytes -= state
-            .in_flight
-            .remove(&id)
-            .map_or(0, |in_flight| in_flight.bytes);
-        self.lost(why)
+        state.bytes -= state.in_flight.remove(&id).map_or(0, |it| it.bytes);
+        PeerCallError::Lost(why)
     }
 
     /// Begins a session, and returns its number. It carries no requests before [`Self::open`].
@@ -202,7 +191,7 @@ impl Outbox {
         state.ended_session = state.last_session;
         self.reachability.set(next);
         let lost = std::mem::take(&mut state.in_flight).into_values();
-        let lost: Vec<InFlight> = lost.collect();
+        let lost: Vec<Caller> = lost.collect();
         let unsent: Vec<Queued> = match next {
             Reachability::Unreachable => state.queue.drain(..).collect(),
             Reachability::Connected | Reachability::Connecting => Vec::new(),
@@ -210,16 +199,16 @@ impl Outbox {
         let gone = lost
             .iter()
             .map(|call| call.bytes)
-            .chain(unsent.iter().map(|call| call.bytes));
+            .chain(unsent.iter().map(|call| call.caller.bytes));
         state.bytes -= gone.sum::<usize>();
         let stream = state.stream.take();
         drop(state);
         // If nobody receives the error, the caller has given up, which is fine.
         for call in lost {
-            let _ = call.answer.send(Err(self.lost(why)));
+            let _ = call.sender.send(Err(PeerCallError::Lost(why)));
         }
         for call in unsent {
-            let _ = call.answer.send(Err(self.not_sent(why)));
+            let _ = call.caller.sender.send(Err(PeerCallError::NotSent(why)));
         }
         if let Some(stream) = stream {
             stream.wake();
@@ -234,8 +223,10 @@ impl Outbox {
         };
         state.bytes -= call.bytes;
         drop(state);
-        let answer = body.ok_or_else(|| self.lost("its answer is not known to this version"));
-        let _ = call.answer.send(answer); // the caller may give up just now
+        let answer = body.ok_or(PeerCallError::Lost(
+            "its answer is not known to this version",
+        ));
+        let _ = call.sender.send(answer); // the caller may give up just now
     }
 
     /// Returns whether the session could send a frame now that would still have room for more requests.
@@ -256,7 +247,7 @@ impl Outbox {
             return Poll::Ready(None);
         }
         if state.open_session == session {
-            let requests = self.take_batch(&mut state, now);
+            let requests = take_batch(&mut state, now);
             if !requests.is_empty() {
                 return Poll::Ready(Some(RequestFrame {
                     requests,
@@ -267,63 +258,37 @@ impl Outbox {
         state.stream = Some(context.waker().clone());
         Poll::Pending
     }
+}
 
-    fn take_batch(&self, state: &mut State, now: Instant) -> Vec<Request> {
-        let mut requests = Vec::new();
-        let mut bytes = 0;
-        while let Some(next) = state.queue.front() {
-            let fits = requests.is_empty() || bytes + next.bytes <= MAX_FRAME_BYTES;
-            if requests.len() == MAX_FRAME_REQUESTS || !fits {
-                break;
-            }
-            let Some(Queued {
-                id,
-                call,
-                bytes: size,
-                deadline,
-                answer,
-            }) = state.queue.pop_front()
-            else {
-                break;
-            };
-            if answer.is_closed() || deadline <= now {
-                state.bytes -= size;
-                let _ = answer.send(Err(self.not_sent("the deadline passed before its turn")));
-                continue;
-            }
-            let left = wire::milliseconds(deadline - now);
-            requests.push(Request {
-                id,
-                epoch: call.epoch.0,
-                session: call.session_text(),
-                deadline_ms: u32::try_from(left).unwrap_or(u32::MAX),
-                body: Some(call.body),
-            });
-            bytes += size;
-            state.in_flight.insert(
-                id,
-                InFlight {
-                    bytes: size,
-                    answer,
-                },
-            );
+/// Moves as many queued requests as fit into one frame to those in flight, and returns them.
+fn take_batch(state: &mut State, now: Instant) -> Vec<Request> {
+    let mut requests = Vec::new();
+    let mut bytes = 0;
+    while requests.len() < MAX_FRAME_REQUESTS {
+        let fits =
+            |next: &mut Queued| requests.is_empty() || bytes + next.caller.bytes <= MAX_FRAME_BYTES;
+        let Some(next) = state.queue.pop_front_if(fits) else {
+            break;
+        };
+        let (call, caller) = (next.call, next.caller);
+        if caller.sender.is_closed() || next.deadline <= now {
+            state.bytes -= caller.bytes;
+            let late = PeerCallError::NotSent("the deadline passed before its turn");
+            let _ = caller.sender.send(Err(late));
+            continue;
         }
-        requests
+        let left = wire::milliseconds(next.deadline - now);
+        requests.push(Request {
+            id: next.id,
+            epoch: call.epoch.0,
+            session: call.session_text(),
+            deadline_ms: u32::try_from(left).unwrap_or(u32::MAX),
+            body: Some(call.body),
+        });
+        bytes += caller.bytes;
+        state.in_flight.insert(next.id, caller);
     }
-
-    fn not_sent(&self, why: &'static str) -> PeerCallError {
-        PeerCallError::NotSent {
-            node: self.peer,
-            why,
-        }
-    }
-
-    fn lost(&self, why: &'static str) -> PeerCallError {
-        PeerCallError::Lost {
-            node: self.peer,
-            why,
-        }
-    }
+    requests
 }
 
 /// Returns how many bytes a request counts for in the limits of either side.

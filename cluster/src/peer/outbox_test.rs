@@ -5,12 +5,11 @@ use annulus_ring::RingEpoch;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::task::noop_waker_ref;
-use uuid::Uuid;
 
 use super::*;
 
 fn outbox() -> Outbox {
-    Outbox::new(NodeId(Uuid::from_u128(1)))
+    Outbox::new()
 }
 
 fn small() -> Call {
@@ -96,13 +95,10 @@ fn an_ended_session_tells_what_left_from_what_did_not() {
     assert_eq!(ids(&outbox, session), [left.id]);
     let waits = outbox.enqueue(small(), soon()).unwrap();
     outbox.close("broken", Reachability::Unreachable);
-    assert!(matches!(
-        outcome(left),
-        Some(Err(PeerCallError::Lost { .. }))
-    ));
+    assert!(matches!(outcome(left), Some(Err(PeerCallError::Lost(_)))));
     assert!(matches!(
         outcome(waits),
-        Some(Err(PeerCallError::NotSent { .. }))
+        Some(Err(PeerCallError::NotSent(_)))
     ));
     assert!(matches!(frame(&outbox, session), Poll::Ready(None)));
     assert!(
@@ -144,10 +140,7 @@ fn what_waits_goes_with_the_next_session_and_late_answers_reach_nobody() {
     outbox.open(second);
     assert_eq!(ids(&outbox, second), [waits.id]);
     outbox.answered(left.id, digest());
-    assert!(matches!(
-        outcome(left),
-        Some(Err(PeerCallError::Lost { .. }))
-    ));
+    assert!(matches!(outcome(left), Some(Err(PeerCallError::Lost(_)))));
     outbox.answered(waits.id, digest());
     assert!(matches!(outcome(waits), Some(Ok(_))));
 }
@@ -160,10 +153,7 @@ fn an_answer_that_only_later_versions_know_is_not_waited_for() {
     let asked = outbox.enqueue(small(), soon()).unwrap();
     ids(&outbox, session);
     outbox.answered(asked.id, None);
-    assert!(matches!(
-        outcome(asked),
-        Some(Err(PeerCallError::Lost { .. }))
-    ));
+    assert!(matches!(outcome(asked), Some(Err(PeerCallError::Lost(_)))));
     assert_eq!(outbox.state.lock().bytes, 0);
 }
 
@@ -177,11 +167,11 @@ fn giving_up_is_honest() {
     let waits = outbox.enqueue(small(), soon()).unwrap();
     assert!(matches!(
         outbox.give_up(left.id, "late"),
-        PeerCallError::Lost { .. }
+        PeerCallError::Lost(_)
     ));
     assert!(matches!(
         outbox.give_up(waits.id, "late"),
-        PeerCallError::NotSent { .. }
+        PeerCallError::NotSent(_)
     ));
     assert_eq!(
         ids(&outbox, session),
@@ -200,7 +190,7 @@ fn a_request_past_its_deadline_is_not_sent() {
     assert_eq!(ids(&outbox, session), [0; 0]);
     assert!(matches!(
         outcome(late),
-        Some(Err(PeerCallError::NotSent { .. }))
+        Some(Err(PeerCallError::NotSent(_)))
     ));
 }
 
@@ -215,7 +205,7 @@ fn frames_and_the_outbox_are_bounded() {
     assert!(tickets.iter().all(Result::is_ok));
     assert!(matches!(
         outbox.enqueue(small(), soon()),
-        Err(PeerCallError::NotSent { .. })
+        Err(PeerCallError::NotSent(_))
     ));
     assert_eq!(ids(&outbox, session).len(), MAX_FRAME_REQUESTS);
     outbox.close("broken", Reachability::Connecting);

@@ -13,14 +13,15 @@ mod membership_calls;
 mod tree;
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{Ancestry, CodecError, KeyState};
+use annulus_causality::{Ancestry, KeyState};
 use annulus_proto::model::{KeyspaceName, RequestError, TimeToLive};
 use annulus_proto::peer::v1::{
     AskDisk, InstallPlacement, Merge, MergeReason, PeerError, Read, ReadDigest, ReadDigests,
-    ReadReply, ScanStates, Write, reply, request,
+    ScanStates, Write, reply, request,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::disk_meter::DiskReport;
@@ -36,6 +37,17 @@ use super::quorum_write::{QuorumWrite, Written};
 use super::transport::{Call, PeerCallError, Reachability, Transport};
 use super::wire;
 use crate::placement::PlacementStore;
+
+/// Makes the function that takes the message out of a reply, if the reply is of this kind.
+macro_rules! reply_of {
+    ($kind:ident) => {
+        |reply| match reply {
+            annulus_proto::peer::v1::reply::Body::$kind(message) => Some(message),
+            _ => None,
+        }
+    };
+}
+pub(super) use reply_of;
 
 /// Why a request to a peer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,6 +76,15 @@ pub struct Peers {
     inner: Arc<Inner>,
     /// The partition move that the requests belong to; `None`: they belong to none.
     session: Option<MoveId>,
+}
+
+/// One other node, with the epoch under which it is asked, and the time by which it has to answer.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer<'a> {
+    peers: &'a Peers,
+    node: NodeId,
+    epoch: RingEpoch,
+    pub(crate) deadline: Instant,
 }
 
 /// Takes a sample of a peer's latency when it is dropped. Waiting in vain counts too: a call is dropped once another
@@ -107,13 +128,12 @@ impl Peers {
         placement: PlacementStore,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (latencies, handed_over) = (Mutex::default(), Mutex::default());
         let inner = Arc::new(Inner {
             transport,
             placement,
             clock,
-            latencies,
-            handed_over,
+            latencies: Mutex::default(),
+            handed_over: Mutex::default(),
         });
         let session = None;
         Self { inner, session }
@@ -128,197 +148,13 @@ impl Peers {
         }
     }
 
-    /// Reads a key's state from a peer; `None`: the peer has no record of the key.
-    pub async fn read(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        deadline: Instant,
-    ) -> Result<Option<KeyState>, PeerFailure> {
-        let read = Read {
-            key: Some(wire::record_ref(address)),
-            ancestries: false,
-        };
-        let reply = self.read_with(to, epoch, read, deadline).await?;
-        let state = wire::read_state(reply.state.as_ref());
-        state.map_err(|error| self.sent_bad_state(to, &error))
-    }
-
-    /// Reads from a peer what the last writes of a key began with, as far as the peer remembers them.
-    pub async fn ancestries(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        deadline: Instant,
-    ) -> Result<Vec<Ancestry>, PeerFailure> {
-        let read = Read {
-            key: Some(wire::record_ref(address)),
-            ancestries: true,
-        };
-        let reply = self.read_with(to, epoch, read, deadline).await?;
-        let all = reply.ancestries.iter();
-        let all: Result<_, _> = all.filter_map(wire::read_ancestry).collect();
-        all.map_err(|error| self.sent_bad_state(to, &error))
-    }
-
-    async fn read_with(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        read: Read,
-        deadline: Instant,
-    ) -> Result<ReadReply, PeerFailure> {
-        let body = request::Body::Read(read);
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Read(reply) => Ok(reply),
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    /// Returns the failure of a call whose answer can't be used; `what` says what the peer has sent.
-    pub(super) fn bad_answer(&self, from: NodeId, what: &str) -> PeerFailure {
-        PeerFailure::Lost(format!("{} sent {what}", self.name_of(from)))
-    }
-
-    pub(super) fn sent_bad_state(&self, from: NodeId, error: &CodecError) -> PeerFailure {
-        self.bad_answer(from, &format!("a bad state: {error}"))
-    }
-
-    /// Reads the digest of a key's state from a peer; `None`: the peer has no record of the key.
-    pub async fn digest(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        deadline: Instant,
-    ) -> Result<Option<u64>, PeerFailure> {
-        let body = request::Body::Digest(ReadDigest {
-            key: Some(wire::record_ref(address)),
-        });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Digest(reply) => Ok(reply.digest),
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    /// Reads the digests of several keys of one keyspace from a peer, in their order. `None`: the peer has no record of
-    /// that key.
-    pub async fn digests(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (keyspace, keys): (&KeyspaceName, Vec<Bytes>),
-        deadline: Instant,
-    ) -> Result<Vec<Option<u64>>, PeerFailure> {
-        let (keyspace, asked) = (keyspace.as_str().to_owned(), keys.len());
-        let body = request::Body::Digests(ReadDigests { keyspace, keys });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Digests(reply) if reply.digests.len() == asked => {
-                Ok(reply.digests.iter().map(|reply| reply.digest).collect())
-            }
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    /// Merges a state, in causality's encoding, into the peer's. If this succeeds, it is as durable there as the
-    /// keyspace requires.
-    pub async fn merge(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        state: Bytes,
-        (reason, stamped): (MergeReason, Option<Instant>),
-        deadline: Instant,
-    ) -> Result<(), PeerFailure> {
-        let key = Some(wire::record_ref(address));
-        let lifetime = stamped.map(|stamped| deadline.saturating_duration_since(stamped));
-        let lifetime_ms = lifetime.map_or(0, wire::milliseconds);
-        let body = request::Body::Merge(Merge {
-            key,
-            state,
-            reason: reason.into(),
-            lifetime_ms: u32::try_from(lifetime_ms).unwrap_or(u32::MAX),
-        });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Merge(_) => Ok(()),
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    /// Asks a peer that owns the key to coordinate a write.
-    pub async fn write(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        write: &QuorumWrite,
-        deadline: Instant,
-    ) -> Result<Written, PeerFailure> {
-        let quorum = |count: usize| u32::try_from(count).expect("at most 255 owners");
-        let body = request::Body::Write(Write {
-            key: Some(wire::key_ref(&write.keyspace, &write.key, None)),
-            value: write.value.clone(),
-            clock: wire::clock(&write.context),
-            ttl: write.ttl.map_or(0, TimeToLive::seconds),
-            write_quorum: quorum(write.write_quorum.count),
-            read_quorum: quorum(write.read_quorum.count),
-            write_majority: write.write_quorum.is_majority,
-            read_majority: write.read_quorum.is_majority,
-            write_all: write.write_quorum.is_all,
-            read_all: write.read_quorum.is_all,
-            request_client: write.request_id.client,
-            request_sequence: write.request_id.sequence,
-            sloppy: write.sloppy,
-        });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Write(reply) => Ok(Written {
-                clock: wire::read_clock(&reply.clock),
-                version: reply.version,
-                existed: reply.existed,
-                sloppy: reply.sloppy,
-            }),
-            other => Err(self.unexpected(to, &other)),
-        }
-    }
-
-    /// Reads a page of the states that another owner holds of a partition. With `limit_bytes` = 0 it contains no states
-    /// and only tells who the peer is.
-    pub async fn states(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        question: ScanStates,
-        deadline: Instant,
-    ) -> Result<StatesPage, PeerFailure> {
-        let body = request::Body::ScanStates(question);
-        self.read_page(to, self.ask(to, epoch, body, deadline).await?)
-    }
-
-    /// Reads a page of the heads that an owner holds of a partition: the part of each key's state that a listing needs.
-    pub async fn heads(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (partition, wanted): (PartitionId, &HeadsWanted),
-        deadline: Instant,
-    ) -> Result<StatesPage, PeerFailure> {
-        let body = request::Body::ScanHeads(wire::scan_heads(partition, wanted));
-        self.read_page(to, self.ask(to, epoch, body, deadline).await?)
-    }
-
-    /// Asks the peer for a report on its disk.
-    pub async fn disk_report(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        deadline: Instant,
-    ) -> Result<DiskReport, PeerFailure> {
-        let body = request::Body::AskDisk(AskDisk {});
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Disk(reply) => Ok(wire::read_disk_report(reply)),
-            other => Err(self.unexpected(to, &other)),
+    /// Returns one peer, to be asked under this epoch and until this deadline.
+    pub fn to(&self, node: NodeId, epoch: RingEpoch, deadline: Instant) -> Peer<'_> {
+        Peer {
+            peers: self,
+            node,
+            epoch,
+            deadline,
         }
     }
 
@@ -340,31 +176,6 @@ impl Peers {
     /// Returns the time after which a peer's answer counts as late: the 95th percentile of its latency.
     pub fn late_after(&self, peer: NodeId) -> Duration {
         self.inner.latencies.lock().p95(peer)
-    }
-
-    pub(super) async fn ask(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        body: request::Body,
-        deadline: Instant,
-    ) -> Result<reply::Body, PeerFailure> {
-        let asked_at = self.inner.clock.now();
-        let session = self.session;
-        let call = Call {
-            epoch,
-            session,
-            body,
-        };
-        let first = self.ask_once(to, call.clone(), deadline).await;
-        let Err(PeerFailure::Behind(held)) = first else {
-            return first;
-        };
-        // On the heap, like everything rare: otherwise each request would be as large as all of this.
-        if !Box::pin(self.hand_over_placement(to, asked_at, deadline)).await {
-            return Err(PeerFailure::Behind(held));
-        }
-        Box::pin(self.ask_once(to, call, deadline)).await
     }
 
     async fn ask_once(
@@ -391,34 +202,47 @@ impl Peers {
         };
         let answer = self.inner.transport.call(to, call, deadline).await;
         timing.has_ended = true;
-        if matches!(answer, Err(PeerCallError::NotSent { .. })) {
+        if matches!(answer, Err(PeerCallError::NotSent(_))) {
             timing.asked_at = None;
         }
         drop(timing);
         match answer {
             Ok(reply::Body::Error(error)) => Err(Box::pin(self.refused(error)).await),
             Ok(body) => Ok(body),
-            Err(error) => Err(self.unanswered(&error)),
+            Err(error) => Err(self.unanswered(to, error)),
         }
     }
 
     /// Returns a node's name for people, or its id if the placement has no name for it.
-    pub(super) fn name_of(&self, node: NodeId) -> String {
+    fn name_of(&self, node: NodeId) -> String {
         let placement = self.inner.placement.current();
         let member = placement.as_ref().and_then(|held| held.node_by_id(node));
         member.map_or_else(|| format!("node {node}"), |member| member.name.clone())
     }
 
     /// Converts the error of a request that got no reply.
-    fn unanswered(&self, error: &PeerCallError) -> PeerFailure {
+    fn unanswered(&self, node: NodeId, error: PeerCallError) -> PeerFailure {
+        let name = self.name_of(node);
         match error {
-            PeerCallError::NotSent { node, why } => {
-                PeerFailure::NotSent(format!("{} was not asked: {why}", self.name_of(*node)))
+            PeerCallError::NotSent(why) => {
+                PeerFailure::NotSent(format!("{name} was not asked: {why}"))
             }
-            PeerCallError::Lost { node, why } => {
-                PeerFailure::Lost(format!("{} did not answer: {why}", self.name_of(*node)))
-            }
+            PeerCallError::Lost(why) => PeerFailure::Lost(format!("{name} did not answer: {why}")),
         }
+    }
+
+    /// Returns what `kind` finds in a reply. If it finds nothing, the peer has answered another question.
+    fn of_kind<R>(
+        &self,
+        from: NodeId,
+        reply: reply::Body,
+        kind: impl FnOnce(reply::Body) -> Option<R>,
+    ) -> Result<R, PeerFailure> {
+        let found: &str = (&reply).into();
+        kind(reply).ok_or_else(|| {
+            let name = self.name_of(from);
+            PeerFailure::Lost(format!("{name} answered another question ({found})"))
+        })
     }
 
     async fn refused(&self, error: PeerError) -> PeerFailure {
@@ -480,48 +304,171 @@ impl Peers {
             Ok(_) | Err(_) => false,
         }
     }
-
-    fn read_page(&self, from: NodeId, reply: reply::Body) -> Result<StatesPage, PeerFailure> {
-        match reply {
-            reply::Body::ScanStates(reply) => wire::read_states(reply)
-                .map_err(|error| self.bad_answer(from, &format!("a bad page: {error}"))),
-            other => Err(self.unexpected(from, &other)),
-        }
-    }
-
-    pub(super) fn unexpected(&self, from: NodeId, body: &reply::Body) -> PeerFailure {
-        let (name, kind) = (self.name_of(from), kind_of(body));
-        PeerFailure::Lost(format!("{name} answered another question ({kind})"))
-    }
 }
 
-fn kind_of(body: &reply::Body) -> &'static str {
-    match body {
-        reply::Body::Read(_) => "read",
-        reply::Body::Digest(_) => "digest",
-        reply::Body::Digests(_) => "digests",
-        reply::Body::Merge(_) => "merge",
-        reply::Body::Write(_) => "write",
-        reply::Body::InstallPlacement(_) => "install_placement",
-        reply::Body::HintCredit(_) => "hint_credit",
-        reply::Body::DeliverHints(_) => "deliver_hints",
-        reply::Body::SloppyRoom(_) => "sloppy_room",
-        reply::Body::KeepSloppy(_) => "keep_sloppy",
-        reply::Body::Gossip(_) => "gossip",
-        reply::Body::Reach(_) => "reach",
-        reply::Body::Tombstones(_) => "tombstones",
-        reply::Body::CountHints(_) => "count_hints",
-        reply::Body::ScanStates(_) => "scan_states",
-        reply::Body::Disk(_) => "disk",
-        reply::Body::ShareKeyspaces(_) => "share_keyspaces",
-        reply::Body::VoteKeyspaces(_) => "vote_keyspaces",
-        reply::Body::Error(_) => "error",
-        reply::Body::Tree(_) => "tree",
-        reply::Body::Leaves(_) => "leaves",
-        reply::Body::Types(_) => "types",
-        reply::Body::Publish(_) => "publish",
-        reply::Body::ForgetCaches(_) => "forget_caches",
-        reply::Body::Vote(_) => "vote",
-        reply::Body::Propose(_) => "propose",
+impl Peer<'_> {
+    /// Reads a key's state from a peer; `None`: the peer has no record of the key.
+    pub async fn read(self, address: &KeyAddress) -> Result<Option<KeyState>, PeerFailure> {
+        let body = request::Body::Read(Read {
+            key: Some(wire::record_ref(address)),
+            ancestries: false,
+        });
+        let reply = self.ask(body, reply_of!(Read)).await?;
+        let state = wire::read_state(reply.state.as_ref());
+        state.map_err(|error| self.sent_bad("state", &error))
+    }
+
+    /// Reads from a peer what the last writes of a key began with, as far as the peer remembers them.
+    pub async fn ancestries(self, address: &KeyAddress) -> Result<Vec<Ancestry>, PeerFailure> {
+        let body = request::Body::Read(Read {
+            key: Some(wire::record_ref(address)),
+            ancestries: true,
+        });
+        let reply = self.ask(body, reply_of!(Read)).await?;
+        let all = reply.ancestries.iter();
+        let all: Result<_, _> = all.filter_map(wire::read_ancestry).collect();
+        all.map_err(|error| self.sent_bad("state", &error))
+    }
+
+    /// Reads the digest of a key's state from a peer; `None`: the peer has no record of the key.
+    pub async fn digest(self, address: &KeyAddress) -> Result<Option<u64>, PeerFailure> {
+        let body = request::Body::Digest(ReadDigest {
+            key: Some(wire::record_ref(address)),
+        });
+        let reply = self.ask(body, reply_of!(Digest)).await?;
+        Ok(reply.digest)
+    }
+
+    /// Reads the digests of several keys of one keyspace from a peer, in their order. `None`: the peer has no record of
+    /// that key.
+    pub async fn digests(
+        self,
+        keyspace: &KeyspaceName,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Option<u64>>, PeerFailure> {
+        let (keyspace, asked) = (keyspace.as_str().to_owned(), keys.len());
+        let body = request::Body::Digests(ReadDigests { keyspace, keys });
+        let of_all_keys = |reply| match reply {
+            reply::Body::Digests(reply) if reply.digests.len() == asked => Some(reply),
+            _ => None,
+        };
+        let reply = self.ask(body, of_all_keys).await?;
+        Ok(reply.digests.iter().map(|reply| reply.digest).collect())
+    }
+
+    /// Merges a state, in causality's encoding, into the peer's. If this succeeds, it is as durable there as the
+    /// keyspace requires.
+    pub async fn merge(
+        self,
+        address: &KeyAddress,
+        state: Bytes,
+        reason: MergeReason,
+        stamped: Option<Instant>,
+    ) -> Result<(), PeerFailure> {
+        let key = Some(wire::record_ref(address));
+        let lifetime = stamped.map(|stamped| self.deadline.saturating_duration_since(stamped));
+        let lifetime_ms = lifetime.map_or(0, wire::milliseconds);
+        let body = request::Body::Merge(Merge {
+            key,
+            state,
+            reason: reason.into(),
+            lifetime_ms: u32::try_from(lifetime_ms).unwrap_or(u32::MAX),
+        });
+        self.ask(body, reply_of!(Merge)).await?;
+        Ok(())
+    }
+
+    /// Asks a peer that owns the key to coordinate a write.
+    pub async fn write(self, write: &QuorumWrite) -> Result<Written, PeerFailure> {
+        let quorum = |count: usize| u32::try_from(count).expect("at most 255 owners");
+        let body = request::Body::Write(Write {
+            key: Some(wire::key_ref(&write.keyspace, &write.key, None)),
+            value: write.value.clone(),
+            clock: wire::clock(&write.context),
+            ttl: write.ttl.map_or(0, TimeToLive::seconds),
+            write_quorum: quorum(write.write_quorum.count),
+            read_quorum: quorum(write.read_quorum.count),
+            write_majority: write.write_quorum.is_majority,
+            read_majority: write.read_quorum.is_majority,
+            write_all: write.write_quorum.is_all,
+            read_all: write.read_quorum.is_all,
+            request_client: write.request_id.client,
+            request_sequence: write.request_id.sequence,
+            sloppy: write.sloppy,
+        });
+        let reply = self.ask(body, reply_of!(Write)).await?;
+        Ok(Written {
+            clock: wire::read_clock(&reply.clock),
+            version: reply.version,
+            existed: reply.existed,
+            sloppy: reply.sloppy,
+        })
+    }
+
+    /// Reads a page of the states that another owner holds of a partition. With `limit_bytes` = 0 it contains no states
+    /// and only tells who the peer is.
+    pub async fn states(self, question: ScanStates) -> Result<StatesPage, PeerFailure> {
+        let body = request::Body::ScanStates(question);
+        self.read_page(body).await
+    }
+
+    /// Reads a page of the heads that an owner holds of a partition: the part of each key's state that a listing needs.
+    pub async fn heads(
+        self,
+        partition: PartitionId,
+        wanted: &HeadsWanted,
+    ) -> Result<StatesPage, PeerFailure> {
+        let body = request::Body::ScanHeads(wire::scan_heads(partition, wanted));
+        self.read_page(body).await
+    }
+
+    /// Asks the peer for a report on its disk.
+    pub async fn disk_report(self) -> Result<DiskReport, PeerFailure> {
+        let body = request::Body::AskDisk(AskDisk {});
+        let reply = self.ask(body, reply_of!(Disk)).await?;
+        Ok(wire::read_disk_report(reply))
+    }
+
+    async fn read_page(&self, body: request::Body) -> Result<StatesPage, PeerFailure> {
+        let reply = self.ask(body, reply_of!(ScanStates)).await?;
+        wire::read_states(reply).map_err(|error| self.sent_bad("page", &error))
+    }
+
+    /// Sends a request, once more if the peer first needs our placement. `kind`: as in [`Peers::of_kind`].
+    pub(super) async fn ask<R>(
+        &self,
+        body: request::Body,
+        kind: impl FnOnce(reply::Body) -> Option<R>,
+    ) -> Result<R, PeerFailure> {
+        let peers = self.peers;
+        let asked_at = peers.inner.clock.now();
+        let call = Call {
+            epoch: self.epoch,
+            session: peers.session,
+            body,
+        };
+        let held = match peers.ask_once(self.node, call.clone(), self.deadline).await {
+            Err(PeerFailure::Behind(held)) => held,
+            first => return peers.of_kind(self.node, first?, kind),
+        };
+        // On the heap, like everything rare: otherwise each request would be as large as all of this.
+        if !Box::pin(peers.hand_over_placement(self.node, asked_at, self.deadline)).await {
+            return Err(PeerFailure::Behind(held));
+        }
+        let second = Box::pin(peers.ask_once(self.node, call, self.deadline)).await;
+        peers.of_kind(self.node, second?, kind)
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.peers.name_of(self.node)
+    }
+
+    /// Returns the failure of a call whose answer can't be used; `what` says what the peer has sent.
+    pub(super) fn bad_answer(&self, what: &str) -> PeerFailure {
+        PeerFailure::Lost(format!("{} sent {what}", self.name()))
+    }
+
+    pub(super) fn sent_bad(&self, what: &str, error: &impl Display) -> PeerFailure {
+        self.bad_answer(&format!("a bad {what}: {error}"))
     }
 }

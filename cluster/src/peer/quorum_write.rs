@@ -33,7 +33,7 @@ pub struct QuorumWrite {
 }
 
 /// Answer to a successful write or delete.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Written {
     /// The versions that the client has now seen.
     pub clock: VersionVector,

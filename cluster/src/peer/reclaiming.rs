@@ -10,15 +10,14 @@ use annulus_causality::VnodeId;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName};
 use annulus_proto::peer::v1::{
     ConfirmTombstones, CountHints, ForgetCaches, KnownSites, RemoveTombstones, Tombstone,
-    TombstoneFound as FoundCode, TombstonesReply, reply, request,
+    TombstoneFound as FoundCode, TombstonesReply, request,
 };
 use annulus_replica::replica::{TombstoneFound, TombstonesFound};
 use annulus_replica::storage::key_encoding::Member;
-use annulus_ring::{NodeId, PartitionId, RingEpoch};
+use annulus_ring::PartitionId;
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use super::peers::{PeerFailure, Peers};
+use super::peers::{Peer, PeerFailure, reply_of};
 use super::wire;
 
 /// Most tombstones that one request names.
@@ -39,102 +38,70 @@ pub struct NamedTombstone {
     pub digest: u128,
 }
 
-impl Peers {
+impl Peer<'_> {
     /// Asks whether the peer holds exactly these tombstones, durably (phase 1 of their removal).
     ///
     /// Also returns which other sites the peer knows, if its version tells that.
     pub async fn confirm_tombstones(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
+        self,
         tombstones: &[NamedTombstone],
-        deadline: Instant,
     ) -> Result<(TombstonesFound, Option<KnownSites>), PeerFailure> {
         let body = request::Body::ConfirmTombstones(ConfirmTombstones {
             tombstones: tombstones.iter().map(write_tombstone).collect(),
         });
-        let reply = self.ask_about(to, epoch, body, tombstones.len(), deadline);
-        let reply = reply.await?;
+        let reply = self.ask_about(body, tombstones.len()).await?;
         Ok((read_reply(&reply), reply.sites))
     }
 
     /// Asks what the peer knows of other sites; `None`: its version does not say.
-    pub async fn known_sites(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        deadline: Instant,
-    ) -> Result<Option<KnownSites>, PeerFailure> {
-        Ok(self.confirm_tombstones(to, epoch, &[], deadline).await?.1)
+    pub async fn known_sites(self) -> Result<Option<KnownSites>, PeerFailure> {
+        Ok(self.confirm_tombstones(&[]).await?.1)
     }
 
     /// Asks the peer to remove the tombstones that have not changed since that vnode confirmed them (phase 2).
     pub async fn remove_tombstones(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (vnode, tombstones): (VnodeId, &[NamedTombstone]),
-        deadline: Instant,
+        self,
+        vnode: VnodeId,
+        tombstones: &[NamedTombstone],
     ) -> Result<TombstonesFound, PeerFailure> {
         let body = request::Body::RemoveTombstones(RemoveTombstones {
             vnode: vnode.0,
             tombstones: tombstones.iter().map(write_tombstone).collect(),
         });
-        let reply = self.ask_about(to, epoch, body, tombstones.len(), deadline);
-        Ok(read_reply(&reply.await?))
+        Ok(read_reply(&self.ask_about(body, tombstones.len()).await?))
     }
 
     /// Asks how many undelivered sloppy writes the peer keeps for a partition's owners.
-    pub async fn count_hints(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        partition: PartitionId,
-        deadline: Instant,
-    ) -> Result<u64, PeerFailure> {
+    pub async fn count_hints(self, partition: PartitionId) -> Result<u64, PeerFailure> {
         let partition = partition.0.into();
         let body = request::Body::CountHints(CountHints { partition });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::CountHints(reply) => Ok(reply.undelivered),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(CountHints)).await?;
+        Ok(reply.undelivered)
     }
 
     /// Asks the peer to forget what its caches hold of a partition. A peer whose version does not know caches has none.
-    pub async fn forget_caches(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        partition: PartitionId,
-        deadline: Instant,
-    ) -> Result<(), PeerFailure> {
+    pub async fn forget_caches(self, partition: PartitionId) -> Result<(), PeerFailure> {
         let partition = partition.0.into();
         let body = request::Body::ForgetCaches(ForgetCaches { partition });
-        match self.ask(to, epoch, body, deadline).await {
-            Ok(reply::Body::ForgetCaches(_)) => Ok(()),
-            Ok(other) => Err(self.unexpected(to, &other)),
+        match self.ask(body, reply_of!(ForgetCaches)).await {
             Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unsupported => Ok(()),
-            Err(failure) => Err(failure),
+            answer => answer.map(drop),
         }
     }
 
     async fn ask_about(
         &self,
-        to: NodeId,
-        epoch: RingEpoch,
         body: request::Body,
         count: usize,
-        deadline: Instant,
     ) -> Result<TombstonesReply, PeerFailure> {
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Tombstones(reply) if reply.found.len() == count => Ok(reply),
-            reply::Body::Tombstones(reply) => Err(PeerFailure::Lost(format!(
-                "{} answered for {} of {count} keys",
-                self.name_of(to),
-                reply.found.len()
-            ))),
-            other => Err(self.unexpected(to, &other)),
+        let reply = self.ask(body, reply_of!(Tombstones)).await?;
+        if reply.found.len() != count {
+            let (name, found) = (self.name(), reply.found.len());
+            return Err(PeerFailure::Lost(format!(
+                "{name} answered for {found} of {count} keys"
+            )));
         }
+        Ok(reply)
     }
 }
 

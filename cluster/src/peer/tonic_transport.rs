@@ -12,13 +12,12 @@ use annulus_ring::NodeId;
 use annulus_tls::Certificates;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::cluster_name::ClusterName;
-use super::link::{CalledFrom, Link, MadeWith};
+use super::link::{Link, OwnSide};
 use super::outbox::Outbox;
 use super::transport::{Call, PeerCallError, Reachability, Transport};
 use crate::net::Network;
@@ -30,30 +29,10 @@ pub struct TonicTransport(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    network: Network,
-    cluster_name: ClusterName,
-    placement: PlacementStore,
-    clock: Arc<dyn Clock>,
-    randomness: Arc<dyn Randomness>,
-    links: Mutex<BTreeMap<NodeId, Handle>>,
-    /// Locked by the link that is being reconnected for new certificates, so that it is only one at a time.
-    renewals: Arc<AsyncMutex<()>>,
+    own: Arc<OwnSide>,
+    links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
-}
-
-#[derive(Debug)]
-struct Handle {
-    outbox: Arc<Outbox>,
-    stop: CancellationToken,
-    made_with: MadeWith,
-    called_from: CalledFrom,
-}
-
-impl Handle {
-    fn is_connected(&self) -> bool {
-        self.outbox.reachability().get() == Reachability::Connected
-    }
 }
 
 impl TonicTransport {
@@ -67,24 +46,22 @@ impl TonicTransport {
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> Self {
-        let (links, renewals) = (Mutex::default(), Arc::default());
-        let inner = Inner {
+        let own = Arc::new(OwnSide {
             network,
             cluster_name,
             placement,
             clock,
             randomness,
-            links,
-            renewals,
+            renewals: Arc::default(),
+        });
+        let transport = Self(Arc::new(Inner {
+            own,
+            links: Mutex::default(),
             tasks,
             shutdown,
-        };
-        let transport = Self(Arc::new(inner));
-        let follower = transport.clone();
-        transport
-            .0
-            .tasks
-            .spawn(async move { follower.follow_placement().await });
+        }));
+        let following = transport.clone().follow_placement();
+        transport.0.tasks.spawn(following);
         transport
     }
 
@@ -101,23 +78,23 @@ impl TonicTransport {
     /// address, without waiting for the end of its pause.
     pub fn called_from(&self, peer: NodeId, origin: IpAddr) {
         if let Some(link) = self.0.links.lock().get(&peer) {
-            link.called_from.set(Some((origin, self.0.clock.now())));
+            link.called_from.set(Some((origin, self.0.own.clock.now())));
         }
     }
 
     /// Returns the certificates that this node presents to others, if it has any.
     pub fn certificates(&self) -> Option<&Certificates> {
-        self.0.network.certificates()
+        self.0.own.network.certificates()
     }
 
     /// Returns the name of the issue of certificates and terms by which all present streams were made; empty: there is
     /// none, or some streams have still to be reconnected.
     pub fn certificates_issue(&self) -> String {
-        let Some(held) = self.0.network.held() else {
+        let Some(held) = self.0.own.network.held() else {
             return String::new();
         };
         let links = self.0.links.lock();
-        let is_old = |link: &Handle| {
+        let is_old = |link: &Arc<Link>| {
             let made_with = link.made_with.lock();
             link.is_connected() && !made_with.as_ref().is_some_and(|it| Arc::ptr_eq(it, &held))
         };
@@ -127,21 +104,21 @@ impl TonicTransport {
         held.terms.issue.clone()
     }
 
-    async fn follow_placement(&self) {
+    async fn follow_placement(self) {
         loop {
-            let seen = self.0.placement.epoch();
+            let seen = self.0.own.placement.epoch();
             self.match_placement();
             tokio::select! {
                 biased;
                 () = self.0.shutdown.cancelled() => return,
-                () = self.0.placement.epoch_after(seen) => {}
+                () = self.0.own.placement.epoch_after(seen) => {}
             }
         }
     }
 
     /// Opens a link to each new node of the placement, and closes those to nodes that left.
     fn match_placement(&self) {
-        let Some(placement) = self.0.placement.current() else {
+        let Some(placement) = self.0.own.placement.current() else {
             return;
         };
         let mut links = self.0.links.lock();
@@ -153,47 +130,28 @@ impl TonicTransport {
             stays
         });
         for node in placement.nodes() {
-            if node.id != self.0.placement.node() && !links.contains_key(&node.id) {
+            if node.id != self.0.own.placement.node() && !links.contains_key(&node.id) {
                 links.insert(node.id, self.open_link(node.id));
             }
         }
     }
 
-    fn open_link(&self, peer: NodeId) -> Handle {
-        let outbox = Arc::new(Outbox::new(peer));
-        let stop = self.0.shutdown.child_token();
-        let made_with = MadeWith::default();
-        let called_from = Arc::new(Watched::new(None));
-        let link = Link {
+    fn open_link(&self, peer: NodeId) -> Arc<Link> {
+        let link = Arc::new(Link {
+            own: self.0.own.clone(),
             peer,
-            outbox: outbox.clone(),
-            network: self.0.network.clone(),
-            cluster_name: self.0.cluster_name.clone(),
-            placement: self.0.placement.clone(),
-            clock: self.0.clock.clone(),
-            randomness: self.0.randomness.clone(),
-            renewals: self.0.renewals.clone(),
-            made_with: made_with.clone(),
-            called_from: called_from.clone(),
-        };
-        self.0.tasks.spawn(link.run(stop.clone()));
-        Handle {
-            outbox,
-            stop,
-            made_with,
-            called_from,
-        }
+            outbox: Arc::new(Outbox::new()),
+            stop: self.0.shutdown.child_token(),
+            made_with: Mutex::default(),
+            called_from: Watched::new(None),
+        });
+        self.0.tasks.spawn(link.clone().run());
+        link
     }
 
     /// Returns the outbox of a node. If the node is new in the placement, its link is opened now.
     fn outbox(&self, node: NodeId) -> Option<Arc<Outbox>> {
-        let find = || {
-            self.0
-                .links
-                .lock()
-                .get(&node)
-                .map(|link| link.outbox.clone())
-        };
+        let find = || Some(self.0.links.lock().get(&node)?.outbox.clone());
         find().or_else(|| {
             self.match_placement();
             find()
@@ -212,10 +170,7 @@ impl Transport for TonicTransport {
             Some(outbox) => outbox
                 .enqueue(call, deadline)
                 .map(|ticket| (outbox, ticket)),
-            None => Err(PeerCallError::NotSent {
-                node: to,
-                why: "it is not in the placement",
-            }),
+            None => Err(PeerCallError::NotSent("it is not in the placement")),
         };
         Box::pin(async move {
             let (outbox, mut ticket) = ticket?;
@@ -225,14 +180,9 @@ impl Transport for TonicTransport {
             };
             let answered = timeout_at(deadline, &mut ticket.answer).await;
             waiting.id = None;
-            if let Ok(answered) = answered {
-                let dropped = PeerCallError::Lost {
-                    node: to,
-                    why: "its link ended",
-                };
-                answered.unwrap_or(Err(dropped))
-            } else {
-                Err(outbox.give_up(ticket.id, "the deadline passed"))
+            match answered {
+                Ok(answered) => answered.unwrap_or(Err(PeerCallError::Lost("its link ended"))),
+                Err(_) => Err(outbox.give_up(ticket.id, "the deadline passed")),
             }
         })
     }

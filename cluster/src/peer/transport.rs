@@ -25,23 +25,13 @@ impl Call {
     }
 }
 
-/// Why a request got no reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why a request got no reply, with the reason for error messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerCallError {
     /// The request was not sent: nothing happened.
-    NotSent {
-        /// The node that was to be asked.
-        node: NodeId,
-        /// The reason, for error messages.
-        why: &'static str,
-    },
+    NotSent(&'static str),
     /// The request was sent: it may have been carried out.
-    Lost {
-        /// The node that was asked.
-        node: NodeId,
-        /// The reason, for error messages.
-        why: &'static str,
-    },
+    Lost(&'static str),
 }
 
 /// Whether a node can be reached, as far as is known.

@@ -1,8 +1,7 @@
 //! Converts hash trees to and from messages.
 
-use annulus_causality::{Actor, Dot, KeyEpoch, VnodeId};
 use annulus_proto::model::FieldRefused;
-use annulus_proto::peer::v1::{self as pb, ClockEntry};
+use annulus_proto::peer::v1::{self as pb};
 use annulus_replica::hash_tree::{
     Block, KeySummary, Leaf, LeafKeys, LeafPart, PartRange, TheirPart,
 };
@@ -42,23 +41,14 @@ pub fn leaf(keys: LeafKeys) -> pb::Leaf {
 }
 
 pub(super) fn read_leaf(leaf: pb::Leaf) -> Result<LeafKeys, FieldRefused> {
-    let pb::Leaf {
-        number,
-        damaged,
-        keys,
-        crowded,
-        ..
-    } = leaf;
-    let leaf = Leaf::new(number);
-    let leaf = leaf.ok_or_else(|| FieldRefused::invalid("leaf", "must be below 262144"))?;
-    let keys = keys
-        .into_iter()
-        .map(read_summary)
-        .collect::<Result<_, _>>()?;
+    let number = Leaf::new(leaf.number);
+    let number = number.ok_or_else(|| FieldRefused::invalid("leaf", "must be below 262144"))?;
+    let keys = leaf.keys.into_iter().map(read_summary);
+    let keys = keys.collect::<Result<_, _>>()?;
     Ok(LeafKeys {
-        leaf,
-        is_crowded: crowded,
-        keys: (!damaged).then_some(keys),
+        leaf: number,
+        is_crowded: leaf.crowded,
+        keys: (!leaf.damaged).then_some(keys),
     })
 }
 
@@ -116,11 +106,6 @@ pub(super) fn read_part(answer: pb::Leaf) -> Result<Option<TheirPart>, FieldRefu
 }
 
 fn summary(summary: &KeySummary) -> pb::KeySummary {
-    let dot = |dot: &Dot| ClockEntry {
-        vnode: dot.actor.vnode.0,
-        key_epoch: dot.actor.epoch.0,
-        counter: dot.counter,
-    };
     pb::KeySummary {
         key: Some(wire::key_ref(
             &summary.keyspace,
@@ -128,27 +113,25 @@ fn summary(summary: &KeySummary) -> pb::KeySummary {
             summary.member.as_ref(),
         )),
         clock: wire::clock(&summary.clock),
-        dots: summary.dots.iter().map(dot).collect(),
+        dots: summary.dots.iter().copied().map(wire::entry).collect(),
     }
 }
 
 fn read_summary(summary: pb::KeySummary) -> Result<KeySummary, FieldRefused> {
     let (keyspace, key, member) = wire::read_key_ref(summary.key)?;
-    let dot = |entry: &ClockEntry| {
-        Actor::new(VnodeId(entry.vnode), KeyEpoch(entry.key_epoch)).dot(entry.counter)
-    };
     Ok(KeySummary {
         keyspace,
         key,
         member,
         clock: wire::read_clock(&summary.clock),
-        dots: summary.dots.iter().map(dot).collect(),
+        dots: summary.dots.iter().map(wire::read_dot).collect(),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulus_causality::{Actor, KeyEpoch, VnodeId};
     use annulus_proto::model::{Key, KeyspaceName};
     use annulus_replica::storage::key_encoding::Member;
 

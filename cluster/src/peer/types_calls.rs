@@ -4,26 +4,22 @@ use annulus_causality::{Cut, HlcStamp, KeyState, VnodeId};
 use annulus_proto::model::{Consistency, FieldRefused};
 use annulus_proto::peer::v1::{
     AskTypes, CountMembers, CrowdReply, ForwardedUpdate, KeyRef, MemberCut, MemberState,
-    MembersReply, RefusalReason, ScanMembers, TypesReply, UpdateRefused, VnodeCut, ask_types,
-    reply, request, types_reply,
+    MembersReply, RefusalReason, ScanMembers, UpdateRefused, VnodeCut, ask_types, reply, request,
+    types_reply,
 };
 use annulus_replica::replica::{Crowd, KeyAddress, MemberKnown, MembersPage, MembersWanted};
 use annulus_replica::storage::key_encoding::Member;
 use annulus_replica::types::{Kind, Refusal, Update, Updated, wire as types};
-use annulus_ring::{NodeId, RingEpoch};
-use tokio::time::Instant;
 
-use super::peers::{PeerFailure, Peers};
+use super::peers::{Peer, PeerFailure};
 use super::{Quorum, wire};
 
-impl Peers {
+impl Peer<'_> {
     /// Asks a peer that owns the key to coordinate an update that `write_quorum` owners must hold.
     pub async fn update(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (update, write_quorum): (&Update, Quorum),
-        deadline: Instant,
+        self,
+        update: &Update,
+        write_quorum: Quorum,
     ) -> Result<Updated, PeerFailure> {
         let level = if write_quorum.is_majority {
             Consistency::Quorum.to_string()
@@ -35,25 +31,23 @@ impl Peers {
         let short_pops = update.short_pops;
         let update = Some(types::write_update(update, level));
         let ask = ask_types::Ask::Update(ForwardedUpdate { update, short_pops });
-        match self.ask_types(to, epoch, ask, deadline).await? {
+        match self.ask_types(ask).await? {
             types_reply::Answer::Updated(answers) => {
                 Ok(Updated::Done(types::read_answers(answers)))
             }
             types_reply::Answer::Refused(refused) => {
                 let refused = read_refusal(&refused);
-                refused.ok_or_else(|| self.bad_answer(to, "a refusal for no known reason"))
+                refused.ok_or_else(|| self.bad_answer("a refusal for no known reason"))
             }
-            _ => Err(self.bad_answer(to, "an answer to another question")),
+            _ => Err(self.bad_answer("an answer to another question")),
         }
     }
 
     /// Reads a page of the members of a key that a peer, which owns the key, knows.
     pub async fn members(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (address, wanted): (&KeyAddress, &MembersWanted),
-        deadline: Instant,
+        self,
+        address: &KeyAddress,
+        wanted: &MembersWanted,
     ) -> Result<MembersPage, PeerFailure> {
         let ask = ask_types::Ask::Scan(ScanMembers {
             key: Some(wire::record_ref(address)),
@@ -64,52 +58,42 @@ impl Peers {
             states: wanted.states,
             cut: Some(write_cut(&wanted.cut)),
         });
-        match self.ask_types(to, epoch, ask, deadline).await? {
+        match self.ask_types(ask).await? {
             types_reply::Answer::Members(page) => {
-                let page = read_page(page);
-                page.map_err(|error| self.bad_answer(to, &format!("a bad page: {error}")))
+                read_page(page).map_err(|error| self.sent_bad("page", &error))
             }
-            _ => Err(self.bad_answer(to, "an answer to another question")),
+            _ => Err(self.bad_answer("an answer to another question")),
         }
     }
 
     /// Asks a peer that owns the key how many members it knows, without those that the cut deletes. `readable`: it
     /// answers once its reads show them.
     pub async fn crowd(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (address, cut, readable): (&KeyAddress, &Cut, bool),
-        deadline: Instant,
+        self,
+        address: &KeyAddress,
+        cut: &Cut,
+        readable: bool,
     ) -> Result<Crowd, PeerFailure> {
         let ask = ask_types::Ask::Count(CountMembers {
             key: Some(wire::record_ref(address)),
             cut: Some(write_cut(cut)),
             readable,
         });
-        match self.ask_types(to, epoch, ask, deadline).await? {
+        match self.ask_types(ask).await? {
             types_reply::Answer::Crowd(crowd) => {
-                let crowd = read_crowd(&crowd);
-                crowd.map_err(|error| self.bad_answer(to, &format!("a bad count: {error}")))
+                read_crowd(&crowd).map_err(|error| self.sent_bad("count", &error))
             }
-            _ => Err(self.bad_answer(to, "an answer to another question")),
+            _ => Err(self.bad_answer("an answer to another question")),
         }
     }
 
-    async fn ask_types(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        ask: ask_types::Ask,
-        deadline: Instant,
-    ) -> Result<types_reply::Answer, PeerFailure> {
+    async fn ask_types(&self, ask: ask_types::Ask) -> Result<types_reply::Answer, PeerFailure> {
         let body = request::Body::Types(AskTypes { ask: Some(ask) });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Types(TypesReply {
-                answer: Some(answer),
-            }) => Ok(answer),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let answer = |reply| match reply {
+            reply::Body::Types(reply) => reply.answer,
+            _ => None,
+        };
+        self.ask(body, answer).await
     }
 }
 
@@ -183,11 +167,11 @@ pub fn write_page(page: MembersPage) -> types_reply::Answer {
 
 fn read_page(page: MembersReply) -> Result<MembersPage, FieldRefused> {
     let members = page.members.into_iter().map(|known| {
-        let state = wire::read_state(known.state.as_ref());
+        let state = known.state.map(|state| wire::state_in("state", &state));
         Ok(MemberKnown {
             member: Member::new(known.member)?,
             digest: known.digest,
-            state: state.map_err(|error| FieldRefused::invalid("state", error.to_string()))?,
+            state: state.transpose()?,
         })
     });
     Ok(MembersPage {

@@ -3,8 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{Actor, Ancestry, CodecError, KeyEpoch, KeyState, VersionVector, VnodeId};
-use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError};
+use annulus_causality::{
+    Actor, Ancestry, CodecError, Dot, KeyEpoch, KeyState, VersionVector, VnodeId,
+};
+use annulus_proto::model::{
+    ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError, TimeToLive,
+};
 use annulus_proto::peer::v1::{
     self as pb, ClockEntry, DiskReply, KeyRef, PeerError, ScanHeads, ScanStatesReply, StoredState,
 };
@@ -64,13 +68,21 @@ pub(super) fn read_disk_report(reply: DiskReply) -> DiskReport {
     }
 }
 
+pub(super) fn entry(dot: Dot) -> ClockEntry {
+    ClockEntry {
+        vnode: dot.actor.vnode.0,
+        key_epoch: dot.actor.epoch.0,
+        counter: dot.counter,
+    }
+}
+
+pub(super) fn read_dot(entry: &ClockEntry) -> Dot {
+    Actor::new(VnodeId(entry.vnode), KeyEpoch(entry.key_epoch)).dot(entry.counter)
+}
+
 pub fn clock(clock: &VersionVector) -> Vec<ClockEntry> {
-    let entry = |(actor, counter): (Actor, u64)| ClockEntry {
-        vnode: actor.vnode.0,
-        key_epoch: actor.epoch.0,
-        counter,
-    };
-    clock.iter().map(entry).collect()
+    let dots = clock.iter().map(|(actor, counter)| Dot { actor, counter });
+    dots.map(entry).collect()
 }
 
 pub fn read_clock(entries: &[ClockEntry]) -> VersionVector {
@@ -91,13 +103,22 @@ pub(super) fn read_state(bytes: Option<&Bytes>) -> Result<Option<KeyState>, Code
     bytes.map(KeyState::decode).transpose()
 }
 
+/// Decodes the state in a field of a message.
+pub fn state_in(field: &'static str, bytes: &Bytes) -> Result<KeyState, FieldRefused> {
+    KeyState::decode(bytes).map_err(|error| FieldRefused::invalid(field, error.to_string()))
+}
+
+/// Reads a time to live; `None`: it is 0, which stands for none.
+pub fn read_ttl(seconds: u64) -> Result<Option<TimeToLive>, FieldRefused> {
+    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+    (seconds != 0)
+        .then(|| TimeToLive::from_seconds(seconds))
+        .transpose()
+}
+
 pub fn ancestry(write: &Ancestry) -> pb::Ancestry {
     pb::Ancestry {
-        event: Some(ClockEntry {
-            vnode: write.dot.actor.vnode.0,
-            key_epoch: write.dot.actor.epoch.0,
-            counter: write.dot.counter,
-        }),
+        event: Some(entry(write.dot)),
         seen: clock(&write.seen),
         found: write.found.as_ref().map(|found| found.encode()),
     }
@@ -106,10 +127,9 @@ pub fn ancestry(write: &Ancestry) -> pb::Ancestry {
 /// Reads what a write began with; `None`: it names no event.
 pub(super) fn read_ancestry(write: &pb::Ancestry) -> Option<Result<Ancestry, CodecError>> {
     let event = write.event.as_ref()?;
-    let actor = Actor::new(VnodeId(event.vnode), KeyEpoch(event.key_epoch));
     let found = read_state(write.found.as_ref());
     Some(found.map(|found| Ancestry {
-        dot: actor.dot(event.counter),
+        dot: read_dot(event),
         seen: read_clock(&write.seen),
         found: found.map(Arc::new),
     }))

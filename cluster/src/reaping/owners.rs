@@ -99,7 +99,9 @@ impl Owners<'_> {
         deadline: Instant,
     ) -> Result<TombstonesFound, Reason> {
         let peers = &self.parts.peers;
-        let asked = peers.confirm_tombstones(owner, placement.epoch(), tombstones, deadline);
+        let asked = peers
+            .to(owner, placement.epoch(), deadline)
+            .confirm_tombstones(tombstones);
         let (found, theirs) = asked.await.map_err(|failure| reason_of(&failure))?;
         let own = self.parts.site_notes.known().fingerprint;
         if theirs.is_some_and(|theirs| theirs.fingerprint != own) {
@@ -123,8 +125,8 @@ impl Owners<'_> {
         let members = self.members(placement);
         let others = members.filter(|node| *node != self.parts.placement.node());
         let asked = others.map(|node| async move {
-            let peers = &self.parts.peers;
-            let same = match peers.known_sites(node, placement.epoch(), deadline).await {
+            let peer = self.parts.peers.to(node, placement.epoch(), deadline);
+            let same = match peer.known_sites().await {
                 Ok(theirs) => same_sites(own, theirs.as_ref()).map_err(Reason::Site),
                 Err(failure) => Err(reason_of_member(&failure)),
             };
@@ -148,7 +150,8 @@ impl Owners<'_> {
         } else {
             let peers = &self.parts.peers;
             peers
-                .remove_tombstones(owner, placement.epoch(), (vnode, tombstones), deadline)
+                .to(owner, placement.epoch(), deadline)
+                .remove_tombstones(vnode, tombstones)
                 .await
                 .map_err(|failure| reason_of(&failure))?
         };
@@ -188,7 +191,8 @@ impl Owners<'_> {
             } else {
                 let peers = &self.parts.peers;
                 peers
-                    .count_hints(node, placement.epoch(), partition, deadline)
+                    .to(node, placement.epoch(), deadline)
+                    .count_hints(partition)
                     .await
             };
             let reason = match undelivered {
@@ -283,7 +287,8 @@ impl Owners<'_> {
             if owner == parts.placement.node() {
                 return parts.replica.read(address).await.ok();
             }
-            parts.peers.read(owner, epoch, address, deadline).await.ok()
+            let peer = parts.peers.to(owner, epoch, deadline);
+            peer.read(address).await.ok()
         };
         let copies = join_all(owners.iter().copied().map(read)).await;
         copies.into_iter().collect()
@@ -311,10 +316,10 @@ impl Owners<'_> {
             }
             return;
         }
-        let reason = (MergeReason::Reap, None);
         let peers = &self.parts.peers;
         let merged = peers
-            .merge(owner, epoch, address, state.encode(), reason, deadline)
+            .to(owner, epoch, deadline)
+            .merge(address, state.encode(), MergeReason::Reap, None)
             .await;
         if let Err(error) = merged {
             tracing::debug!(%owner, %error, "a tombstone was not completed");

@@ -107,7 +107,8 @@ impl CopyFetcher<'_> {
             let (blocks, deadline) = ([block], self.clock.now() + PAGE_TIMEOUT);
             let theirs = self
                 .peers
-                .tree_blocks(from, epoch, partition, &blocks, None, deadline);
+                .to(from, epoch, deadline)
+                .tree_blocks(partition, &blocks, None);
             let theirs = theirs.await.ok()?.answer?.pop()?;
             let own = self
                 .replica

@@ -168,7 +168,7 @@ impl CopyFetcher<'_> {
         question.partition = job.partition.0.into();
         let deadline = self.clock.now() + PAGE_TIMEOUT;
         let epoch = job.placement.epoch();
-        self.peers.states(from, epoch, question, deadline).await
+        self.peers.to(from, epoch, deadline).states(question).await
     }
 
     /// Merges a page's states. When this succeeds, all of them are in the log. They are on disk once the copy's progress

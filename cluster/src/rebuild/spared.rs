@@ -93,7 +93,7 @@ impl OtherCopies {
                 ..ScanStates::default()
             };
             let (to, epoch) = (placement.node(**other).id, placement.epoch());
-            let answer = self.0.peers.states(to, epoch, question, deadline).await;
+            let answer = self.0.peers.to(to, epoch, deadline).states(question).await;
             serving += usize::from(answer.is_ok_and(|page| page.serving));
         }
         serving >= owners_needed(others.len())

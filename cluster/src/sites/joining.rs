@@ -107,7 +107,8 @@ async fn ask_members(parts: &SitesParts, placement: &Placement) -> BTreeMap<Node
         let asked = parts
             .node
             .peers
-            .known_sites(node, placement.epoch(), deadline);
+            .to(node, placement.epoch(), deadline)
+            .known_sites();
         Some((node, asked.await.ok()??))
     });
     join_all(asked).await.into_iter().flatten().collect()

@@ -67,7 +67,7 @@ impl Comparer {
         let (peers, epoch) = (&self.parts.peers, placement.epoch());
         let deadline = self.parts.clock.now() + ANSWER_TIMEOUT;
         let asked = self.draw(others).into_iter().map(|node| async move {
-            let said = peers.disk_report(node, epoch, deadline).await;
+            let said = peers.to(node, epoch, deadline).disk_report().await;
             (node, said)
         });
         let mut answers = stream::iter(asked).buffer_unordered(ASKED_AT_MOST);

@@ -324,7 +324,7 @@ impl Network {
         call: Call,
         deadline: Instant,
     ) -> Result<reply::Body, PeerCallError> {
-        let lost = |why| PeerCallError::Lost { node: to, why };
+        let lost = PeerCallError::Lost;
         self.not_stalled(from).await;
         if !self.is_running(from, run) {
             sleep_until(deadline).await;
@@ -333,7 +333,7 @@ impl Network {
         match self.obstacle(from, to) {
             Some(Obstacle::Noticed) => {
                 let why = "it is down";
-                return Err(PeerCallError::NotSent { node: to, why });
+                return Err(PeerCallError::NotSent(why));
             }
             Some(Obstacle::Unnoticed) => {
                 sleep_until(deadline).await;
@@ -581,7 +581,7 @@ impl Transport for SimTransport {
             let called = network.call((node, run), to, call, deadline);
             // A paused sender must not exceed the deadline either.
             let why = "the deadline passed";
-            let late = PeerCallError::Lost { node: to, why };
+            let late = PeerCallError::Lost(why);
             timeout_at(deadline, called).await.unwrap_or(Err(late))
         })
     }

@@ -56,7 +56,8 @@ impl Coordinator {
         let turn = timeout_at(last_moment, turn.lock()).await;
         let _turn = turn.map_err(|_| missed_turn())?;
         loop {
-            let held = self.held(keyspace, key, update.deadline).await?;
+            let get = Get::new(&keyspace.name, key, None, update.deadline);
+            let held = Held::of(&self.look(keyspace, get).await?);
             let terms = Terms {
                 now_ms: self.time_for(&update)?,
                 usual_ttl: keyspace.default_ttl,
@@ -144,13 +145,7 @@ impl Coordinator {
         read: Option<Consistency>,
         deadline: Instant,
     ) -> Result<Option<(Head, Held)>, RequestError> {
-        let get = Get {
-            keyspace: keyspace.name.clone(),
-            key: key.clone(),
-            read,
-            min_context: None,
-            deadline,
-        };
+        let get = Get::new(&keyspace.name, key, read, deadline);
         let held = Held::of(&Box::pin(self.get(get)).await?);
         let now_ms = self.0.clock.wall_ms();
         Ok(held.map(|held| {
@@ -165,24 +160,6 @@ impl Coordinator {
             };
             (head, held)
         }))
-    }
-
-    /// Reads the value that a majority of the owners holds; `None`: there is no such key.
-    async fn held(
-        &self,
-        keyspace: &Arc<Keyspace>,
-        key: &Key,
-        deadline: Instant,
-    ) -> Result<Option<Held>, RequestError> {
-        let get = Get {
-            keyspace: keyspace.name.clone(),
-            key: key.clone(),
-            read: None,
-            min_context: None,
-            deadline,
-        };
-        let found = self.look(keyspace, get).await?;
-        Ok(Held::of(&found))
     }
 
     /// Builds the change that writes a command's result, on the condition that the key still holds the value that was

@@ -91,17 +91,13 @@ impl Proposing {
 }
 
 /// Reason why a ballot has failed.
+#[derive(derive_more::From)]
 enum Setback {
     /// An owner has promised a later ballot: try again with one above that.
     Overtaken,
     /// The round has ended, as that of any other request may.
+    #[from]
     Ended(RoundError),
-}
-
-impl From<RoundError> for Setback {
-    fn from(failure: RoundError) -> Self {
-        Self::Ended(failure)
-    }
 }
 
 impl From<RequestError> for Setback {
@@ -225,8 +221,7 @@ impl Coordinator {
     ) -> Result<Agreed, Setback> {
         let (ballot, told) = self.prepare(proposing).await?;
         // The clock may have been set since the ballot began, and this time decides on stamps and expiries.
-        let now_ms = self.trusted_ms(&proposing.placement);
-        let now_ms = now_ms.map_err(Setback::Ended)?;
+        let now_ms = self.trusted_ms(&proposing.placement)?;
         let tried_for = self.0.clock.now() - proposing.wanted.tried;
         let tried_for_ms = milliseconds(tried_for);
         let tried_ms = now_ms.saturating_sub(tried_for_ms);
@@ -416,12 +411,9 @@ impl Coordinator {
         if self.is_down(placement, owner) {
             return (owner, Err(passed_over(placement, owner)));
         }
-        let (node, epoch) = (placement.node(owner), placement.epoch());
-        let peers = &self.0.peers;
-        let promised = peers.prepare(node.id, epoch, address, ballot, deadline);
-        let promised = promised.await;
-        let promised = promised.map_err(|failure| RoundError::of_peer(failure, node));
-        (owner, promised)
+        let peer = self.peer(placement, owner, deadline);
+        let failed = |failure| RoundError::of_peer(failure, placement.node(owner));
+        (owner, peer.prepare(address, ballot).await.map_err(failed))
     }
 
     async fn ask_to_accept(
@@ -444,12 +436,10 @@ impl Coordinator {
         if self.is_down(placement, owner) {
             return (owner, Err(passed_over(placement, owner)));
         }
-        let (node, epoch) = (placement.node(owner), placement.epoch());
-        let (peers, state) = (&self.0.peers, encoded.clone());
-        let accepted = peers.accept(node.id, epoch, address, state, *deadline);
-        let accepted = accepted.await;
-        let accepted = accepted.map_err(|failure| RoundError::of_peer(failure, node));
-        (owner, accepted)
+        let peer = self.peer(placement, owner, *deadline);
+        let accepted = peer.accept(address, encoded.clone()).await;
+        let failed = |failure| RoundError::of_peer(failure, placement.node(owner));
+        (owner, accepted.map_err(failed))
     }
 
     async fn vote_here(

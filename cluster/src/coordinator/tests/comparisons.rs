@@ -114,7 +114,9 @@ async fn reads_of_hash_trees_wait_for_their_turn_but_not_until_their_deadline() 
     let read = async |within| {
         let (epoch, deadline) = (node.placement.epoch(), node.parts.clock.now() + within);
         let (peers, block) = (&node.parts.peers, [Block::of_level_two(0).unwrap()]);
-        let read = peers.tree_blocks(asked.id, epoch, PartitionId(0), &block, None, deadline);
+        let read = peers
+            .to(asked.id, epoch, deadline)
+            .tree_blocks(PartitionId(0), &block, None);
         read.await.map(drop)
     };
     asked.engine.hold_reads(true);

@@ -81,7 +81,7 @@ impl Network {
         if let Some(voter) = voter {
             let request::Body::VoteKeyspaces(asked) = call.body else {
                 let why = "only votes pass";
-                return Err(PeerCallError::NotSent { node: to, why });
+                return Err(PeerCallError::NotSent(why));
             };
             if is_proposal(&asked) {
                 self.hold(to, Fault::HoldsAccepts, deadline).await?;
@@ -92,10 +92,7 @@ impl Network {
         let fault = self.faults.lock().get(&to).copied();
         self.meet(to, fault, &call.body, deadline).await?;
         let responder = self.responders.lock().get(&to).cloned();
-        let responder = responder.ok_or(PeerCallError::NotSent {
-            node: to,
-            why: "there is no such node",
-        })?;
+        let responder = responder.ok_or(PeerCallError::NotSent("there is no such node"))?;
         let left = deadline.saturating_duration_since(SystemClock.now());
         let request = Request {
             id: 1,
@@ -114,7 +111,7 @@ impl Network {
             reply
         });
         let reply = timeout_at(deadline, replied).await;
-        let lost = |why| PeerCallError::Lost { node: to, why };
+        let lost = PeerCallError::Lost;
         let reply = reply
             .map_err(|_| lost("the deadline passed"))?
             .map_err(|_| lost("panic"))?;
@@ -141,26 +138,17 @@ impl Network {
         match fault {
             Some(Fault::RefusesSomeListings) if !self.is_third_listing(body) => {}
             Some(Fault::Down | Fault::Refuses | Fault::RefusesSomeListings) => {
-                return Err(PeerCallError::NotSent {
-                    node: to,
-                    why: "it is down",
-                });
+                return Err(PeerCallError::NotSent("it is down"));
             }
             Some(Fault::HangsOnMerges | Fault::HoldsMerges)
                 if !matches!(body, request::Body::Merge(_)) => {}
             Some(Fault::Hangs | Fault::HangsOnMerges) => {
                 *self.stuck.lock() += 1;
                 sleep_until(deadline).await;
-                return Err(PeerCallError::Lost {
-                    node: to,
-                    why: "the deadline passed",
-                });
+                return Err(PeerCallError::Lost("the deadline passed"));
             }
             Some(Fault::RefusesMerges) if matches!(body, request::Body::Merge(_)) => {
-                return Err(PeerCallError::NotSent {
-                    node: to,
-                    why: "merges do not pass",
-                });
+                return Err(PeerCallError::NotSent("merges do not pass"));
             }
             Some(Fault::RefusesAfterOneMerge) => {
                 if matches!(body, request::Body::Merge(_)) {
@@ -202,7 +190,7 @@ impl Network {
         while is_held() {
             if SystemClock.now() >= deadline {
                 let why = "the deadline passed";
-                return Err(PeerCallError::Lost { node: to, why });
+                return Err(PeerCallError::Lost(why));
             }
             sleep(Duration::from_millis(1)).await;
         }

@@ -352,9 +352,10 @@ async fn the_next_owner_that_is_asked_for_a_write_replaces_no_newer_one() {
     let (cluster, first) = missed_by_the_first_owner(&ask).await;
     let (owners, _) = cluster.owners(&ask);
     let write = first_write(&ask, 2);
-    let to = (cluster.nodes[owners[0]].id, cluster.placement(1).epoch());
+    let (to, epoch) = (cluster.nodes[owners[0]].id, cluster.placement(1).epoch());
     let (node, deadline) = (&cluster.nodes[owners[1]], SystemClock.now() + ask.timeout);
-    let answer = write.there(&node.coordinator, to, true, deadline).await;
+    let peer = node.parts.peers.to(to, epoch, deadline);
+    let answer = write.there(&node.coordinator, peer, true).await;
     assert_eq!(answer.unwrap().version, first.version);
     cluster.heal();
     assert_eq!(node.values(&ask).await, ["second"]);
@@ -370,10 +371,11 @@ async fn the_next_owner_is_asked_for_a_write_although_reads_want_all_and_one_han
     };
     let (owners, _) = cluster.owners(&ask);
     cluster.fail(owners[2], Fault::Hangs);
-    let to = (cluster.nodes[owners[0]].id, cluster.placement(1).epoch());
+    let (to, epoch) = (cluster.nodes[owners[0]].id, cluster.placement(1).epoch());
     let (node, deadline) = (&cluster.nodes[owners[1]], SystemClock.now() + ask.timeout);
     let write = first_write(&ask, 3);
-    let answer = write.there(&node.coordinator, to, true, deadline).await;
+    let peer = node.parts.peers.to(to, epoch, deadline);
+    let answer = write.there(&node.coordinator, peer, true).await;
     answer.unwrap();
 }
 
@@ -399,12 +401,13 @@ async fn the_next_owner_is_asked_for_a_write_that_reads_may_miss_although_most_o
     for (owner, fault) in [(0, Fault::Down), (1, Fault::Down), (2, Fault::Hangs)] {
         cluster.fail(owner, fault);
     }
-    let to = (cluster.nodes[4].id, cluster.placement(1).epoch());
+    let (to, epoch) = (cluster.nodes[4].id, cluster.placement(1).epoch());
     for (read_quorum, is_made) in [(4, false), (1, true)] {
         let deadline = SystemClock.now() + ask.timeout;
         let write = first_write(&ask, read_quorum);
-        let node = &cluster.nodes[3].coordinator;
-        let answer = write.there(node, to, true, deadline).await;
+        let node = &cluster.nodes[3];
+        let peer = node.parts.peers.to(to, epoch, deadline);
+        let answer = write.there(&node.coordinator, peer, true).await;
         assert_eq!(answer.is_ok(), is_made, "{read_quorum}");
     }
 }

@@ -1,10 +1,10 @@
 //! Forwards messages that clients publish on channels to another node. It is answered under any epoch.
 
-use annulus_proto::peer::v1::{Publish, reply, request};
+use annulus_proto::peer::v1::{Publish, request};
 use annulus_ring::NodeId;
 use tokio::time::Instant;
 
-use super::{PeerFailure, Peers};
+use super::{PeerFailure, Peers, reply_of};
 
 impl Peers {
     /// Publishes a message to a peer's clients, and returns how many received it.
@@ -14,10 +14,10 @@ impl Peers {
         said: Publish,
         deadline: Instant,
     ) -> Result<u64, PeerFailure> {
-        let call = self.under_own_epoch(request::Body::Publish(said));
-        match self.ask_once(to, call, deadline).await? {
-            reply::Body::Publish(reply) => Ok(reply.listeners),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let body = request::Body::Publish(said);
+        let reply = self
+            .ask_under_any_epoch(to, body, reply_of!(Publish), deadline)
+            .await?;
+        Ok(reply.listeners)
     }
 }

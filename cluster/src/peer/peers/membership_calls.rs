@@ -8,7 +8,7 @@ use annulus_ring::{NodeId, RingEpoch};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{PeerFailure, Peers};
+use super::{PeerFailure, Peers, reply_of};
 use crate::peer::transport::Call;
 use crate::peer::wire;
 
@@ -21,13 +21,8 @@ impl Peers {
         deadline: Instant,
     ) -> Result<GossipReply, PeerFailure> {
         let body = request::Body::Gossip(gossip);
-        match self
-            .ask_once(to, self.under_own_epoch(body), deadline)
-            .await?
-        {
-            reply::Body::Gossip(reply) => Ok(reply),
-            other => Err(self.unexpected(to, &other)),
-        }
+        self.ask_under_any_epoch(to, body, reply_of!(Gossip), deadline)
+            .await
     }
 
     /// Asks a peer to reach a target, which may be that peer itself. Returns whether it succeeded.
@@ -45,11 +40,10 @@ impl Peers {
         let call = self.under_own_epoch(body);
         // Does not use `ask_once`, which would measure the latency: how long a helper takes says nothing about the
         // helper.
-        match self.inner.transport.call(helper, call, deadline).await {
-            Ok(reply::Body::Reach(reply)) => Ok(reply.reached),
-            Ok(other) => Err(self.unexpected(helper, &other)),
-            Err(error) => Err(self.unanswered(&error)),
-        }
+        let reply = self.inner.transport.call(helper, call, deadline).await;
+        let reply = reply.map_err(|error| self.unanswered(helper, error))?;
+        let reply = self.of_kind(helper, reply, reply_of!(Reach))?;
+        Ok(reply.reached)
     }
 
     /// Sends our placement to a peer that is known to hold an older one. Returns whether the peer has it now.
@@ -58,7 +52,19 @@ impl Peers {
         self.hand_over_placement(to, asked_at, deadline).await
     }
 
-    pub(super) fn under_own_epoch(&self, body: request::Body) -> Call {
+    /// Sends a request that is answered under any epoch. `kind`: as in [`Self::of_kind`].
+    pub(super) async fn ask_under_any_epoch<R>(
+        &self,
+        to: NodeId,
+        body: request::Body,
+        kind: impl FnOnce(reply::Body) -> Option<R>,
+        deadline: Instant,
+    ) -> Result<R, PeerFailure> {
+        let call = self.under_own_epoch(body);
+        self.of_kind(to, self.ask_once(to, call, deadline).await?, kind)
+    }
+
+    fn under_own_epoch(&self, body: request::Body) -> Call {
         let held = self.inner.placement.current();
         let epoch = held.map_or(RingEpoch(0), |placement| placement.epoch());
         Call {

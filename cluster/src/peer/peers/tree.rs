@@ -1,16 +1,15 @@
 //! Requests that anti-entropy sends to peers.
 
-use annulus_proto::peer::v1::{Merge, MergeReason, ReadLeaves, ReadTree, reply, request};
+use annulus_proto::peer::v1::{LeavesReply, Merge, MergeReason, ReadLeaves, ReadTree, request};
 use annulus_replica::hash_tree::{Block, Leaf, LeafKeys, PartRange, TheirPart};
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::storage::{Sum, SumBlock};
-use annulus_ring::{NodeId, PartitionId, RingEpoch};
+use annulus_ring::PartitionId;
 use bytes::Bytes;
 use prost::Message as _;
-use tokio::time::Instant;
 
 use super::super::{tree_wire, wire};
-use super::{PeerFailure, Peers};
+use super::{Peer, PeerFailure, reply_of};
 
 /// An answer, with the number of bytes that the request and the answer took.
 #[derive(Debug, Clone)]
@@ -19,16 +18,13 @@ pub struct Weighed<T> {
     pub bytes: usize,
 }
 
-impl Peers {
+impl Peer<'_> {
     /// Reads blocks of the peer's hash tree; `None`: the sum of its root equals `unless`.
     pub async fn tree_blocks(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
+        self,
         partition: PartitionId,
         blocks: &[Block],
         unless: Option<Sum>,
-        deadline: Instant,
     ) -> Result<Weighed<Option<Vec<SumBlock>>>, PeerFailure> {
         let read = ReadTree {
             partition: partition.0.into(),
@@ -38,98 +34,72 @@ impl Peers {
         };
         let asked = read.encoded_len();
         let body = request::Body::ReadTree(read);
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Tree(reply) => {
-                let bytes = asked + reply.encoded_len();
-                let read = reply.blocks.iter().map(|block| SumBlock::decode(block));
-                let answer = (!reply.same).then(|| read.collect::<Vec<_>>());
-                let is_whole = answer
-                    .as_ref()
-                    .is_none_or(|read| read.len() == blocks.len());
-                if !is_whole {
-                    return Err(self.bad_answer(to, "other blocks than asked for"));
-                }
-                Ok(Weighed { answer, bytes })
-            }
-            other => Err(self.unexpected(to, &other)),
+        let reply = self.ask(body, reply_of!(Tree)).await?;
+        let bytes = asked + reply.encoded_len();
+        if !reply.same && reply.blocks.len() != blocks.len() {
+            return Err(self.bad_answer("other blocks than asked for"));
         }
+        let read = reply.blocks.iter().map(|block| SumBlock::decode(block));
+        let answer = (!reply.same).then(|| read.collect());
+        Ok(Weighed { answer, bytes })
     }
 
     /// Reads the keys of leaves of the peer's hash tree. The last leaves may be missing from the answer.
     pub async fn leaf_keys(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
+        self,
         partition: PartitionId,
         leaves: &[Leaf],
-        deadline: Instant,
     ) -> Result<Weighed<Vec<LeafKeys>>, PeerFailure> {
         let read = ReadLeaves {
             partition: partition.0.into(),
             leaves: leaves.iter().map(|leaf| leaf.number()).collect(),
             part: None,
         };
-        let asked = read.encoded_len();
-        let body = request::Body::ReadLeaves(read);
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Leaves(reply) => {
-                let bytes = asked + reply.encoded_len();
-                let read = reply.leaves.into_iter().map(tree_wire::read_leaf);
-                let bad = |refused| self.bad_answer(to, &format!("bad keys: {refused}"));
-                let answer = read.collect::<Result<_, _>>().map_err(bad)?;
-                Ok(Weighed { answer, bytes })
-            }
-            other => Err(self.unexpected(to, &other)),
-        }
+        let (reply, bytes) = self.read_leaves(read).await?;
+        let read = reply.leaves.into_iter().map(tree_wire::read_leaf);
+        let bad = |refused| self.bad_answer(&format!("bad keys: {refused}"));
+        let answer = read.collect::<Result<_, _>>().map_err(bad)?;
+        Ok(Weighed { answer, bytes })
     }
 
     /// Reads part of a leaf that has very many keys; `None`: the part's sum equals `unless`.
     pub async fn leaf_part(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        (partition, range): (PartitionId, &PartRange),
+        self,
+        partition: PartitionId,
+        range: &PartRange,
         unless: Sum,
-        deadline: Instant,
     ) -> Result<Weighed<Option<TheirPart>>, PeerFailure> {
         let read = ReadLeaves {
             partition: partition.0.into(),
             leaves: vec![range.leaf.number()],
             part: Some(tree_wire::write_range(range, unless)),
         };
+        let (reply, bytes) = self.read_leaves(read).await?;
+        let read = reply.leaves.into_iter().next().map(tree_wire::read_part);
+        let Some(Ok(answer)) = read else {
+            return Err(self.bad_answer("a bad part of a leaf"));
+        };
+        Ok(Weighed { answer, bytes })
+    }
+
+    /// Returns the reply, and the number of bytes that the request and the reply took.
+    async fn read_leaves(&self, read: ReadLeaves) -> Result<(LeavesReply, usize), PeerFailure> {
         let asked = read.encoded_len();
         let body = request::Body::ReadLeaves(read);
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Leaves(reply) => {
-                let bytes = asked + reply.encoded_len();
-                let read = reply.leaves.into_iter().next().map(tree_wire::read_part);
-                let Some(Ok(answer)) = read else {
-                    return Err(self.bad_answer(to, "a bad part of a leaf"));
-                };
-                Ok(Weighed { answer, bytes })
-            }
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(Leaves)).await?;
+        let bytes = asked + reply.encoded_len();
+        Ok((reply, bytes))
     }
 
     /// Merges a state that anti-entropy found missing into the peer's. Returns whether that changed anything there.
-    pub async fn repair(
-        &self,
-        to: NodeId,
-        epoch: RingEpoch,
-        address: &KeyAddress,
-        state: Bytes,
-        deadline: Instant,
-    ) -> Result<bool, PeerFailure> {
+    pub async fn repair(self, address: &KeyAddress, state: Bytes) -> Result<bool, PeerFailure> {
         let body = request::Body::Merge(Merge {
             key: Some(wire::record_ref(address)),
             state,
             reason: MergeReason::AntiEntropy.into(),
             lifetime_ms: 0,
         });
-        match self.ask(to, epoch, body, deadline).await? {
-            reply::Body::Merge(reply) => Ok(reply.changed),
-            other => Err(self.unexpected(to, &other)),
-        }
+        let reply = self.ask(body, reply_of!(Merge)).await?;
+        Ok(reply.changed)
     }
 }

@@ -314,10 +314,7 @@ async fn a_peer_that_accepts_and_says_nothing_is_unreachable_and_was_not_asked()
         .transport
         .call(document.nodes[2].id, question(), soon())
         .await;
-    assert!(
-        matches!(asked, Err(PeerCallError::NotSent { .. })),
-        "{asked:?}"
-    );
+    assert!(matches!(asked, Err(PeerCallError::NotSent(_))), "{asked:?}");
     drop(silent);
 }
 
@@ -404,10 +401,7 @@ async fn a_link_to_a_node_that_left_the_ring_ends() {
     })
     .await;
     let asked = servers[0].transport.call(leaver, question(), soon()).await;
-    assert!(
-        matches!(asked, Err(PeerCallError::NotSent { .. })),
-        "{asked:?}"
-    );
+    assert!(matches!(asked, Err(PeerCallError::NotSent(_))), "{asked:?}");
 }
 
 /// Copies bytes until more than `most` come at once, and then hangs, as TCP does behind a packet that never passes.

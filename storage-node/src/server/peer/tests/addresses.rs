@@ -68,10 +68,7 @@ async fn another_node_at_a_peers_address_is_never_asked() {
     }
     let node = document.nodes[1].id;
     let asked = servers[0].transport.call(node, question(), soon()).await;
-    assert!(
-        matches!(asked, Err(PeerCallError::NotSent { .. })),
-        "{asked:?}"
-    );
+    assert!(matches!(asked, Err(PeerCallError::NotSent(_))), "{asked:?}");
     let error = servers[0]
         .node
         .put(&Ask::key("k"), "value")
