@@ -1,43 +1,44 @@
 //! Checks whether a peer's request may be served under the placement that this node holds, before and after it is
 //! carried out.
 
-use std::sync::Arc;
-
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
 use annulus_proto::peer::v1::{KeyRef, PeerError, Tombstone, request};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_ring::{MoveId, PartitionId, Placement, RingEpoch};
+use tokio::time::Instant;
 
-use super::{Responder, refused, types};
+use super::{Admitted, Responder, refusal, types};
 use crate::peer::wire;
 use crate::placement::InUse;
 
 /// The epoch under which a request was made, the partition that it is about, and the move that it belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
-    epoch: RingEpoch,
+    pub(super) epoch: RingEpoch,
     partition: Option<PartitionId>,
-    session: Option<MoveId>,
+    pub(super) session: Option<MoveId>,
 }
 
 /// Reads the id of the move that a request belongs to; `None`: the text is empty, so it belongs to none.
-pub(super) fn read_session(session: &str) -> Result<Option<MoveId>, Box<PeerError>> {
+fn read_session(session: &str) -> Result<Option<MoveId>, Box<PeerError>> {
     if session.is_empty() {
         return Ok(None);
     }
     let id = session.parse::<MoveId>();
-    let id = id.map_err(|error| refused(FieldRefused::invalid("session", error.to_string())))?;
-    Ok(Some(id))
+    let id = id.map_err(|error| FieldRefused::invalid("session", error.to_string()));
+    id.map(Some).map_err(|field| refusal(&field.into()))
 }
 
 impl Responder {
-    /// Returns the placement in use, if it admits the request. Otherwise returns the refusal.
+    /// Admits a request under the placement in use, or returns the refusal.
     pub(super) fn admit(
         &self,
         body: &request::Body,
         epoch: RingEpoch,
-        session: Option<MoveId>,
-    ) -> Result<(Arc<Placement>, Stamp), Box<PeerError>> {
+        session: &str,
+        deadline: Instant,
+    ) -> Result<Admitted<'_>, Box<PeerError>> {
+        let session = read_session(session)?;
         let held = self.placement().in_use();
         let held_epoch = held
             .as_ref()
@@ -57,7 +58,12 @@ impl Responder {
         if is_sloppy && epoch < held_epoch {
             return Err(stale(epoch, held_epoch));
         }
-        Ok((held.placement.clone(), stamp))
+        Ok(Admitted {
+            node: &self.0,
+            placement: held.placement.clone(),
+            stamp,
+            deadline,
+        })
     }
 
     /// Checks after the work whether the placement in use still admits the request, so that its answer is valid.
@@ -112,7 +118,7 @@ fn check(held: &InUse, stamp: Stamp) -> Result<(), Box<PeerError>> {
         if !is_open || stamp.partition != Some(session.partition) {
             let message = format!("move {session} is over, or about another partition");
             let over = RequestError::rejected(ErrorCode::Conflict, message);
-            return Err(Box::new(wire::peer_error(&over)));
+            return Err(refusal(&over));
         }
     }
     Ok(())

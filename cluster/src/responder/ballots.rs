@@ -2,64 +2,38 @@
 
 use std::sync::Arc;
 
-use annulus_causality::KeyState;
-use annulus_proto::model::{FieldRefused, RequestError};
+use annulus_proto::model::FieldRefused;
 use annulus_proto::peer::v1::{Accept, KeyRef, Prepare, Propose, reply};
 use annulus_replica::replica::{Proposal, ProposalStep};
-use annulus_ring::{Placement, RingEpoch};
-use tokio::time::Instant;
 
-use super::Responder;
+use super::{Admitted, Answer};
 use crate::peer::ballot_calls::{read_ballot, read_wanted, write_agreed, write_vote};
+use crate::peer::wire;
 
-impl Responder {
-    pub(super) async fn prepare(
-        &self,
-        prepare: Prepare,
-        placement: (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+impl Admitted<'_> {
+    pub(super) async fn prepare(&self, prepare: Prepare) -> Answer {
         let step = ProposalStep::Prepare(read_ballot(prepare.ballot)?);
-        self.vote(prepare.key, step, placement, deadline).await
+        self.vote(prepare.key, step).await
     }
 
-    pub(super) async fn accept(
-        &self,
-        accept: Accept,
-        placement: (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        let state = KeyState::decode(&accept.state)
-            .map_err(|error| FieldRefused::invalid("state", error.to_string()))?;
+    pub(super) async fn accept(&self, accept: Accept) -> Answer {
+        let state = wire::state_in("state", &accept.state)?;
         let step = ProposalStep::Accept(Arc::new(state));
-        self.vote(accept.key, step, placement, deadline).await
+        self.vote(accept.key, step).await
     }
 
-    pub(super) async fn propose(
-        &self,
-        propose: Propose,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+    pub(super) async fn propose(&self, propose: Propose) -> Answer {
         let _permit = self.forwarding_permit()?;
-        let now = self.0.clock.now();
-        let left = deadline.saturating_duration_since(now);
+        let now = self.node.clock.now();
+        let left = self.deadline.saturating_duration_since(now);
         let wanted = read_wanted(propose, now, left)?;
-        let agreed = self
-            .0
-            .coordinator
-            .propose_for_peer(wanted, deadline)
-            .await?;
+        let coordinator = &self.node.coordinator;
+        let agreed = coordinator.propose_for_peer(wanted, self.deadline).await?;
         Ok(reply::Body::Propose(write_agreed(&agreed)))
     }
 
-    async fn vote(
-        &self,
-        key: Option<KeyRef>,
-        step: ProposalStep,
-        (placement, epoch): (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        let address = self.address(key, placement)?;
+    async fn vote(&self, key: Option<KeyRef>, step: ProposalStep) -> Answer {
+        let address = self.address(key)?;
         if !address.keyspace().is_strong() || address.member().is_some() {
             let reason = "is not one whose owners agree on each change, on this node";
             return Err(FieldRefused::invalid("keyspace", reason).into());
@@ -67,10 +41,10 @@ impl Responder {
         let proposal = Proposal {
             address,
             step,
-            deadline,
-            fence: epoch,
+            deadline: self.deadline,
+            fence: self.stamp.epoch,
         };
-        let vote = self.0.replica.vote(proposal).await?;
+        let vote = self.node.replica.vote(proposal).await?;
         Ok(reply::Body::Vote(write_vote(&vote)))
     }
 }

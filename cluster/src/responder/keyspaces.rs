@@ -3,37 +3,29 @@
 
 use annulus_proto::model::RequestError;
 use annulus_proto::peer::v1::{
-    KeyRef, PeerError, ShareKeyspaces, ShareKeyspacesReply, VoteKeyspaces, VoteKeyspacesReply,
-    reply, request,
+    KeyRef, ShareKeyspaces, ShareKeyspacesReply, VoteKeyspaces, VoteKeyspacesReply, reply, request,
 };
 use tokio::time::Instant;
 
-use super::{Responder, types, unsupported};
-use crate::peer::wire;
+use super::{Answer, Responder, types, unsupported};
+use crate::agreement::Agreement;
 
 impl Responder {
-    pub(super) async fn share_keyspaces(
-        &self,
-        shared: ShareKeyspaces,
-    ) -> Result<reply::Body, Box<PeerError>> {
-        let agreement = self.0.agreement.as_ref();
-        let agreement = agreement.ok_or_else(|| unsupported("changes of keyspaces"))?;
-        let document = agreement.shared(shared).await;
-        let document = document.map_err(|error| refusal(&error))?;
+    pub(super) async fn share_keyspaces(&self, shared: ShareKeyspaces) -> Answer {
+        let document = self.agreement()?.shared(shared).await?;
         Ok(reply::Body::ShareKeyspaces(ShareKeyspacesReply {
             document,
         }))
     }
 
-    pub(super) async fn vote_keyspaces(
-        &self,
-        asked: VoteKeyspaces,
-    ) -> Result<reply::Body, Box<PeerError>> {
-        let agreement = self.0.agreement.as_ref();
-        let agreement = agreement.ok_or_else(|| unsupported("changes of keyspaces"))?;
-        let answer = agreement.asked(asked).await;
-        let answer = Some(answer.map_err(|error| refusal(&error))?);
+    pub(super) async fn vote_keyspaces(&self, asked: VoteKeyspaces) -> Answer {
+        let answer = Some(self.agreement()?.asked(asked).await?);
         Ok(reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer }))
+    }
+
+    fn agreement(&self) -> Result<&Agreement, RequestError> {
+        let agreement = self.0.agreement.as_ref();
+        agreement.ok_or_else(|| unsupported("changes of keyspaces"))
     }
 
     /// Asks other nodes for the keyspace of a request, if it may have been created a moment ago.
@@ -45,10 +37,6 @@ impl Responder {
             Box::pin(agreement.ask_others(deadline)).await;
         }
     }
-}
-
-fn refusal(error: &RequestError) -> Box<PeerError> {
-    Box::new(wire::peer_error(error))
 }
 
 /// Returns the keyspace that a request is about. If there are several keys, it is that of the first.

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::{KeyState, RequestId};
-use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError, TimeToLive};
+use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
 use annulus_proto::peer::v1::{
     DigestReply, DigestsReply, Gossip, InstallPlacement, InstallPlacementReply, KeyRef, Merge,
     MergeReason, MergeReply, PeerError, Publish, PublishReply, Reach, ReachReply, Read,
@@ -37,6 +37,7 @@ use futures::future::try_join_all;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
+use self::admission::Stamp;
 use crate::agreement::Agreement;
 use crate::coordinator::{Coordinator, MOST_TOGETHER, Said};
 use crate::hints::Hints;
@@ -75,6 +76,16 @@ struct Inner {
     tree_reads: Semaphore,
 }
 
+/// A request that the placement in use has admitted, with all that its answer is made from.
+struct Admitted<'a> {
+    node: &'a Inner,
+    placement: Arc<Placement>,
+    stamp: Stamp,
+    deadline: Instant,
+}
+
+type Answer = Result<reply::Body, RequestError>;
+
 impl Responder {
     /// Creates a responder from the parts of a node.
     pub fn new(
@@ -83,39 +94,24 @@ impl Responder {
         agreement: Option<Agreement>,
         (membership, disks, move_pace): (Membership, DiskStanding, MovePace),
     ) -> Self {
-        let NodeParts {
-            placement,
-            keyspaces,
-            replica,
-            hints,
-            clock,
-            ..
-        } = parts.clone();
-        let forwarded_writes = Semaphore::new(MAX_FORWARDED_WRITES);
-        let tree_reads = Semaphore::new(tree::MAX_TREE_READS);
-        let inner = Inner {
-            placement,
-            keyspaces,
+        Self(Arc::new(Inner {
+            placement: parts.placement.clone(),
+            keyspaces: parts.keyspaces.clone(),
             agreement,
-            replica,
+            replica: parts.replica.clone(),
             coordinator,
-            hints,
+            hints: parts.hints.clone(),
             membership,
             disks,
             move_pace,
-            clock,
-            forwarded_writes,
-            tree_reads,
-        };
-        Self(Arc::new(inner))
+            clock: parts.clock.clone(),
+            forwarded_writes: Semaphore::new(MAX_FORWARDED_WRITES),
+            tree_reads: Semaphore::new(tree::MAX_TREE_READS),
+        }))
     }
 
     pub fn placement(&self) -> &PlacementStore {
         &self.0.placement
-    }
-
-    fn hints(&self) -> &Hints {
-        &self.0.hints
     }
 
     /// Returns this node's wall clock, in milliseconds since 1970.
@@ -154,16 +150,21 @@ impl Responder {
             Some(request::Body::VoteKeyspaces(asked)) => Box::pin(self.vote_keyspaces(asked)).await,
             Some(request::Body::Publish(said)) => self.publish(&said),
             // It lay around somewhere for too long, and its caller has gone on without an answer.
-            Some(_) if deadline <= self.0.clock.now() => Err(too_late()),
+            Some(_) if deadline <= self.0.clock.now() => {
+                let message = "a node got the request after its deadline";
+                Err(RequestError::rejected(ErrorCode::Timeout, message))
+            }
             Some(body) => {
                 self.0.membership.asked();
                 self.learn_keyspace(&body, deadline).await;
-                self.act(body, (epoch, &request.session), deadline).await
+                let acted = self.act(body, epoch, &request.session, deadline).await;
+                // Its refusals have their form for the wire already.
+                Ok(acted.unwrap_or_else(|refusal| reply::Body::Error(*refusal)))
             }
             // A request without a body is of a kind that only later versions know.
             None => Err(unsupported("the request")),
         };
-        let body = answer.unwrap_or_else(|error| reply::Body::Error(*error));
+        let body = answer.unwrap_or_else(|error| reply::Body::Error(wire::peer_error(&error)));
         Reply {
             id: request.id,
             body: Some(body),
@@ -173,12 +174,12 @@ impl Responder {
     async fn act(
         &self,
         body: request::Body,
-        (epoch, session): (RingEpoch, &str),
+        epoch: RingEpoch,
+        session: &str,
         deadline: Instant,
     ) -> Result<reply::Body, Box<PeerError>> {
         use request::Body;
-        let session = admission::read_session(session)?;
-        let (placement, stamp) = self.admit(&body, epoch, session)?;
+        let admitted = self.admit(&body, epoch, session, deadline)?;
         let fenced = match &body {
             Body::Write(_) | Body::Propose(_) => false,
             Body::Types(asked) => !types::is_update(asked),
@@ -186,58 +187,47 @@ impl Responder {
         };
         // Large futures are on the heap: otherwise each read would be as large as they are.
         let answer = match body {
-            Body::Read(read) => self.read(read, &placement, deadline).await,
-            Body::Digest(read) => self.digest(read.key, &placement, deadline).await,
-            Body::Digests(read) => {
-                Box::pin(self.digests(read, (&placement, epoch), deadline)).await
-            }
-            Body::Merge(merge) => self.merge(merge, &placement, epoch, deadline).await,
-            Body::Write(write) => Box::pin(self.write(write, &placement, deadline)).await,
-            Body::HintCredit(asked) => Ok(self.hint_credit(asked)),
-            Body::DeliverHints(hints) => {
-                Box::pin(self.deliver_hints(hints, &placement, deadline)).await
-            }
-            Body::SloppyRoom(asked) => Ok(self.sloppy_room(asked)),
-            Body::KeepSloppy(kept) => Box::pin(self.keep_sloppy(kept, &placement, deadline)).await,
-            Body::ReadTree(read) => Box::pin(self.read_tree(read, deadline)).await,
-            Body::ReadLeaves(read) => Box::pin(self.read_leaves(read, &placement, deadline)).await,
-            Body::ScanStates(scan) => {
-                Box::pin(self.scan_states(scan, (session, &placement), deadline)).await
-            }
-            Body::ScanHeads(scan) => Box::pin(self.scan_heads(scan, deadline)).await,
+            Body::Read(read) => admitted.read(read).await,
+            Body::Digest(read) => admitted.digest(read.key).await,
+            Body::Digests(read) => Box::pin(admitted.digests(read)).await,
+            Body::Merge(merge) => admitted.merge(merge).await,
+            Body::Write(write) => Box::pin(admitted.write(write)).await,
+            Body::HintCredit(asked) => Ok(admitted.hint_credit(asked)),
+            Body::DeliverHints(hints) => Box::pin(admitted.deliver_hints(hints)).await,
+            Body::SloppyRoom(asked) => Ok(admitted.sloppy_room(asked)),
+            Body::KeepSloppy(kept) => Box::pin(admitted.keep_sloppy(kept)).await,
+            Body::ReadTree(read) => Box::pin(admitted.read_tree(read)).await,
+            Body::ReadLeaves(read) => Box::pin(admitted.read_leaves(read)).await,
+            Body::ScanStates(scan) => Box::pin(admitted.scan_states(scan)).await,
+            Body::ScanHeads(scan) => Box::pin(admitted.scan_heads(scan)).await,
             Body::AskDisk(_) => Ok(reply::Body::Disk(wire::disk_report(self.0.disks.own()))),
             Body::ConfirmTombstones(confirm) => {
-                Box::pin(self.confirm_tombstones(confirm, (&placement, epoch), deadline)).await
+                Box::pin(admitted.confirm_tombstones(confirm)).await
             }
-            Body::RemoveTombstones(remove) => {
-                Box::pin(self.remove_tombstones(remove, (&placement, epoch), deadline)).await
-            }
-            Body::CountHints(count) => self.count_hints(count),
-            Body::ForgetCaches(forget) => Box::pin(self.forget_caches(forget)).await,
-            Body::Types(asked) => Box::pin(self.ask_types(asked, &placement, deadline)).await,
-            Body::Prepare(prepare) => {
-                Box::pin(self.prepare(prepare, (&placement, epoch), deadline)).await
-            }
-            Body::Accept(accept) => {
-                Box::pin(self.accept(accept, (&placement, epoch), deadline)).await
-            }
-            Body::Propose(propose) => Box::pin(self.propose(propose, deadline)).await,
+            Body::RemoveTombstones(remove) => Box::pin(admitted.remove_tombstones(remove)).await,
+            Body::CountHints(count) => admitted.count_hints(count),
+            Body::ForgetCaches(forget) => Box::pin(admitted.forget_caches(forget)).await,
+            Body::Types(asked) => Box::pin(admitted.ask_types(asked)).await,
+            Body::Prepare(prepare) => Box::pin(admitted.prepare(prepare)).await,
+            Body::Accept(accept) => Box::pin(admitted.accept(accept)).await,
+            Body::Propose(propose) => Box::pin(admitted.propose(propose)).await,
             // These need no placement, and `respond` has answered them.
             Body::InstallPlacement(_)
             | Body::Gossip(_)
             | Body::Reach(_)
             | Body::ShareKeyspaces(_)
             | Body::VoteKeyspaces(_)
-            | Body::Publish(_) => return Err(unsupported("the request")),
+            | Body::Publish(_) => return Err(refusal(&unsupported("the request"))),
         };
         if fenced && !mistake::is_made(Mistake::FenceOnlyBefore) {
             if matches!(&answer, Err(error) if error.code == ErrorCode::StaleEpoch) {
                 // Fences rise before their placement is in use. Without that placement the caller would ask again at once.
-                drop(in_time(deadline, self.0.placement.between_installations()).await);
+                let installed = self.0.placement.between_installations();
+                drop(admitted.in_time(installed).await);
             }
-            self.still_admits(stamp)?;
+            self.still_admits(admitted.stamp)?;
         }
-        answer.map_err(|error| Box::new(wire::peer_error(&error)))
+        answer.map_err(|error| refusal(&error))
     }
 
     /// Adds this node's placement to the refusal of a caller that holds an older one, and returns whether it did. The
@@ -255,17 +245,60 @@ impl Responder {
         }
     }
 
-    async fn read(
-        &self,
-        read: Read,
-        placement: &Placement,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        let address = self.address(read.key, placement)?;
-        let state = in_time(deadline, self.0.replica.read(&address)).await??;
+    async fn install(&self, install: InstallPlacement) -> Answer {
+        let offered = install
+            .placement
+            .ok_or_else(|| FieldRefused::invalid("placement", "is missing"))?;
+        let offered = Placement::try_from(offered).map_err(|error| match error {
+            annulus_proto::PlacementRefused::Whole(PlacementError::Format(format)) => {
+                unsupported(&format!("placements of format {format}"))
+            }
+            _ => FieldRefused::invalid("placement", error.to_string()).into(),
+        })?;
+        let epoch = match self.0.placement.install_from_peer(offered).await {
+            Ok(installed) => installed.epoch,
+            // The caller wants this node to hold at least that epoch, and it does.
+            Err(InstallError::Refused(PlacementRefused::Older { held, .. })) => held,
+            Err(error) => {
+                let code = match error {
+                    InstallError::Refused(_) => ErrorCode::InvalidArgument,
+                    _ => ErrorCode::Unavailable,
+                };
+                return Err(RequestError::unknown(code, error.to_string()));
+            }
+        };
+        Ok(reply::Body::InstallPlacement(InstallPlacementReply {
+            epoch: epoch.0,
+        }))
+    }
+
+    fn gossip(&self, gossip: &Gossip) -> Answer {
+        Ok(reply::Body::Gossip(self.0.membership.on_gossip(gossip)?))
+    }
+
+    fn publish(&self, said: &Publish) -> Answer {
+        let said = Said {
+            keyspace: KeyspaceName::from_stored(&said.keyspace)?,
+            channel: said.channel.clone(),
+            message: said.message.clone(),
+        };
+        let listeners = self.0.coordinator.say_here(&said);
+        Ok(reply::Body::Publish(PublishReply { listeners }))
+    }
+
+    async fn reach(&self, reach: &Reach, deadline: Instant) -> Answer {
+        let reached = self.0.membership.reach(reach, deadline).await?;
+        Ok(reply::Body::Reach(ReachReply { reached }))
+    }
+}
+
+impl Admitted<'_> {
+    async fn read(&self, read: Read) -> Answer {
+        let address = self.address(read.key)?;
+        let state = self.in_time(self.node.replica.read(&address)).await??;
         let state = state.as_ref().map(KeyState::encode);
         let ancestries = if read.ancestries {
-            self.0.replica.ancestries(&address)
+            self.node.replica.ancestries(&address)
         } else {
             Vec::new()
         };
@@ -273,129 +306,86 @@ impl Responder {
         Ok(reply::Body::Read(ReadReply { state, ancestries }))
     }
 
-    async fn digest(
-        &self,
-        key: Option<KeyRef>,
-        placement: &Placement,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        let address = self.address(key, placement)?;
-        let digest = in_time(deadline, self.0.replica.digest(&address)).await??;
+    async fn digest(&self, key: Option<KeyRef>) -> Answer {
+        let address = self.address(key)?;
+        let digest = self.in_time(self.node.replica.digest(&address)).await??;
         Ok(reply::Body::Digest(DigestReply { digest }))
     }
 
     /// Reads the digests of several keys. Their partitions are checked one by one, after the reads.
-    async fn digests(
-        &self,
-        read: ReadDigests,
-        (placement, epoch): (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        if read.keys.len() > MOST_TOGETHER {
-            let reason = format!("are {}, at most {MOST_TOGETHER}", read.keys.len());
-            return Err(FieldRefused::invalid("keys", reason).into());
-        }
+    async fn digests(&self, read: ReadDigests) -> Answer {
+        check_count("keys", read.keys.len(), MOST_TOGETHER)?;
         let keyspace = KeyspaceName::from_stored(&read.keyspace)?;
-        let keyspace = self.0.keyspaces.get(&keyspace)?;
+        let keyspace = self.node.keyspaces.get(&keyspace)?;
+        let replica = &self.node.replica;
         let digests = read.keys.into_iter().map(async |key| {
-            let address = KeyAddress::of(placement, keyspace.clone(), Key::new(key)?);
-            let digest = self.0.replica.digest(&address).await?;
-            self.0.replica.check_fence(address.partition(), epoch)?;
+            let address = KeyAddress::of(&self.placement, keyspace.clone(), Key::new(key)?);
+            let digest = replica.digest(&address).await?;
+            replica.check_fence(address.partition(), self.stamp.epoch)?;
             Ok::<_, RequestError>(DigestReply { digest })
         });
-        let digests = in_time(deadline, try_join_all(digests)).await??;
+        let digests = self.in_time(try_join_all(digests)).await??;
         Ok(reply::Body::Digests(DigestsReply { digests }))
     }
 
-    async fn merge(
-        &self,
-        merge: Merge,
-        placement: &Placement,
-        epoch: RingEpoch,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        let merging = self
-            .0
-            .replica
-            .merge(self.check_merge(merge, placement, epoch, deadline)?);
+    async fn merge(&self, merge: Merge) -> Answer {
+        let merging = self.node.replica.merge(self.check_merge(merge)?);
         let Merged { changed, differs } = merging.await?;
         Ok(reply::Body::Merge(MergeReply { changed, differs }))
     }
 
     /// Decodes a merge, and refuses one that this node can't take.
-    fn check_merge(
-        &self,
-        merge: Merge,
-        placement: &Placement,
-        epoch: RingEpoch,
-        deadline: Instant,
-    ) -> Result<ReplicaMerge, RequestError> {
+    fn check_merge(&self, merge: Merge) -> Result<ReplicaMerge, RequestError> {
         let is_background = merge.reason() == MergeReason::AntiEntropy;
-        let address = self.address(merge.key, placement)?;
-        let state = KeyState::decode(&merge.state)
-            .map_err(|error| FieldRefused::invalid("state", error.to_string()))?;
+        let address = self.address(merge.key)?;
+        let state = wire::state_in("state", &merge.state)?;
         if merge.lifetime_ms > 0 {
             let lifetime = Duration::from_millis(merge.lifetime_ms.into());
-            self.check_stamp(&state, lifetime, deadline)?;
+            self.check_stamp(&state, lifetime)?;
         }
         let can_wait = is_background && state.value_bytes() > 0;
-        if can_wait && !self.0.replica.has_room_for_background() {
+        if can_wait && !self.node.replica.has_room_for_background() {
             return Err(ReplicaError::DiskFull.into());
         }
         Ok(ReplicaMerge {
             address,
             state,
-            deadline,
-            fence: epoch,
+            deadline: self.deadline,
+            fence: self.stamp.epoch,
         })
     }
 
     /// Refuses a client's write whose timestamp comes from a clock that is behind. If it was acknowledged, it might
     /// lose to the value that it was to replace. A node that doubts its own clock refuses none.
-    fn check_stamp(
-        &self,
-        state: &KeyState,
-        lifetime: Duration,
-        deadline: Instant,
-    ) -> Result<(), ReplicaError> {
-        let clock = &self.0.clock;
-        let left = deadline.saturating_duration_since(clock.now());
-        let age_ms = milliseconds(lifetime.saturating_sub(left));
-        match (state.max_stamp(), clock.trusted_ms()) {
+    fn check_stamp(&self, state: &KeyState, lifetime: Duration) -> Result<(), ReplicaError> {
+        let age_ms = milliseconds(lifetime.saturating_sub(self.time_left()));
+        match (state.max_stamp(), self.node.clock.trusted_ms()) {
             (Some(stamp), Ok(now_ms)) => Ok(stamp.check_behind(now_ms, age_ms)?),
             _ => Ok(()),
         }
     }
 
     fn forwarding_permit(&self) -> Result<SemaphorePermit<'_>, RequestError> {
-        self.0.forwarded_writes.try_acquire().map_err(|_| {
+        self.node.forwarded_writes.try_acquire().map_err(|_| {
             let message =
                 format!("{MAX_FORWARDED_WRITES} writes of other nodes are under way here");
             RequestError::overloaded(message, RETRY_AFTER)
         })
     }
 
-    async fn write(
-        &self,
-        write: Write,
-        placement: &Arc<Placement>,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+    async fn write(&self, write: Write) -> Answer {
         let _permit = self.forwarding_permit()?;
-        let owners = usize::from(placement.replication_factor().get());
+        let owners = usize::from(self.placement.replication_factor().get());
         let (keyspace, key, member) = wire::read_key_ref(write.key)?;
         if member.is_some() {
             return Err(FieldRefused::invalid("member", "is written with its key").into());
         }
-        let ttl = i64::try_from(write.ttl).unwrap_or(i64::MAX);
         let write = QuorumWrite {
             keyspace,
             key,
             value: write.value,
             context: wire::read_clock(&write.clock),
-            ttl: (ttl != 0)
-                .then(|| TimeToLive::from_seconds(ttl))
-                .transpose()?,
+            ttl: wire::read_ttl(write.ttl)?,
             write_quorum: quorum(
                 "write_quorum",
                 write.write_quorum,
@@ -415,7 +405,8 @@ impl Responder {
             first_tried_ms: None,
             sloppy: write.sloppy,
         };
-        let answer = self.0.coordinator.write_for_peer(write, deadline).await?;
+        let coordinator = &self.node.coordinator;
+        let answer = coordinator.write_for_peer(write, self.deadline).await?;
         Ok(reply::Body::Write(WriteReply {
             clock: wire::clock(&answer.clock),
             version: answer.version,
@@ -424,65 +415,23 @@ impl Responder {
         }))
     }
 
-    async fn install(&self, install: InstallPlacement) -> Result<reply::Body, Box<PeerError>> {
-        let offered = install
-            .placement
-            .ok_or_else(|| refused(FieldRefused::invalid("placement", "is missing")))?;
-        let offered = Placement::try_from(offered).map_err(|error| match error {
-            annulus_proto::PlacementRefused::Whole(PlacementError::Format(format)) => {
-                unsupported(&format!("placements of format {format}"))
-            }
-            _ => refused(FieldRefused::invalid("placement", error.to_string())),
-        })?;
-        let epoch = match self.0.placement.install_from_peer(offered).await {
-            Ok(installed) => installed.epoch,
-            // The caller wants this node to hold at least that epoch, and it does.
-            Err(InstallError::Refused(PlacementRefused::Older { held, .. })) => held,
-            Err(error) => {
-                let code = match error {
-                    InstallError::Refused(_) => ErrorCode::InvalidArgument,
-                    _ => ErrorCode::Unavailable,
-                };
-                return Err(Box::new(wire::peer_error(&RequestError::unknown(
-                    code,
-                    error.to_string(),
-                ))));
-            }
-        };
-        Ok(reply::Body::InstallPlacement(InstallPlacementReply {
-            epoch: epoch.0,
-        }))
-    }
-
-    fn gossip(&self, gossip: &Gossip) -> Result<reply::Body, Box<PeerError>> {
-        let reply = self.0.membership.on_gossip(gossip).map_err(refused)?;
-        Ok(reply::Body::Gossip(reply))
-    }
-
-    fn publish(&self, said: &Publish) -> Result<reply::Body, Box<PeerError>> {
-        let said = Said {
-            keyspace: KeyspaceName::from_stored(&said.keyspace).map_err(refused)?,
-            channel: said.channel.clone(),
-            message: said.message.clone(),
-        };
-        let listeners = self.0.coordinator.say_here(&said);
-        Ok(reply::Body::Publish(PublishReply { listeners }))
-    }
-
-    async fn reach(&self, reach: &Reach, deadline: Instant) -> Result<reply::Body, Box<PeerError>> {
-        let tried = self.0.membership.reach(reach, deadline).await;
-        let reached = tried.map_err(|error| Box::new(wire::peer_error(&error)))?;
-        Ok(reply::Body::Reach(ReachReply { reached }))
-    }
-
-    fn address(
-        &self,
-        key: Option<KeyRef>,
-        placement: &Placement,
-    ) -> Result<KeyAddress, RequestError> {
+    fn address(&self, key: Option<KeyRef>) -> Result<KeyAddress, RequestError> {
         let (keyspace, key, member) = wire::read_key_ref(key)?;
-        let keyspace = self.0.keyspaces.get(&keyspace)?;
-        Ok(KeyAddress::of(placement, keyspace, key).with_member(member))
+        let keyspace = self.node.keyspaces.get(&keyspace)?;
+        Ok(KeyAddress::of(&self.placement, keyspace, key).with_member(member))
+    }
+
+    fn time_left(&self) -> Duration {
+        let now = self.node.clock.now();
+        self.deadline.saturating_duration_since(now)
+    }
+
+    /// Runs a read, and rejects it if the deadline passes. Not for writes, since a late one may have had an effect.
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, RequestError> {
+        timeout_at(self.deadline, work).await.map_err(|_| {
+            let message = "the replica did not read within the deadline";
+            RequestError::rejected(ErrorCode::Timeout, message)
+        })
     }
 }
 
@@ -504,30 +453,24 @@ fn quorum(
     })
 }
 
-fn refused(field: FieldRefused) -> Box<PeerError> {
-    Box::new(wire::peer_error(&field.into()))
+/// Refuses a request that names more than `most` things in a field.
+fn check_count(field: &'static str, count: usize, most: usize) -> Result<(), FieldRefused> {
+    if count > most {
+        return Err(FieldRefused::invalid(
+            field,
+            format!("are {count}, at most {most}"),
+        ));
+    }
+    Ok(())
+}
+
+fn refusal(error: &RequestError) -> Box<PeerError> {
+    Box::new(wire::peer_error(error))
 }
 
 /// Returns the refusal of a request that only a later version knows. Nothing happened, and the request is valid.
-fn unsupported(what: &str) -> Box<PeerError> {
+fn unsupported(what: &str) -> RequestError {
     let program = versions::own().program;
     let message = format!("this node runs version {program}, which does not know {what}");
-    let error = RequestError::rejected(ErrorCode::Unsupported, message);
-    Box::new(wire::peer_error(&error))
-}
-
-fn too_late() -> Box<PeerError> {
-    let message = "a node got the request after its deadline";
-    let error = RequestError::rejected(ErrorCode::Timeout, message);
-    Box::new(wire::peer_error(&error))
-}
-
-/// Runs a read, and rejects it if the deadline passes. Not for writes, since a late one may have had an effect.
-async fn in_time<T>(deadline: Instant, work: impl Future<Output = T>) -> Result<T, RequestError> {
-    timeout_at(deadline, work).await.map_err(|_| {
-        RequestError::rejected(
-            ErrorCode::Timeout,
-            "the replica did not read within the deadline",
-        )
-    })
+    RequestError::rejected(ErrorCode::Unsupported, message)
 }

@@ -1,56 +1,38 @@
 //! Answers requests of other owners to remove tombstones (`docs/protocol/deletes.md`).
 
 use annulus_causality::VnodeId;
-use annulus_proto::model::{FieldRefused, RequestError};
 use annulus_proto::peer::v1::{
     ConfirmTombstones, CountHints, CountHintsReply, ForgetCaches, ForgetCachesReply,
     RemoveTombstones, Tombstone, TombstonesReply, reply,
 };
 use annulus_replica::replica::{Reclaim, ReclaimStep};
 use annulus_replica::storage::key_encoding::Member;
-use annulus_ring::{Placement, RingEpoch};
-use tokio::time::Instant;
 
-use super::Responder;
+use super::{Admitted, Answer, check_count};
 use crate::peer::reclaiming::{MAX_TOMBSTONES, read_digest, write_reply};
 use crate::peer::wire;
 
-impl Responder {
-    pub(super) async fn confirm_tombstones(
-        &self,
-        confirm: ConfirmTombstones,
-        placement: (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+impl Admitted<'_> {
+    pub(super) async fn confirm_tombstones(&self, confirm: ConfirmTombstones) -> Answer {
         let step = |digest| ReclaimStep::Confirm { digest };
-        self.reclaim(confirm.tombstones, step, placement, deadline)
-            .await
+        self.reclaim(confirm.tombstones, step).await
     }
 
-    pub(super) async fn remove_tombstones(
-        &self,
-        remove: RemoveTombstones,
-        placement: (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+    pub(super) async fn remove_tombstones(&self, remove: RemoveTombstones) -> Answer {
         let vnode = VnodeId(remove.vnode);
         let step = |digest| ReclaimStep::Remove { digest, vnode };
-        self.reclaim(remove.tombstones, step, placement, deadline)
-            .await
+        self.reclaim(remove.tombstones, step).await
     }
 
-    pub(super) fn count_hints(&self, count: CountHints) -> Result<reply::Body, RequestError> {
+    pub(super) fn count_hints(&self, count: CountHints) -> Answer {
         let partition = wire::read_partition(count.partition)?;
-        let undelivered = self.hints().undelivered_sloppy(partition);
+        let undelivered = self.node.hints.undelivered_sloppy(partition);
         Ok(reply::Body::CountHints(CountHintsReply { undelivered }))
     }
 
-    pub(super) async fn forget_caches(
-        &self,
-        forget: ForgetCaches,
-    ) -> Result<reply::Body, RequestError> {
+    pub(super) async fn forget_caches(&self, forget: ForgetCaches) -> Answer {
         let partition = wire::read_partition(forget.partition)?;
-        self.0.replica.forget_caches(partition).await?;
+        self.node.replica.forget_caches(partition).await?;
         Ok(reply::Body::ForgetCaches(ForgetCachesReply {}))
     }
 
@@ -58,29 +40,24 @@ impl Responder {
         &self,
         tombstones: Vec<Tombstone>,
         step: impl Fn(u128) -> ReclaimStep,
-        (placement, epoch): (&Placement, RingEpoch),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
-        if tombstones.len() > MAX_TOMBSTONES {
-            let reason = format!("are {}, at most {MAX_TOMBSTONES}", tombstones.len());
-            return Err(FieldRefused::invalid("tombstones", reason).into());
-        }
+    ) -> Answer {
+        check_count("tombstones", tombstones.len(), MAX_TOMBSTONES)?;
         let mut steps = Vec::with_capacity(tombstones.len());
         for tombstone in tombstones {
             let through = Some(tombstone.through).filter(|last| !last.is_empty());
-            let address = self.address(tombstone.key, placement)?;
+            let address = self.address(tombstone.key)?;
             let digest = read_digest(&tombstone.digest)?;
             steps.push(Reclaim {
                 address,
                 through: through.map(Member::new).transpose()?,
                 step: step(digest),
-                deadline,
-                fence: epoch,
+                deadline: self.deadline,
+                fence: self.stamp.epoch,
             });
         }
         let is_about_sites = steps.is_empty();
-        let found = self.0.replica.reclaim_all(steps).await?;
-        let notes = self.0.coordinator.site_notes();
+        let found = self.node.replica.reclaim_all(steps).await?;
+        let notes = self.node.coordinator.site_notes();
         let mut sites = notes.known();
         if is_about_sites {
             sites.filled = notes.filled();

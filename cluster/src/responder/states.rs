@@ -5,10 +5,9 @@ use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_proto::peer::v1::{ScanHeads, ScanStates, reply};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::StatesPage;
-use annulus_ring::{MoveId, PartitionId, Placement, Stage};
-use tokio::time::Instant;
+use annulus_ring::{PartitionId, Stage};
 
-use super::{RETRY_AFTER, Responder, in_time};
+use super::{Admitted, Answer, RETRY_AFTER};
 use crate::membership::wire::read_node;
 use crate::moves::Direction;
 use crate::overload::Throttle as _;
@@ -17,48 +16,36 @@ use crate::peer::wire;
 /// Most bytes of one page, whatever the caller asks for, unless a single state is larger.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
-impl Responder {
-    pub(super) async fn scan_states(
-        &self,
-        scan: ScanStates,
-        (session, placement): (Option<MoveId>, &Placement),
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+impl Admitted<'_> {
+    pub(super) async fn scan_states(&self, scan: ScanStates) -> Answer {
         let partition = wire::read_partition(scan.partition)?;
         let after = Some(scan.after).filter(|after| !after.is_empty());
         let bytes = usize::try_from(scan.limit_bytes).unwrap_or(usize::MAX);
         let bytes = bytes.min(MAX_PAGE_BYTES);
-        let page = if session.is_some() {
-            self.check_source(placement, partition)?;
-            self.paced_states(partition, (after, bytes), deadline)
-                .await?
+        let page = if self.stamp.session.is_some() {
+            self.check_source(partition)?;
+            self.paced_states(partition, after, bytes).await?
         } else {
             let older = read_node(&scan.older_owner);
-            let states = self.0.replica.states_for(older, partition, after, bytes);
-            in_time(deadline, states).await??
+            let states = self.node.replica.states_for(older, partition, after, bytes);
+            self.in_time(states).await??
         };
         Ok(reply::Body::ScanStates(wire::states(page)))
     }
 
-    pub(super) async fn scan_heads(
-        &self,
-        scan: ScanHeads,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+    pub(super) async fn scan_heads(&self, scan: ScanHeads) -> Answer {
         let (partition, wanted) = wire::read_heads_wanted(scan)?;
-        let page = in_time(deadline, self.0.replica.heads(partition, wanted)).await??;
+        let page = self
+            .in_time(self.node.replica.heads(partition, wanted))
+            .await??;
         Ok(reply::Body::ScanStates(wire::states(page)))
     }
 
     /// Checks that this replica is ready to be copied to a joining owner: every write that it does not contain yet must
     /// have been sent to the joining owner as well.
-    fn check_source(
-        &self,
-        placement: &Placement,
-        partition: PartitionId,
-    ) -> Result<(), RequestError> {
-        let mv = placement.move_of(partition);
-        let acknowledged = self.0.placement.acknowledged();
+    fn check_source(&self, partition: PartitionId) -> Result<(), RequestError> {
+        let mv = self.placement.move_of(partition);
+        let acknowledged = self.node.placement.acknowledged();
         let is_settled = mv.is_some_and(|mv| mv.stage >= Stage::Stream && acknowledged >= mv.since);
         if is_settled || mistake::is_made(Mistake::SnapshotBeforeBarrier) {
             return Ok(());
@@ -70,24 +57,24 @@ impl Responder {
     async fn paced_states(
         &self,
         partition: PartitionId,
-        (after, bytes): (Option<bytes::Bytes>, usize),
-        deadline: Instant,
+        after: Option<bytes::Bytes>,
+        bytes: usize,
     ) -> Result<StatesPage, RequestError> {
-        let pace = &self.0.move_pace;
+        let pace = &self.node.move_pace;
         let Some(_given) = pace.give() else {
             let message = "all of its streams for moves are in use";
             return Err(RequestError::overloaded(message, RETRY_AFTER));
         };
         // A page waits for the pages before it. If it waited for its own bytes, a large one would never be in time.
         let outgoing = pace.towards(Direction::Out);
-        in_time(deadline, outgoing.spend(0)).await?;
+        self.in_time(outgoing.spend(0)).await?;
         let most = outgoing.page_bytes(pace.cap_page(bytes as u64));
         let bytes = bytes.min(usize::try_from(most).unwrap_or(usize::MAX));
-        let states = self.0.replica.states(partition, after, bytes);
-        let mut page = in_time(deadline, states).await??;
+        let states = self.node.replica.states(partition, after, bytes);
+        let mut page = self.in_time(states).await??;
         if bytes == 0 {
-            let promised = self.0.replica.promised_below(partition);
-            page.promised_below = in_time(deadline, promised).await??;
+            let promised = self.node.replica.promised_below(partition);
+            page.promised_below = self.in_time(promised).await??;
         }
         outgoing.charge(page.bytes());
         Ok(page)

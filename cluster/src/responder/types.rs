@@ -1,7 +1,5 @@
 //! Answers requests about values with types.
 
-use std::sync::Arc;
-
 use annulus_proto::model::{ErrorCode, FieldRefused, KeyspaceName, RequestError};
 use annulus_proto::peer::v1::{
     AskTypes, CountMembers, ForwardedUpdate, KeyRef, ScanMembers, TypesReply, ask_types, reply,
@@ -10,24 +8,18 @@ use annulus_proto::peer::v1::{
 use annulus_replica::types::wire::read_update;
 use annulus_ring::{PartitionId, Placement};
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use super::{Responder, in_time};
+use super::{Admitted, Answer};
 use crate::peer::types_calls::{
     read_cut, read_members_wanted, write_crowd, write_page, write_updated,
 };
 
-impl Responder {
-    pub(super) async fn ask_types(
-        &self,
-        asked: AskTypes,
-        placement: &Arc<Placement>,
-        deadline: Instant,
-    ) -> Result<reply::Body, RequestError> {
+impl Admitted<'_> {
+    pub(super) async fn ask_types(&self, asked: AskTypes) -> Answer {
         let answer = match asked.ask {
-            Some(ask_types::Ask::Update(forwarded)) => self.update(forwarded, deadline).await?,
-            Some(ask_types::Ask::Scan(scan)) => self.members(scan, placement, deadline).await?,
-            Some(ask_types::Ask::Count(count)) => self.crowd(count, placement, deadline).await?,
+            Some(ask_types::Ask::Update(forwarded)) => self.update(forwarded).await?,
+            Some(ask_types::Ask::Scan(scan)) => self.members(scan).await?,
+            Some(ask_types::Ask::Count(count)) => self.crowd(count).await?,
             None => {
                 let message = "this node does not know what is asked about a value with a type";
                 return Err(RequestError::rejected(ErrorCode::Unsupported, message));
@@ -40,44 +32,31 @@ impl Responder {
     async fn update(
         &self,
         forwarded: ForwardedUpdate,
-        deadline: Instant,
     ) -> Result<types_reply::Answer, RequestError> {
         let _permit = self.forwarding_permit()?;
         let update = forwarded.update;
         let update = update.ok_or_else(|| FieldRefused::invalid("update", "is missing"))?;
         let keyspace = KeyspaceName::from_stored(&update.keyspace)?;
-        let mut update = read_update(keyspace, update, deadline)?;
+        let mut update = read_update(keyspace, update, self.deadline)?;
         update.short_pops = forwarded.short_pops;
-        let updated = self.0.coordinator.update_for_peer(update).await?;
+        let updated = self.node.coordinator.update_for_peer(update).await?;
         Ok(write_updated(&updated))
     }
 
-    async fn members(
-        &self,
-        scan: ScanMembers,
-        placement: &Placement,
-        deadline: Instant,
-    ) -> Result<types_reply::Answer, RequestError> {
+    async fn members(&self, scan: ScanMembers) -> Result<types_reply::Answer, RequestError> {
         let (key, wanted) = read_members_wanted(scan)?;
-        let address = self.address(whole(key), placement)?;
-        let page = in_time(deadline, self.0.replica.members(&address, wanted)).await??;
+        let address = self.address(whole(key))?;
+        let page = self
+            .in_time(self.node.replica.members(&address, wanted))
+            .await??;
         Ok(write_page(page))
     }
 
-    async fn crowd(
-        &self,
-        count: CountMembers,
-        placement: &Placement,
-        deadline: Instant,
-    ) -> Result<types_reply::Answer, RequestError> {
-        let address = self.address(whole(count.key), placement)?;
+    async fn crowd(&self, count: CountMembers) -> Result<types_reply::Answer, RequestError> {
+        let address = self.address(whole(count.key))?;
         let cut = read_cut(count.cut.as_ref())?;
-        let crowd = in_time(
-            deadline,
-            self.0.replica.crowd(&address, &cut, count.readable),
-        )
-        .await??;
-        Ok(write_crowd(&crowd))
+        let crowd = self.node.replica.crowd(&address, &cut, count.readable);
+        Ok(write_crowd(&self.in_time(crowd).await??))
     }
 }
 
