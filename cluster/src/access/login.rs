@@ -1,6 +1,5 @@
 //! What a client presents to say who it is: a password, a token or a certificate.
 
-use std::fmt;
 use std::sync::Arc;
 
 use annulus_tls::{Identity, Role};
@@ -27,17 +26,12 @@ pub(super) enum Proof {
 }
 
 /// A JSON Web Token whose signature has not been checked yet.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Token {{ .. }}")]
 pub(super) struct Token {
     pub(super) text: Vec<u8>,
     /// BLAKE3 hash of the text, by which a token that was checked before is found.
     pub(super) hash: blake3::Hash,
-}
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Token").finish_non_exhaustive()
-    }
 }
 
 impl Login {

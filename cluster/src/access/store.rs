@@ -71,11 +71,7 @@ impl AccessStore {
         Self(Arc::new(Inner {
             file: Some(file),
             rules: ArcSwapOption::new(rules.map(Arc::new)),
-            installing: Mutex::new(()),
-            writing: Arc::default(),
-            was_told: AtomicBool::new(false),
-            is_stored: AtomicBool::new(false),
-            audit: Audit::default(),
+            ..Inner::default()
         }))
     }
 

@@ -33,7 +33,7 @@ impl OverloadMetrics {
         self.usual.set(state.usual.p99().as_secs_f64());
         for class in BackgroundClass::ALL {
             let label = ClassLabel {
-                class: class.as_str(),
+                class: class.into(),
             };
             let share = self.shares.get_or_create(&label);
             share.set(state.shares.of(class));

@@ -27,7 +27,6 @@ mod scan_rate;
 mod throttle;
 mod usual;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +56,8 @@ const ENOUGH: u32 = 100;
 const TOO_OLD: Duration = Duration::from_secs(10);
 
 /// Kinds of background work that give way to clients, the most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum BackgroundClass {
     /// Accepting hints: writes that other nodes kept for this one while it was down.
     Hints,
@@ -71,19 +71,11 @@ pub enum BackgroundClass {
 
 impl BackgroundClass {
     pub const ALL: [Self; 4] = [Self::Hints, Self::Stream, Self::AntiEntropy, Self::Scrub];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Hints => "hints",
-            Self::Stream => "stream",
-            Self::AntiEntropy => "anti_entropy",
-            Self::Scrub => "scrub",
-        }
-    }
 }
 
 /// Measures this node's load, and decides on limits. Clones share the same state.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Overload {{ .. }}")]
 pub struct Overload(Arc<Parts>);
 
 struct Parts {
@@ -93,12 +85,6 @@ struct Parts {
     most: usize,
     metrics: OverloadMetrics,
     state: Mutex<State>,
-}
-
-impl fmt::Debug for Overload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Overload").finish_non_exhaustive()
-    }
 }
 
 impl Overload {
