@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_cluster::antientropy::{ScrubSettings, Settings};
 use serde::Deserialize;
 
-use super::{ConfigError, fields};
+use super::{ConfigError, fields, refuse};
 
 /// Settings of anti-entropy and scrubs.
 #[derive(Debug, Clone, Deserialize)]
@@ -61,29 +61,28 @@ const LEAST_SCRUB_RATE: u64 = 10_000_000;
 
 impl AntiEntropy {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        let field = |name: &str, reason: &str| {
-            Err(ConfigError::field(format!("anti_entropy.{name}"), reason))
-        };
         if self.interval < Duration::from_secs(1) {
-            return field("interval", "must be 1s at least");
+            return refuse("anti_entropy.interval", "must be 1s at least");
         }
         if self.bound < self.interval {
-            return field("bound", "must not be shorter than anti_entropy.interval");
+            let reason = "must not be shorter than anti_entropy.interval";
+            return refuse("anti_entropy.bound", reason);
         }
         if self.confirm_after > Duration::from_secs(60) {
-            return field("confirm_after", "must be 1m at most");
+            return refuse("anti_entropy.confirm_after", "must be 1m at most");
         }
         if self.bytes_per_second < 1000 {
-            return field("bytes_per_second", "must be 1,000 at least");
+            return refuse("anti_entropy.bytes_per_second", "must be 1,000 at least");
         }
         if self.scrub_interval < Duration::from_secs(60) {
-            return field("scrub_interval", "must be 1m at least");
+            return refuse("anti_entropy.scrub_interval", "must be 1m at least");
         }
         if self.scrub_bytes_per_second.is_some_and(|rate| rate < 1000) {
-            return field("scrub_bytes_per_second", "must be 1,000 at least");
+            let reason = "must be 1,000 at least";
+            return refuse("anti_entropy.scrub_bytes_per_second", reason);
         }
         if !(1..=MOST_LEAVES).contains(&self.leaves_per_round) {
-            return field("leaves_per_round", "must be 1 to 1,024");
+            return refuse("anti_entropy.leaves_per_round", "must be 1 to 1,024");
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use annulus_proto::model::KeyspaceName;
 use annulus_replica::keyspace::{ConflictPolicy, KeyspaceRules};
 
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, refuse};
 
 impl Config {
     /// Returns the keyspaces of a ring that this node creates, including `kv`, `data` and `types`.
@@ -37,7 +37,7 @@ impl Config {
             })?;
             if name == KeyspaceName::kv() && keyspace.conflict == ConflictPolicy::Strong {
                 let reason = "can't be strong: clients write new keys of kv without a condition; give the keyspace another name";
-                return Err(ConfigError::field("keyspaces.kv.conflict", reason));
+                return refuse("keyspaces.kv.conflict", reason);
             }
             // The conflict rule of a keyspace never changes, so it is recorded even where it is the default: a later
             // version of the program may have another default.

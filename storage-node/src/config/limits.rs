@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_cluster::overload::Bounds;
 use serde::Deserialize;
 
-use super::{ConfigError, fields};
+use super::{ConfigError, fields, refuse};
 
 /// Limits of the node's network ports.
 #[derive(Debug, Clone, Deserialize)]
@@ -94,16 +94,13 @@ pub(super) const LONGEST_DEADLINE: Duration = Duration::from_secs(30);
 impl Limits {
     /// Returns the bounds for the adaptive limit on concurrent client requests.
     pub(crate) fn concurrency(&self) -> Bounds {
-        Bounds {
-            lowest: self
-                .min_concurrent_requests
-                .min(self.max_concurrent_requests),
-            highest: self.max_concurrent_requests,
-        }
+        let highest = self.max_concurrent_requests;
+        let lowest = self.min_concurrent_requests.min(highest);
+        Bounds { lowest, highest }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        for (path, count) in [
+        for (name, count) in [
             ("limits.max_connections", self.max_connections),
             (
                 "limits.max_concurrent_requests",
@@ -124,18 +121,18 @@ impl Limits {
             ),
         ] {
             if !(1..=1_000_000).contains(&count) {
-                return Err(ConfigError::field(path, "must be 1 to 1,000,000"));
+                return refuse(name, "must be 1 to 1,000,000");
             }
         }
-        for (path, bytes) in [
+        for (name, bytes) in [
             ("limits.max_request_bytes", self.max_request_bytes),
             ("limits.max_answer_bytes", self.max_answer_bytes),
         ] {
             if !(LEAST_BYTES..=u32::MAX as usize).contains(&bytes) {
-                return Err(ConfigError::field(path, "must be 64 MiB to 4 GiB"));
+                return refuse(name, "must be 64 MiB to 4 GiB");
             }
         }
-        for (path, duration) in [
+        for (name, duration) in [
             (
                 "limits.default_request_timeout",
                 self.default_request_timeout,
@@ -147,20 +144,15 @@ impl Limits {
             ("limits.answer_timeout", self.answer_timeout),
         ] {
             if duration.is_zero() {
-                return Err(ConfigError::field(path, "must be longer than nothing"));
+                return refuse(name, "must be longer than nothing");
             }
         }
         if self.max_request_timeout > LONGEST_DEADLINE {
-            return Err(ConfigError::field(
-                "limits.max_request_timeout",
-                "must be 30s at most",
-            ));
+            return refuse("limits.max_request_timeout", "must be 30s at most");
         }
         if self.default_request_timeout > self.max_request_timeout {
-            return Err(ConfigError::field(
-                "limits.default_request_timeout",
-                "must not be longer than limits.max_request_timeout",
-            ));
+            let reason = "must not be longer than limits.max_request_timeout";
+            return refuse("limits.default_request_timeout", reason);
         }
         Ok(())
     }

@@ -245,13 +245,9 @@ impl Traces {
         if self.endpoint.is_empty() || self.endpoint.parse::<Uri>().is_ok_and(|uri| is_http(&uri)) {
             return Ok(());
         }
-        Err(ConfigError::field(
-            "traces.endpoint",
-            format!(
-                "{:?} is no address such as http://collector:4317",
-                self.endpoint
-            ),
-        ))
+        let endpoint = &self.endpoint;
+        let reason = format!("{endpoint:?} is no address such as http://collector:4317");
+        refuse("traces.endpoint", reason)
     }
 }
 
@@ -286,6 +282,11 @@ impl ConfigError {
             reason: reason.into(),
         }
     }
+}
+
+/// Fails the validation because of the field at this path.
+fn refuse<T>(path: impl Into<String>, reason: impl Into<String>) -> Result<T, ConfigError> {
+    Err(ConfigError::field(path, reason))
 }
 
 impl Config {
@@ -326,26 +327,22 @@ impl Config {
     /// Checks all values, and the rules that span several fields.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || !is_plain(&self.name) {
-            return Err(ConfigError::field(
-                "name",
-                "must be 1 to 253 letters, digits, '-', '_' or '.'; \
-                 give it in the file or as ANNULUS_NODE_NAME",
-            ));
+            let reason = "must be 1 to 253 letters, digits, '-', '_' or '.'; \
+                          give it in the file or as ANNULUS_NODE_NAME";
+            return refuse("name", reason);
         }
         if self.cluster_name.len() > MAX_CLUSTER_NAME_BYTES
             || !self.cluster_name.split('/').all(is_plain)
         {
-            return Err(ConfigError::field(
-                "cluster_name",
-                "must be up to 400 letters, digits, '-', '_', '.' or '/'",
-            ));
+            let reason = "must be up to 400 letters, digits, '-', '_', '.' or '/'";
+            return refuse("cluster_name", reason);
         }
         for (path, value) in [
             ("data_dir", &self.data_dir),
             ("context_key_file", &self.context_key_file),
         ] {
             if value.as_os_str().is_empty() {
-                return Err(ConfigError::field(path, "must be given"));
+                return refuse(path, "must be given");
             }
         }
         self.limits.validate()?;
@@ -365,17 +362,16 @@ impl Config {
     /// Refuses a configuration under which anyone on the network may command the node, unless `open` asks for it:
     /// forgetting a setting must not lead to that.
     fn keep_strangers_out(&self) -> Result<(), ConfigError> {
-        if self.open || !self.tls_dir.as_os_str().is_empty() {
-            return Ok(());
-        }
-        self.listen.beyond_loopback().map_or(Ok(()), |path| {
-            Err(ConfigError::field(
+        let is_meant = self.open || !self.tls_dir.as_os_str().is_empty();
+        match self.listen.beyond_loopback() {
+            Some(path) if !is_meant => refuse(
                 path,
                 "other machines reach this address, and a node without certificates believes everybody: \
                  give it some (tls_dir), have it listen on 127.0.0.1, or say `open: true` (--open) \
                  where the network keeps strangers out",
-            ))
-        })
+            ),
+            _ => Ok(()),
+        }
     }
 }
 

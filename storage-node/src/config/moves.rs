@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_cluster::moves::MoveOptions;
 use serde::Deserialize;
 
-use super::{AntiEntropy, ConfigError, fields};
+use super::{AntiEntropy, ConfigError, fields, refuse};
 
 /// Largest page of states in bytes; only a page with a single larger state exceeds it.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
@@ -53,21 +53,19 @@ impl Moves {
             streams: self.streams,
             page_bytes: self.page_bytes,
             retry: self.retry,
-            confirm_after: anti_entropy.settings().confirm_after,
+            confirm_after: anti_entropy.confirm_after,
             longest_request,
             space_turn: SPACE_TURN,
         }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        let pages = 1..=MAX_PAGE_BYTES;
         if self.bytes_per_second == 0 || self.streams == 0 || self.retry.is_zero() {
             let reason = "bytes_per_second, streams and retry must be more than 0";
-            return Err(ConfigError::field("moves", reason));
+            return refuse("moves", reason);
         }
-        if !pages.contains(&self.page_bytes) {
-            let reason = "must be 1 to 4194304";
-            return Err(ConfigError::field("moves.page_bytes", reason));
+        if !(1..=MAX_PAGE_BYTES).contains(&self.page_bytes) {
+            return refuse("moves.page_bytes", "must be 1 to 4194304");
         }
         Ok(())
     }

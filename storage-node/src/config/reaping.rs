@@ -7,7 +7,7 @@ use annulus_cluster::site_notes::STATE_LIFETIME;
 use annulus_replica::replica::TombstoneRule;
 use serde::Deserialize;
 
-use super::{ConfigError, HintLimits, Limits, fields};
+use super::{ConfigError, HintLimits, Limits, fields, refuse};
 
 /// Longest deadline of messages for hints and anti-entropy: an older message is not acted on.
 const BACKGROUND_DEADLINE: Duration = Duration::from_secs(10);
@@ -79,21 +79,16 @@ impl Reaping {
             let usual = Self::default();
             let is_usual = self.age >= usual.age && self.max_clock_skew <= usual.max_clock_skew;
             let field = if is_usual { "hints.ttl" } else { "reaping.age" };
-            return Err(ConfigError::field(field, reason));
+            return refuse(field, reason);
         }
         if self.interval.is_zero() {
-            return Err(ConfigError::field(
-                "reaping.interval",
-                "must be longer than nothing",
-            ));
+            return refuse("reaping.interval", "must be longer than nothing");
         }
-        for (path, rate) in [
-            ("reaping.scan_bytes_per_second", self.scan_bytes_per_second),
-            ("reaping.keys_per_second", Some(self.keys_per_second)),
-        ] {
-            if rate == Some(0) {
-                return Err(ConfigError::field(path, "must be 1 or more"));
-            }
+        if self.scan_bytes_per_second == Some(0) {
+            return refuse("reaping.scan_bytes_per_second", "must be 1 or more");
+        }
+        if self.keys_per_second == 0 {
+            return refuse("reaping.keys_per_second", "must be 1 or more");
         }
         Ok(())
     }

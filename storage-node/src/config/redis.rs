@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use annulus_proto::model::KeyspaceName;
 use serde::Deserialize;
 
-use super::ConfigError;
+use super::{ConfigError, refuse};
 
 /// Highest number of a Redis database.
 const LAST_DATABASE: u32 = 1_023;
@@ -36,21 +36,18 @@ impl Redis {
             let path = format!("redis.databases.{number}");
             if *number > LAST_DATABASE {
                 let reason = format!("databases have numbers up to {LAST_DATABASE}");
-                return Err(ConfigError::field(path, reason));
+                return refuse(path, reason);
             }
-            let name = match KeyspaceName::new(name) {
-                Ok(name) => name,
-                Err(refused) => return Err(ConfigError::field(path, refused.reason)),
-            };
+            let name = KeyspaceName::new(name)
+                .map_err(|refused| ConfigError::field(&path, refused.reason))?;
             if [KeyspaceName::kv(), KeyspaceName::data()].contains(&name) {
                 let reason = "must be a keyspace whose values have types, such as types, or one with conflict: strong";
-                return Err(ConfigError::field(path, reason));
+                return refuse(path, reason);
             }
         }
         if self.databases.contains_key(&0) {
             return Ok(());
         }
-        let reason = "must be there: clients begin with it";
-        Err(ConfigError::field("redis.databases.0", reason))
+        refuse("redis.databases.0", "must be there: clients begin with it")
     }
 }

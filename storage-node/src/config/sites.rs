@@ -11,7 +11,7 @@ use annulus_proto::model::{KeyspaceName, is_address};
 use annulus_replica::replica::Replica;
 use serde::Deserialize;
 
-use super::{ConfigError, Limits, fields};
+use super::{ConfigError, Limits, fields, refuse};
 
 /// Most bytes in a site's name.
 const MAX_NAME_BYTES: usize = 63;
@@ -71,59 +71,47 @@ impl Sites {
     }
 
     pub(super) fn validate(&self, tls_dir: &Path) -> Result<(), ConfigError> {
-        let field = |name: &str, reason: &str| {
-            let path = format!("sites.{name}");
-            Err(ConfigError::field(path, reason))
-        };
         if self.others.is_empty() {
             if self.join || !self.homes.is_empty() {
-                return field("others", "must name a site, beside `join` or `homes`");
+                return refuse("sites.others", "must name a site, beside `join` or `homes`");
             }
             return Ok(());
         }
         if let Some(reason) = self.homes.iter().find_map(|home| self.fault_of(home)) {
-            return field("homes", &reason);
+            return refuse("sites.homes", reason);
         }
-        for name in self.others.keys().chain([&self.name]) {
-            if !is_site_name(name) {
-                return field(
-                    "name",
-                    "must be 1 to 63 letters, digits or '-', as those of others",
-                );
-            }
+        if !is_site_name(&self.name) || !self.others.keys().all(|name| is_site_name(name)) {
+            let reason = "must be 1 to 63 letters, digits or '-', as those of others";
+            return refuse("sites.name", reason);
         }
         if self.others.contains_key(&self.name) {
-            return field("others", "has this site itself");
+            return refuse("sites.others", "has this site itself");
         }
         if let Some(wrong) = self.others.values().flatten().find(|it| !is_address(it)) {
             let reason = format!("{wrong:?} is no address such as orders.example:9606");
-            return field("others", &reason);
+            return refuse("sites.others", reason);
         }
         if self.others.values().any(Vec::is_empty) {
             let reason = "must have an address such as orders.example:9606 for each site";
-            return field("others", reason);
+            return refuse("sites.others", reason);
         }
-        if let Some(wrong) = self
-            .keyspaces
-            .iter()
-            .find(|it| KeyspaceName::new(it).is_err())
-        {
-            return field("keyspaces", &format!("{wrong:?} is no name of a keyspace"));
+        let is_no_name = |name: &&String| KeyspaceName::new(name).is_err();
+        if let Some(wrong) = self.keyspaces.iter().find(is_no_name) {
+            let reason = format!("{wrong:?} is no name of a keyspace");
+            return refuse("sites.keyspaces", reason);
         }
         if tls_dir.as_os_str().is_empty() && !self.listen.ip().is_loopback() {
-            return field(
-                "listen",
-                "must be a loopback address: nodes without certificates (tls_dir) are open to everybody there",
-            );
+            let reason = "must be a loopback address: nodes without certificates (tls_dir) are open to everybody there";
+            return refuse("sites.listen", reason);
         }
         if self.notes_bytes < 1 << 16 {
-            return field("notes_bytes", "must be 65,536 at least");
+            return refuse("sites.notes_bytes", "must be 65,536 at least");
         }
         if self.compare_interval < Duration::from_secs(1) {
-            return field("compare_interval", "must be 1s at least");
+            return refuse("sites.compare_interval", "must be 1s at least");
         }
         if self.compare_bytes_per_second < 1000 {
-            return field("compare_bytes_per_second", "must be 1,000 at least");
+            return refuse("sites.compare_bytes_per_second", "must be 1,000 at least");
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use annulus_replica::storage::free_space::FreeSpaceSteps;
 use annulus_replica::storage::{Compaction, RocksOptions};
 use serde::Deserialize;
 
-use super::{ConfigError, fields};
+use super::{ConfigError, fields, refuse};
 
 /// Largest page of states in bytes; only a page with a single larger state exceeds it.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
@@ -122,40 +122,24 @@ impl Storage {
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         if self.memtable_bytes < 1 << 20 {
-            return Err(ConfigError::field(
-                "storage.memtable_bytes",
-                "must be 1 MiB or more",
-            ));
+            return refuse("storage.memtable_bytes", "must be 1 MiB or more");
         }
         if self.block_cache_bytes < 1 << 20 {
-            return Err(ConfigError::field(
-                "storage.block_cache_bytes",
-                "must be 1 MiB or more",
-            ));
+            return refuse("storage.block_cache_bytes", "must be 1 MiB or more");
         }
         if !self.free_space.are_in_order() {
-            return Err(ConfigError::field(
-                "storage.free_space",
-                "its percentages must fall from one step to the next, and end above 0",
-            ));
+            let reason = "its percentages must fall from one step to the next, and end above 0";
+            return refuse("storage.free_space", reason);
         }
-        let Rebuild {
-            bytes_per_second,
-            page_bytes,
-            retry,
-            ..
-        } = self.rebuild;
-        if bytes_per_second == 0 || !(1..=MAX_PAGE_BYTES).contains(&page_bytes) || retry.is_zero() {
-            return Err(ConfigError::field(
-                "storage.rebuild",
-                "rate and retry must be more than 0, page_bytes 1 to 4194304",
-            ));
+        let rebuild = self.rebuild;
+        let has_pages = (1..=MAX_PAGE_BYTES).contains(&rebuild.page_bytes);
+        if rebuild.bytes_per_second == 0 || !has_pages || rebuild.retry.is_zero() {
+            let reason = "rate and retry must be more than 0, page_bytes 1 to 4194304";
+            return refuse("storage.rebuild", reason);
         }
         if self.slow_disk.factor < 2 || self.slow_disk.every.is_zero() {
-            return Err(ConfigError::field(
-                "storage.slow_disk",
-                "factor must be 2 or more, every more than 0",
-            ));
+            let reason = "factor must be 2 or more, every more than 0";
+            return refuse("storage.slow_disk", reason);
         }
         Ok(())
     }
