@@ -1,10 +1,9 @@
 //! Free and total space of the data directory's file system.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use annulus_replica::metrics::gauged;
-use annulus_replica::metrics::report_gauge;
+use annulus_replica::metrics::{gauged, report_gauge};
 use annulus_replica::storage::free_space::disk_space;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -12,15 +11,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 /// Metrics of disk space, determined at every scrape.
 #[derive(Debug)]
 pub(super) struct DiskCollector {
-    data_dir: PathBuf,
-}
-
-impl DiskCollector {
-    pub(super) fn new(data_dir: &Path) -> Self {
-        Self {
-            data_dir: data_dir.to_owned(),
-        }
-    }
+    pub(super) data_dir: PathBuf,
 }
 
 impl Collector for DiskCollector {
@@ -29,20 +20,10 @@ impl Collector for DiskCollector {
         let Ok(space) = disk_space(&self.data_dir) else {
             return Ok(());
         };
-        for (name, help, bytes) in [
-            (
-                "disk_free_bytes",
-                "Free bytes of the data directory's file system",
-                space.free_bytes,
-            ),
-            (
-                "disk_total_bytes",
-                "Used and free bytes of the data directory's file system",
-                space.total_bytes,
-            ),
-        ] {
-            report_gauge(&mut encoder, name, help, gauged(bytes))?;
-        }
-        Ok(())
+        let (free, total) = (gauged(space.free_bytes), gauged(space.total_bytes));
+        let help = "Free bytes of the data directory's file system";
+        report_gauge(&mut encoder, "disk_free_bytes", help, free)?;
+        let help = "Used and free bytes of the data directory's file system";
+        report_gauge(&mut encoder, "disk_total_bytes", help, total)
     }
 }

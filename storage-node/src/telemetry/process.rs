@@ -1,16 +1,15 @@
 //! Metrics of the process, under the standard names that most programs use: processor time, memory, open files, start.
 
-use annulus_replica::metrics::{report, report_gauge};
 use std::fmt;
 use std::fs;
 
+use annulus_replica::metrics::{report, report_gauge};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::{SysconfVar, sysconf};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
 
 /// Metrics of the process. All but its start are determined at every scrape.
 #[derive(Debug)]
@@ -29,34 +28,21 @@ impl ProcessCollector {
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        if let Some(seconds) = cpu_seconds() {
-            let counter = ConstCounter::new(seconds);
-            report(
-                &mut encoder,
-                "process_cpu_seconds",
-                "Processor time of the process, user and system",
-                &counter,
-            )?;
+        if let Some(seconds) = cpu_seconds().map(ConstCounter::new) {
+            let help = "Processor time of the process, user and system";
+            report(&mut encoder, "process_cpu_seconds", help, &seconds)?;
         }
         if let Some(seconds) = self.started {
-            let gauge = ConstGauge::new(seconds);
-            report(
-                &mut encoder,
-                "process_start_time_seconds",
-                "Unix time of the process's start",
-                &gauge,
-            )?;
+            let help = "Unix time of the process's start";
+            report_gauge(&mut encoder, "process_start_time_seconds", help, seconds)?;
         }
-        for (name, help, figure) in [
-            (
-                "process_resident_memory_bytes",
-                "Resident memory",
-                resident_bytes(),
-            ),
-            ("process_open_fds", "Open file descriptors", open_files()),
-        ] {
-            let Some(figure) = figure else { continue };
-            report_gauge(&mut encoder, name, help, figure)?;
+        if let Some(bytes) = resident_bytes() {
+            let help = "Resident memory";
+            report_gauge(&mut encoder, "process_resident_memory_bytes", help, bytes)?;
+        }
+        if let Some(files) = open_files() {
+            let help = "Open file descriptors";
+            report_gauge(&mut encoder, "process_open_fds", help, files)?;
         }
         Ok(())
     }

@@ -22,7 +22,8 @@ const PREFIX: &str = "annulus_node";
 pub(crate) const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// All metrics of one node. Cheap to clone.
-#[derive(Clone)]
+#[derive(derive_more::Debug, Clone)]
+#[debug("Metrics {{ .. }}")]
 pub(crate) struct Metrics {
     registry: Arc<Registry>,
     /// Metrics of the process. They have no prefix, because dashboards for all kinds of programs use these names.
@@ -31,12 +32,6 @@ pub(crate) struct Metrics {
     pub(crate) requests: RequestMetrics,
     /// Metrics of the placement.
     pub(crate) ring: RingMetrics,
-}
-
-impl fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Metrics").finish_non_exhaustive()
-    }
 }
 
 impl Metrics {
@@ -50,14 +45,12 @@ impl Metrics {
     pub(crate) fn complete(mut registry: Registry, data_dir: &Path) -> Self {
         let requests = RequestMetrics::register(&mut registry);
         let ring = RingMetrics::registered(&mut registry);
-        registry.register(
-            "build",
-            "The release that runs",
-            Info::new([("version", env!("CARGO_PKG_VERSION"))]),
-        );
+        let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        registry.register("build", "The release that runs", build);
         let help = "Log lines that standard error did not take";
         registry.register("log_lines_lost", help, Counter::clone(&LOST_LINES));
-        registry.register_collector(Box::new(DiskCollector::new(data_dir)));
+        let data_dir = data_dir.to_owned();
+        registry.register_collector(Box::new(DiskCollector { data_dir }));
         let mut process = Registry::default();
         process.register_collector(Box::new(ProcessCollector::new()));
         Self {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use annulus_proto::model::{Consistency, KeyspaceName};
 use annulus_replica::keyspace::Keyspaces;
+use annulus_replica::metrics;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::Counter;
@@ -19,7 +20,8 @@ use prometheus_client::registry::Registry;
 use super::Lately;
 
 /// Kind of a client request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub(crate) enum Operation {
     Get,
     Put,
@@ -31,22 +33,9 @@ pub(crate) enum Operation {
     Read,
 }
 
-impl Operation {
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Put => "put",
-            Self::Delete => "delete",
-            Self::List => "list",
-            Self::Update => "update",
-            Self::Read => "read",
-        }
-    }
-}
-
 impl EncodeLabelValue for Operation {
     fn encode(&self, encoder: &mut LabelValueEncoder) -> Result<(), fmt::Error> {
-        EncodeLabelValue::encode(&self.as_str(), encoder)
+        EncodeLabelValue::encode(&<&str>::from(self), encoder)
     }
 }
 
@@ -88,22 +77,40 @@ struct DeniedLabels {
     code: &'static str,
 }
 
+metrics! {
+    /// The metrics of client requests that are scraped.
+    struct Scraped {
+        /// Time from a client's request to its answer; outcome is ok, not_found or the error code.
+        duration: Durations as "request_duration_seconds" = Family::new_with_constructor(durations),
+        /// Siblings that reads showed, in keyspaces that keep them.
+        siblings: Histogram as "read_siblings" = Histogram::new([1.0, 2.0, 3.0, 5.0, 10.0, 25.0, 64.0]),
+        /// Client requests that are worked on.
+        in_flight: Gauge as "requests_in_flight",
+        /// Client requests refused because too many were worked on.
+        refused: Counter as "requests_overloaded",
+        /// Client requests of nobody known, and of users who may not do that.
+        denied: Family<DeniedLabels, Counter> as "requests_denied",
+        /// Open connections to all listeners.
+        connections: Gauge as "connections",
+        /// Connections closed at once because too many were open.
+        refused_connections: Counter as "connections_refused",
+        /// Open gRPC batch streams.
+        batches: Gauge as "batch_streams",
+        /// Batch streams refused because too many were open.
+        refused_batches: Counter as "batch_streams_refused",
+    }
+}
+
 /// Metrics of client requests. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestMetrics {
-    duration: Family<RequestLabels, Histogram, fn() -> Histogram>,
-    /// The labels in `duration`, which can't list them. Locked while a series is added or removed.
+    scraped: Scraped,
+    /// The labels of the durations, which can't list them. Locked while a series is added or removed.
     series: Arc<Mutex<HashSet<RequestLabels>>>,
-    siblings: Histogram,
-    in_flight: Gauge,
-    refused: Counter,
-    denied: Family<DeniedLabels, Counter>,
-    connections: Gauge,
-    refused_connections: Counter,
-    batches: Gauge,
-    refused_batches: Counter,
     lately: Lately,
 }
+
+type Durations = Family<RequestLabels, Histogram, fn() -> Histogram>;
 
 /// Upper bounds of the histogram's buckets in seconds. 10 ms is one of them, so that "single-digit milliseconds" can be
 /// checked.
@@ -118,65 +125,11 @@ fn durations() -> Histogram {
 
 impl RequestMetrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            duration: Family::new_with_constructor(durations),
+        Self {
+            scraped: Scraped::registered(registry),
             series: Arc::default(),
-            siblings: Histogram::new([1.0, 2.0, 3.0, 5.0, 10.0, 25.0, 64.0]),
-            in_flight: Gauge::default(),
-            refused: Counter::default(),
-            denied: Family::default(),
-            connections: Gauge::default(),
-            refused_connections: Counter::default(),
-            batches: Gauge::default(),
-            refused_batches: Counter::default(),
             lately: Lately::default(),
-        };
-        registry.register(
-            "request_duration_seconds",
-            "Time from a client's request to its answer; outcome is ok, not_found or the error code",
-            metrics.duration.clone(),
-        );
-        registry.register(
-            "read_siblings",
-            "Siblings that reads showed, in keyspaces that keep them",
-            metrics.siblings.clone(),
-        );
-        registry.register(
-            "requests_in_flight",
-            "Client requests that are worked on",
-            metrics.in_flight.clone(),
-        );
-        registry.register(
-            "requests_overloaded",
-            "Client requests refused because too many were worked on",
-            metrics.refused.clone(),
-        );
-        registry.register(
-            "requests_denied",
-            "Client requests of nobody known, and of users who may not do that",
-            metrics.denied.clone(),
-        );
-        registry.register(
-            "connections",
-            "Open connections to all listeners",
-            metrics.connections.clone(),
-        );
-        registry.register(
-            "connections_refused",
-            "Connections closed at once because too many were open",
-            metrics.refused_connections.clone(),
-        );
-        registry.register(
-            "batch_streams",
-            "Open gRPC batch streams",
-            metrics.batches.clone(),
-        );
-        registry.register(
-            "batch_streams_refused",
-            "Batch streams refused because too many were open",
-            metrics.refused_batches.clone(),
-        );
-        metrics
+        }
     }
 
     /// Records a request that was answered.
@@ -195,13 +148,13 @@ impl RequestMetrics {
             outcome,
         };
         self.lately.count(operation, outcome, took);
-        let seconds = took.as_secs_f64();
-        if let Some(histogram) = self.duration.get(&labels) {
+        let (durations, seconds) = (&self.scraped.duration, took.as_secs_f64());
+        if let Some(histogram) = durations.get(&labels) {
             histogram.observe(seconds);
             return;
         }
         let mut series = self.series.lock();
-        self.duration.get_or_create(&labels).observe(seconds);
+        durations.get_or_create(&labels).observe(seconds);
         series.insert(labels);
     }
 
@@ -211,7 +164,7 @@ impl RequestMetrics {
             let name = KeyspaceName::new(labels.keyspace.0.given());
             let exists = name.is_ok_and(|name| keyspaces.named(&name).is_ok());
             if !exists {
-                self.duration.remove(labels);
+                self.scraped.duration.remove(labels);
             }
             exists
         });
@@ -224,42 +177,43 @@ impl RequestMetrics {
 
     /// Records how many siblings a read returned.
     pub(crate) fn observe_siblings(&self, count: usize) {
-        self.siblings.observe(count as f64);
+        self.scraped.siblings.observe(count as f64);
     }
 
     /// Counts a running request until the guard is dropped.
     pub(crate) fn enter(&self) -> Counted {
-        Counted::one_more(&self.in_flight)
+        Counted::one_more(&self.scraped.in_flight)
     }
 
     /// Counts a request that was refused as `overloaded`.
     pub(crate) fn refuse(&self) {
-        self.refused.inc();
+        self.scraped.refused.inc();
     }
 
     /// Counts a request that was refused for lack of access, with this error code.
     pub(crate) fn deny(&self, code: &'static str) {
-        self.denied.get_or_create(&DeniedLabels { code }).inc();
+        let labels = DeniedLabels { code };
+        self.scraped.denied.get_or_create(&labels).inc();
     }
 
     /// Counts an open connection until the guard is dropped.
     pub(crate) fn connect(&self) -> Counted {
-        Counted::one_more(&self.connections)
+        Counted::one_more(&self.scraped.connections)
     }
 
     /// Counts a connection that was refused.
     pub(crate) fn refuse_connection(&self) {
-        self.refused_connections.inc();
+        self.scraped.refused_connections.inc();
     }
 
     /// Counts an open batch stream until the guard is dropped.
     pub(crate) fn open_batch(&self) -> Counted {
-        Counted::one_more(&self.batches)
+        Counted::one_more(&self.scraped.batches)
     }
 
     /// Counts a batch stream that was refused, apart from refused requests: its client may still send each alone.
     pub(crate) fn refuse_batch(&self) {
-        self.refused_batches.inc();
+        self.scraped.refused_batches.inc();
     }
 }
 

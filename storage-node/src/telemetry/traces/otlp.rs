@@ -107,7 +107,7 @@ fn attribute(key: &str, text: &str) -> Attribute {
 impl From<Placed> for Span {
     fn from(placed: Placed) -> Self {
         let Placed { parent, id, span } = placed;
-        let operation = span.operation.as_str();
+        let operation = <&str>::from(span.operation);
         let mut attributes = vec![
             attribute("db.system.name", "annulus"),
             attribute("db.operation.name", operation),
