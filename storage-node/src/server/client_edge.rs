@@ -11,7 +11,6 @@
 mod admission;
 mod types;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use annulus_cluster::coordinator::{
 };
 use annulus_cluster::overload::Overload;
 use annulus_proto::model::{
-    Condition, Consistency, ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError,
+    Condition, Consistency, ErrorCode, FieldRefused, Key, KeyspaceName, RequestError,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::keyspace::change::Change;
@@ -42,14 +41,15 @@ use super::contexts::Contexts;
 use super::phase::Phase;
 use super::request_bytes::RequestBytes;
 use crate::config::Limits;
-use crate::telemetry::{Operation, Parent, RequestMetrics, Row, Span, Traces};
+use crate::telemetry::{Operation, Parent, RequestMetrics, Span, Traces};
 
 /// Timeout for other nodes to pass on a message that a client publishes.
 const LONGEST_SAYING: Duration = Duration::from_secs(1);
 
 /// The services shared by all client protocols, the login of the client that asks, and the trace that its request
 /// belongs to. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClientEdge {{ .. }}")]
 pub(crate) struct ClientEdge(Arc<Parts>, Option<Arc<Login>>, Option<Parent>);
 
 /// The parts that a client edge is built from.
@@ -68,12 +68,6 @@ pub(crate) struct Parts {
     pub(crate) answer_bytes: AnswerBytes,
     /// Tasks of requests from batch streams, and of changes of keyspaces. They continue whatever their client does.
     pub(crate) requests: TaskTracker,
-}
-
-impl fmt::Debug for ClientEdge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientEdge").finish_non_exhaustive()
-    }
 }
 
 /// The part of a key's state that a reader sees.
@@ -257,11 +251,6 @@ impl ClientEdge {
         hot.iter().filter(may_read).cloned().collect()
     }
 
-    /// Returns statistics of this node's client requests in the last ten minutes.
-    pub(crate) fn lately(&self) -> Vec<Row> {
-        self.0.metrics.lately().rows()
-    }
-
     /// Returns the copy of a key that each owner holds.
     pub(crate) async fn copies(
         &self,
@@ -362,7 +351,10 @@ impl ClientEdge {
     ) -> Result<Written, RequestError> {
         self.ready()?;
         let (keyspace, is_delete) = (request.keyspace.clone(), request.value.is_none());
-        self.may_compare(&keyspace, request.condition.as_ref())?;
+        // A client that may not read could find out the value by comparing.
+        if let Some(Condition::Value(_)) = request.condition {
+            self.may(&keyspace.name, Right::Read)?;
+        }
         let level = request.write.unwrap_or(keyspace.write);
         let mut written = self.0.coordinator.write(request).await;
         if let (Ok(written), ConflictPolicy::Siblings) = (&mut written, keyspace.conflict) {
@@ -380,18 +372,6 @@ impl ClientEdge {
         };
         self.observe(&admitted, operation, &keyspace, level, outcome);
         written
-    }
-
-    /// Refuses conditions on a key's value for clients that may not read: they could find out the value by comparing.
-    fn may_compare(
-        &self,
-        keyspace: &Keyspace,
-        condition: Option<&Condition>,
-    ) -> Result<(), RequestError> {
-        match condition {
-            Some(Condition::Value(_)) => self.may(&keyspace.name, Right::Read),
-            _ => Ok(()),
-        }
     }
 
     /// Fails as long as the node can't serve requests for keys.
@@ -508,7 +488,6 @@ fn seconds_left(expires_at_ms: u64, now_ms: u64) -> u32 {
 pub(crate) fn not_found(context: Bytes) -> RequestError {
     RequestError {
         context: (!context.is_empty()).then_some(context),
-        outcome: Outcome::Rejected,
         ..RequestError::rejected(ErrorCode::NotFound, "there is no such key")
     }
 }

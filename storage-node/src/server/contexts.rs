@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use annulus_causality::context::TAG_BYTES;
 use annulus_causality::{Actor, Context, ContextKey, VersionVector};
-use annulus_proto::model::{ErrorCode, FieldRefused, Key, RequestError};
+use annulus_proto::model::{FieldRefused, Key, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -79,15 +79,11 @@ impl Contexts {
             let actor: Actor = actor.parse().map_err(|error| refused(field, &error))?;
             entries.push((actor, counter));
         }
-        let tag = match json.tag {
-            Some(text) => Some(hex::FromHex::from_hex(text).map_err(|_| {
-                refused(
-                    field,
-                    &format!("tag is not {} hexadecimal digits", 2 * TAG_BYTES),
-                )
-            })?),
-            None => None,
-        };
+        let tag = json.tag.map(hex::FromHex::from_hex).transpose();
+        let tag = tag.map_err(|_| {
+            let reason = format!("tag is not {} hexadecimal digits", 2 * TAG_BYTES);
+            refused(field, &reason)
+        })?;
         let context = Context::from_parts(entries, tag).map_err(|error| refused(field, &error))?;
         self.verify(keyspace, key, field, context)
     }
@@ -110,8 +106,7 @@ impl Contexts {
 }
 
 fn refused(field: &'static str, reason: &impl ToString) -> RequestError {
-    let refused = FieldRefused::invalid(field, reason.to_string());
-    RequestError::rejected(ErrorCode::InvalidArgument, refused.to_string())
+    FieldRefused::invalid(field, reason.to_string()).into()
 }
 
 #[cfg(test)]
@@ -121,7 +116,7 @@ mod long_clock;
 #[cfg(test)]
 mod tests {
     use annulus_causality::{KeyEpoch, VnodeId};
-    use annulus_proto::model::KeyspaceName;
+    use annulus_proto::model::{ErrorCode, KeyspaceName};
     use annulus_replica::keyspace::ConflictPolicy;
 
     use super::long_clock::{ACTORS, written_by};

@@ -14,12 +14,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
 use futures::StreamExt as _;
-use http::header::{CONTENT_TYPE, HeaderMap};
+use http::header::HeaderMap;
 use http::{Method, StatusCode, Uri};
 use tokio::sync::Semaphore;
 
 use super::error::{HttpError, unknown_method};
-use super::{copies, etag, figures, held, hot_keys, query, ring};
+use super::{copies, etag, figures, held, hot_keys, json, query, ring};
 use crate::server::client_edge::ClientEdge;
 use crate::server::overview::{News, Overview};
 
@@ -83,8 +83,7 @@ impl Known {
         }
         let text = text();
         let room = self.edge.room(text.len())?;
-        let answer = ([(CONTENT_TYPE, "application/json")], text);
-        Ok(held(etag::tagged(answer, etag), room))
+        Ok(held(etag::tagged(json::answer(text), etag), room))
     }
 }
 

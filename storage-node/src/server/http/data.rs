@@ -17,9 +17,7 @@ use serde_json::value::RawValue;
 
 use super::body::{self, JsonBody};
 use super::condition::{self, ConditionBody};
-use super::json::JsonLine;
-use super::raw::{self, Beside};
-use super::{Call, held};
+use super::{Call, held, json, raw};
 use crate::server::client_edge::{check_value, not_found};
 use crate::server::headers;
 
@@ -71,17 +69,13 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
     check_policy(&call.keyspace)?;
     let get = call.take_get()?;
     let (shown, room) = call.edge.get(call.admitted, call.keyspace, get).await?;
-    let sibling = shown
-        .siblings
-        .first()
-        .ok_or_else(|| not_found(Bytes::new()))?;
+    let sibling = shown.siblings.first();
+    let sibling = sibling.ok_or_else(|| not_found(Bytes::new()))?;
     if call.raw.answer {
-        let beside = Beside {
-            context: None,
-            ttl: sibling.ttl,
-            version: Some(shown.version),
-        };
-        return Ok(held(raw::found(sibling.value.clone(), &beside), room));
+        let mut response = raw::found(sibling);
+        let version = shown.version.into();
+        response.headers_mut().insert(raw::VERSION, version);
+        return Ok(held(response, room));
     }
     let value = serde_json::from_slice(&sibling.value).ok();
     let body = FoundBody {
@@ -90,7 +84,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
         version: shown.version,
         ttl: sibling.ttl,
     };
-    Ok(held(JsonLine(body).into_response(), room))
+    Ok(held(json::of(&body), room))
 }
 
 pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
@@ -114,13 +108,9 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
         ..call.to_write(Some(value))
     };
     let written = call.edge.write(call.admitted, put).await?;
-    let body = WrittenBody {
-        version: written.version,
-    };
-    Ok(headers::mark_sloppy(
-        JsonLine(body).into_response(),
-        written.sloppy,
-    ))
+    let version = written.version;
+    let response = json::of(&WrittenBody { version });
+    Ok(headers::mark_sloppy(response, written.sloppy))
 }
 
 pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
@@ -145,17 +135,12 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
 /// Refuses keyspaces that keep siblings: this API can only show one value per key, so writing with it would hide the
 /// others.
 fn check_policy(keyspace: &Keyspace) -> Result<(), FieldRefused> {
-    if matches!(
-        keyspace.conflict,
-        ConflictPolicy::Lww | ConflictPolicy::Strong
-    ) {
-        return Ok(());
-    }
-    let name = &keyspace.name;
     let (what, instead) = match keyspace.conflict {
+        ConflictPolicy::Lww | ConflictPolicy::Strong => return Ok(()),
         ConflictPolicy::Types => ("values have types", "types"),
-        _ => ("keeps siblings", "kv"),
+        ConflictPolicy::Siblings => ("keeps siblings", "kv"),
     };
+    let name = &keyspace.name;
     let reason =
         format!("{name} {what}, which this path can't show; use /v1/keyspaces/{name}/{instead}/");
     Err(FieldRefused::invalid("keyspace", reason))

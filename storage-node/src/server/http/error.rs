@@ -8,7 +8,7 @@ use http::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{Method, StatusCode};
 use serde::Serialize;
 
-use super::json::JsonLine;
+use super::json;
 
 /// The body of an error: `{"error": {…}}`.
 #[derive(Debug, Serialize)]
@@ -47,25 +47,13 @@ impl From<&RequestError> for ErrorBody {
 }
 
 /// An error that becomes an HTTP answer.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
+#[from(RequestError, FieldRefused)]
 pub(in crate::server) struct HttpError(pub(in crate::server) RequestError);
-
-impl From<RequestError> for HttpError {
-    fn from(error: RequestError) -> Self {
-        Self(error)
-    }
-}
-
-impl From<FieldRefused> for HttpError {
-    fn from(refused: FieldRefused) -> Self {
-        Self(refused.into())
-    }
-}
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        let body = JsonLine(ErrorBody::from(&self.0));
-        with_status(&self.0, body.into_response())
+        with_status(&self.0, json::of(&ErrorBody::from(&self.0)))
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) async fn get(State(known): State<Known>, uri: Uri) -> Result<Response
     query::timeout(&uri)?;
     let body = Body {
         every_ms: milliseconds(ROW_TIME),
-        rows: known.edge.lately(),
+        rows: known.edge.metrics().lately().rows(),
     };
     Ok(counted(&known.edge, &body)?)
 }

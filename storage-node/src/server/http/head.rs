@@ -150,15 +150,10 @@ fn with_status_415(mut response: Response) -> Response {
 /// Returns the refusal of a request for a host in the domain of others. A web page can have a name of its own domain
 /// point to this machine, and would then be taken for a page of the node.
 pub(super) fn refuse_other_names(request: &Request) -> Option<Response> {
+    let host = request.headers().get(HOST).filter(|it| !it.is_empty());
     let authority = match request.uri().authority() {
         Some(authority) => Ok(authority.clone()),
-        None => Authority::try_from(
-            request
-                .headers()
-                .get(HOST)
-                .filter(|it| !it.is_empty())?
-                .as_bytes(),
-        ),
+        None => Authority::try_from(host?.as_bytes()),
     };
     // Browsers may take names that are no hosts here, such as `a{b.example`.
     let Ok(authority) = authority else {

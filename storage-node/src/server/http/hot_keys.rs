@@ -2,15 +2,14 @@
 
 use annulus_cluster::coordinator::HotKey;
 use axum::Extension;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
 use serde::Serialize;
 
 use super::error::HttpError;
-use super::json::JsonLine;
-use super::query;
+use super::{json, query};
 use crate::server::client_edge::ClientEdge;
 
 #[derive(Debug, Serialize)]
@@ -56,5 +55,5 @@ pub(super) async fn get(
     query::timeout(&uri)?;
     let hot = edge.hot_keys();
     let hot_keys = hot.into_iter().map(Hot::from).collect();
-    Ok(JsonLine(Body { hot_keys }).into_response())
+    Ok(json::of(&Body { hot_keys }))
 }

@@ -4,13 +4,9 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use serde::Serialize;
 
-/// JSON body that ends with a newline.
-pub(super) struct JsonLine<T>(pub(super) T);
-
-impl<T: Serialize> IntoResponse for JsonLine<T> {
-    fn into_response(self) -> Response {
-        answer(line(&self.0))
-    }
+/// Makes an answer of a body.
+pub(super) fn of(body: &impl Serialize) -> Response {
+    answer(line(body))
 }
 
 /// Makes an answer of a text from [`line()`].

@@ -12,9 +12,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::body::{self, JsonBody};
-use super::error::{HttpError, unknown_method};
-use super::json::JsonLine;
-use super::{head, query};
+use super::error::unknown_method;
+use super::{head, json, query};
 use crate::server::client_edge::ClientEdge;
 
 /// Largest body in bytes.
@@ -56,23 +55,21 @@ pub(super) async fn answer(
     edge: ClientEdge,
     keyspace: Result<Option<KeyspaceName>, FieldRefused>,
     request: Request,
-) -> Response {
+) -> Result<Response, RequestError> {
     if let Some(refusal) = head::refuse(None, request.method(), request.headers()) {
-        return refusal;
+        return Ok(refusal);
     }
     let method = request.method().clone();
-    let answer = match (keyspace, &method) {
-        (Err(refused), _) => Err(refused.into()),
-        (Ok(None), &Method::GET | &Method::HEAD) => list(&edge, request.uri()),
-        (Ok(None), _) => return unknown_method(&method, "GET, HEAD"),
-        (Ok(Some(name)), &Method::GET | &Method::HEAD) => {
+    match (keyspace?, &method) {
+        (None, &Method::GET | &Method::HEAD) => list(&edge, request.uri()),
+        (None, _) => Ok(unknown_method(&method, "GET, HEAD")),
+        (Some(name), &Method::GET | &Method::HEAD) => {
             show(&edge, &name, request.uri().clone()).await
         }
-        (Ok(Some(name)), &Method::PUT | &Method::PATCH) => write(&edge, name, request).await,
-        (Ok(Some(name)), &Method::DELETE) => delete(&edge, name, request).await,
-        _ => return unknown_method(&method, "GET, HEAD, PUT, PATCH, DELETE"),
-    };
-    answer.unwrap_or_else(|error| HttpError(error).into_response())
+        (Some(name), &Method::PUT | &Method::PATCH) => write(&edge, name, request).await,
+        (Some(name), &Method::DELETE) => delete(&edge, name, request).await,
+        _ => Ok(unknown_method(&method, "GET, HEAD, PUT, PATCH, DELETE")),
+    }
 }
 
 fn list(edge: &ClientEdge, uri: &Uri) -> Result<Response, RequestError> {
@@ -92,7 +89,7 @@ async fn show(edge: &ClientEdge, name: &KeyspaceName, uri: Uri) -> Result<Respon
     let agreement = edge.agreement();
     let deadline = agreement.deadline(query::timeout(&uri)?);
     let listed = agreement.find_listed(name, deadline).await?;
-    Ok(JsonLine(KeyspaceBody::from(listed)).into_response())
+    Ok(json::of(&KeyspaceBody::from(listed)))
 }
 
 /// Creates a keyspace (`PUT`) or changes one (`PATCH`).
@@ -127,7 +124,7 @@ async fn write(
     let agreement = edge.agreement();
     edge.change(&change, agreement.deadline(timeout)).await?;
     let listed = agreement.changed(&keyspace)?;
-    Ok((status, JsonLine(KeyspaceBody::from(listed))).into_response())
+    Ok((status, json::of(&KeyspaceBody::from(listed))).into_response())
 }
 
 async fn delete(

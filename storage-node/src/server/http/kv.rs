@@ -13,9 +13,7 @@ use serde_json::value::RawValue;
 
 use super::body::{self, JsonBody};
 use super::error::{ErrorBody, with_status};
-use super::json::JsonLine;
-use super::raw::{self, Beside};
-use super::{Call, held};
+use super::{Call, held, json, raw};
 use crate::server::client_edge::{check_value, not_found};
 use crate::server::contexts::JsonContext;
 use crate::server::headers;
@@ -94,12 +92,11 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
     let (context, error) = match (&*shown.siblings, context) {
         ([], context) => return Ok(absent(key, context, &not_found(Bytes::new()))),
         ([only], context) if call.raw.answer => {
-            let beside = Beside {
-                context: context.as_ref(),
-                ttl: only.ttl,
-                version: None,
-            };
-            return Ok(held(raw::found(only.value.clone(), &beside), room));
+            let mut response = raw::found(only);
+            if let Some(context) = &context {
+                response = raw::with_context(response, context);
+            }
+            return Ok(held(response, room));
         }
         (several, context) => (context, call.raw.answer.then(|| not_one(several.len()))),
     };
@@ -108,16 +105,15 @@ pub(super) async fn get(mut call: Call) -> Result<Response, RequestError> {
         context: seal(sibling.clock),
         ttl: sibling.ttl,
     });
-    let body = JsonLine(FoundBody {
+    let mut response = json::of(&FoundBody {
         key: text(key),
         values: values.collect(),
         context: context.unwrap_or_else(|| seal(VersionVector::new())),
         error: error.as_ref().map(ErrorBody::from),
     });
-    let response = match error {
-        Some(error) => with_status(&error, body.into_response()),
-        None => body.into_response(),
-    };
+    if let Some(error) = &error {
+        response = with_status(error, response);
+    }
     Ok(held(response, room))
 }
 
@@ -153,7 +149,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, RequestError> {
     let (edge, keyspace, key) = (&call.edge, &call.keyspace, &call.key);
     let written = edge.write(call.admitted, put).await?;
     let context = edge.contexts().readable(keyspace, key, written.clock);
-    let body = JsonLine(WrittenBody {
+    let body = json::of(&WrittenBody {
         key: text(key),
         context: &context,
     });
@@ -198,7 +194,7 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, RequestError> {
             deleted: true,
             context,
         };
-        Ok(headers::mark_sloppy(JsonLine(body).into_response(), sloppy))
+        Ok(headers::mark_sloppy(json::of(&body), sloppy))
     } else {
         let nothing = RequestError::rejected(ErrorCode::NotFound, nothing);
         Ok(absent(key, known.then_some(context), &nothing))
@@ -235,7 +231,7 @@ fn absent(key: &Key, context: Option<JsonContext>, error: &RequestError) -> Resp
         context,
         error: ErrorBody::from(error),
     };
-    with_status(error, JsonLine(body).into_response())
+    with_status(error, json::of(&body))
 }
 
 fn text(key: &Key) -> &str {

@@ -31,13 +31,13 @@ use std::sync::Arc;
 use annulus_causality::VersionVector;
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::{Get, WriteRequest};
-use annulus_proto::model::{FieldRefused, Key, KeyspaceName, RequestError};
+use annulus_proto::model::{Key, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use http::Method;
 use tokio::time::Instant;
@@ -79,7 +79,7 @@ pub(crate) fn for_this_machine(router: Router) -> Router {
     router.layer(middleware::from_fn(check))
 }
 
-/// A request for a key, with the parts that the `kv` and `data` APIs have in common.
+/// A request for a key, with the parts that all forms of the API have in common.
 struct Call {
     edge: ClientEdge,
     admitted: Admitted,
@@ -90,56 +90,48 @@ struct Call {
     body: Body,
 }
 
-async fn answer(State(edge): State<ClientEdge>, request: Request) -> Response {
+async fn answer(State(edge): State<ClientEdge>, request: Request) -> Result<Response, HttpError> {
     let edge = edge.asked_in(request.headers(), request.extensions());
+    let method = request.method().clone();
     if let Some(keyspace) = path::listed_keyspace(request.uri().path()) {
-        return list(edge, keyspace, request).await;
+        if !reads(&method) {
+            return Ok(unknown_method(&method, "GET, HEAD"));
+        }
+        return Ok(keys::list(edge, keyspace?, request).await?);
     }
     if let Some(keyspace) = path::keyspaces(request.uri().path()) {
-        return keyspaces::answer(edge, keyspace, request).await;
+        return Ok(keyspaces::answer(edge, keyspace, request).await?);
     }
     let target = match Target::parse(request.uri().path()) {
         Ok(target) => target,
-        Err(PathError::Unknown) => return unserved::refuse(request.headers(), SERVED),
-        Err(PathError::Refused(refused)) => return HttpError::from(refused).into_response(),
+        Err(PathError::Unknown) => return Ok(unserved::refuse(request.headers(), SERVED)),
+        Err(PathError::Refused(refused)) => return Err(refused.into()),
     };
-    let method = request.method().clone();
     let form = target.form;
     if let Some(refusal) = head::refuse(Some(form), &method, request.headers()) {
-        return refusal;
+        return Ok(refusal);
     }
-    if form == Form::Types {
-        return types::answer(edge, target, request).await;
+    // Typed values have other methods than the last arm below names.
+    if form == Form::Types && !reads(&method) && !matches!(method, Method::POST | Method::DELETE) {
+        return Ok(unknown_method(&method, "GET, HEAD, POST, DELETE"));
     }
-    let call = match Call::read(edge, target, request).await {
-        Ok(call) => call,
-        Err(error) => return HttpError(error).into_response(),
-    };
-    let answer = match (form, &method) {
-        (Form::Kv, &Method::GET | &Method::HEAD) => kv::get(call).await,
-        (Form::Kv, &Method::PUT) => kv::put(call).await,
-        (Form::Kv, &Method::DELETE) => kv::delete(call).await,
-        (Form::Data, &Method::GET | &Method::HEAD) => data::get(call).await,
-        (Form::Data, &Method::PUT) => data::put(call).await,
-        (Form::Data, &Method::DELETE) => data::delete(call).await,
-        _ => return unknown_method(&method, "GET, HEAD, PUT, DELETE"),
-    };
-    answer.unwrap_or_else(|error| HttpError(error).into_response())
+    let call = Call::read(edge, target, request).await?;
+    Ok(match (form, &method) {
+        (Form::Kv, &Method::GET | &Method::HEAD) => kv::get(call).await?,
+        (Form::Kv, &Method::PUT) => kv::put(call).await?,
+        (Form::Kv, &Method::DELETE) => kv::delete(call).await?,
+        (Form::Data, &Method::GET | &Method::HEAD) => data::get(call).await?,
+        (Form::Data, &Method::PUT) => data::put(call).await?,
+        (Form::Data, &Method::DELETE) => data::delete(call).await?,
+        (Form::Types, &Method::GET | &Method::HEAD) => types::get(call).await?,
+        (Form::Types, &Method::POST) => types::post(call).await?,
+        (Form::Types, &Method::DELETE) => types::delete(call).await?,
+        _ => unknown_method(&method, "GET, HEAD, PUT, DELETE"),
+    })
 }
 
-async fn list(
-    edge: ClientEdge,
-    keyspace: Result<KeyspaceName, FieldRefused>,
-    request: Request,
-) -> Response {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return unknown_method(request.method(), "GET, HEAD");
-    }
-    let listed = match keyspace {
-        Ok(keyspace) => keys::list(edge, keyspace, request).await,
-        Err(refused) => Err(refused.into()),
-    };
-    listed.unwrap_or_else(|error| HttpError(error).into_response())
+fn reads(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
 }
 
 /// Returns a JSON answer whose bytes count as in memory until the client has it.
@@ -164,11 +156,12 @@ impl Call {
         request: Request,
     ) -> Result<Self, RequestError> {
         let admitted = edge.admit()?;
-        let parameters = Parameters::parse(request.method(), request.uri())?;
+        let parameters = Parameters::parse(target.form, request.method(), request.uri())?;
         let raw = Raw::read(request.method(), request.headers())?;
-        let right = match *request.method() {
-            Method::GET | Method::HEAD => Right::Read,
-            _ => Right::Write,
+        let right = if reads(request.method()) {
+            Right::Read
+        } else {
+            Right::Write
         };
         let keyspace = edge.keyspace(&target.keyspace, right).await?;
         let body = request.into_body();
@@ -196,15 +189,10 @@ impl Call {
     }
 
     fn take_get(&mut self) -> Result<Get, RequestError> {
-        let min_context = match self.parameters.min_context.take() {
-            Some(json) => Some(self.edge.contexts().verify_readable(
-                &self.keyspace,
-                &self.key,
-                "min_context",
-                json,
-            )?),
-            None => None,
-        };
+        let (contexts, demanded) = (self.edge.contexts(), self.parameters.min_context.take());
+        let verify =
+            |json| contexts.verify_readable(&self.keyspace, &self.key, "min_context", json);
+        let min_context = demanded.map(verify).transpose()?;
         Ok(Get {
             keyspace: self.keyspace.name.clone(),
             key: self.key.clone(),

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use annulus_proto::model::parse_duration;
-use annulus_proto::model::{Consistency, FieldRefused};
+use annulus_proto::model::{Consistency, FieldRefused, parse_duration};
 use axum::extract::Query;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use http::{Method, Uri};
 use percent_encoding::percent_decode_str;
 
 use super::error::shorten;
+use super::path::Form;
 use crate::server::contexts::JsonContext;
 
 /// Parsed query parameters.
@@ -24,6 +27,10 @@ pub(super) struct Parameters {
     pub(super) sloppy: bool,
     /// Context that a read must cover, from `min_context` in JSON.
     pub(super) min_context: Option<JsonContext>,
+    /// Most members in a page of a typed value, from `limit`; 0 if it is not given.
+    pub(super) limit: u32,
+    /// Position after which that page begins, from `after`.
+    pub(super) after: Option<Bytes>,
 }
 
 /// Names of the parameters of a read, for errors. `r` and `w` may be sent with every request, because clients have one
@@ -33,23 +40,35 @@ const OF_READS: &str = "r, w, timeout and min_context";
 /// Names of the parameters of a write or a delete, for errors.
 const OF_WRITES: &str = "r, w, timeout and sloppy";
 
+/// Names of the parameters of a read of a typed value, for errors.
+const OF_PAGES: &str = "limit, after, r, w and timeout";
+
 /// Names of the parameters that every request may have, for errors.
 const OF_ALL: &str = "r, w and timeout";
 
 impl Parameters {
     /// Parses the query of a request. Unknown parameters are refused: if ignored, they might have changed what the
     /// request does.
-    pub(super) fn parse(method: &Method, uri: &Uri) -> Result<Self, FieldRefused> {
-        let reads = matches!(*method, Method::GET | Method::HEAD);
-        let names = if reads { OF_READS } else { OF_WRITES };
+    pub(super) fn parse(form: Form, method: &Method, uri: &Uri) -> Result<Self, FieldRefused> {
+        let (is_typed, reads) = (form == Form::Types, super::reads(method));
+        let names = match (is_typed, reads) {
+            (false, true) => OF_READS,
+            (false, false) => OF_WRITES,
+            (true, true) => OF_PAGES,
+            (true, false) => OF_ALL,
+        };
         let mut parameters = Self::default();
         for (name, value) in &pairs(uri)? {
             match &**name {
                 "r" => parameters.read = Consistency::from_wire("r", value)?,
                 "w" => parameters.write = Consistency::from_wire("w", value)?,
                 "timeout" => parameters.timeout = Some(parse_timeout(value)?),
-                "sloppy" if !reads => parameters.sloppy = parse_flag("sloppy", value)?,
-                "min_context" if reads => parameters.min_context = Some(parse_context(value)?),
+                "sloppy" if !is_typed && !reads => parameters.sloppy = parse_flag("sloppy", value)?,
+                "min_context" if !is_typed && reads => {
+                    parameters.min_context = Some(parse_context(value)?);
+                }
+                "limit" if is_typed && reads => parameters.limit = parse_limit(value)?,
+                "after" if is_typed && reads => parameters.after = Some(parse_position(value)?),
                 _ => return Err(unknown(name, names)),
             }
         }
@@ -135,6 +154,11 @@ pub(super) fn parse_limit(text: &str) -> Result<u32, FieldRefused> {
     limit.ok_or_else(|| FieldRefused::invalid("limit", "must be a number from 1 to 10000"))
 }
 
+fn parse_position(text: &str) -> Result<Bytes, FieldRefused> {
+    let position = URL_SAFE_NO_PAD.decode(text).map(Bytes::from);
+    position.map_err(|_| FieldRefused::invalid("after", "is not what a page gave"))
+}
+
 fn parse_flag(name: &'static str, text: &str) -> Result<bool, FieldRefused> {
     match text {
         "" | "false" => Ok(false),
@@ -153,7 +177,7 @@ mod tests {
     use super::*;
 
     fn parse(method: &Method, query: &str) -> Result<Parameters, FieldRefused> {
-        Parameters::parse(method, &format!("/kv/x?{query}").parse().unwrap())
+        Parameters::parse(Form::Kv, method, &format!("/kv/x?{query}").parse().unwrap())
     }
 
     #[test]
@@ -189,6 +213,24 @@ mod tests {
             (Method::GET, "W=1", "query"),
         ] {
             assert_eq!(parse(&method, query).unwrap_err().field, field, "{query}");
+        }
+    }
+
+    #[test]
+    fn parameters_of_typed_values_are_read_and_refused_by_name() {
+        let parse = |method, query: &str| {
+            let uri = format!("/v1/types/x?{query}").parse().unwrap();
+            Parameters::parse(Form::Types, &method, &uri)
+        };
+        let read = parse(Method::GET, "limit=7&after=AAE&r=one&w=all&timeout=2s").unwrap();
+        assert_eq!((read.limit, read.after), (7, Some("\0\u{1}".into())));
+        for (method, query, field) in [
+            (Method::GET, "limit=0", "limit"),
+            (Method::GET, "after=!", "after"),
+            (Method::POST, "limit=1", "query"),
+            (Method::GET, "min_context=1", "query"),
+        ] {
+            assert_eq!(parse(method, query).unwrap_err().field, field, "{query}");
         }
     }
 

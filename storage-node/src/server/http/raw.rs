@@ -5,12 +5,12 @@
 
 use annulus_proto::model::{Condition, FieldRefused, TimeToLive};
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use http::Method;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::body::parse_ttl;
 use super::condition;
+use crate::server::client_edge::ShownSibling;
 use crate::server::contexts::JsonContext;
 
 /// Header with a context as JSON.
@@ -18,7 +18,7 @@ pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-annulus-contex
 /// Header with the time to live in seconds.
 pub(super) const TTL: HeaderName = HeaderName::from_static("x-annulus-ttl");
 /// Header with the version of a value in keyspaces without siblings.
-const VERSION: HeaderName = HeaderName::from_static("x-annulus-version");
+pub(super) const VERSION: HeaderName = HeaderName::from_static("x-annulus-version");
 
 pub(super) const OCTETS: &str = "application/octet-stream";
 pub(super) const JSON: &str = "application/json";
@@ -79,29 +79,15 @@ impl Raw {
     }
 }
 
-/// Metadata of a value, which is returned in headers.
-#[derive(Debug, Default)]
-pub(super) struct Beside<'a> {
-    pub(super) context: Option<&'a JsonContext>,
-    pub(super) ttl: Option<u32>,
-    pub(super) version: Option<u64>,
-}
-
-/// Returns an answer whose body is the raw value.
-pub(super) fn found(value: Bytes, beside: &Beside<'_>) -> Response {
-    let mut response = value.into_response();
+/// Returns an answer whose body is the raw value, with its time to live in a header.
+pub(super) fn found(sibling: &ShownSibling) -> Response {
+    let mut response = sibling.value.clone().into_response();
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(OCTETS));
-    if let Some(ttl) = beside.ttl {
+    if let Some(ttl) = sibling.ttl {
         headers.insert(TTL, HeaderValue::from(ttl));
     }
-    if let Some(version) = beside.version {
-        headers.insert(VERSION, HeaderValue::from(version));
-    }
-    match beside.context {
-        Some(context) => with_context(response, context),
-        None => response,
-    }
+    response
 }
 
 /// Adds the context that the client is to send back.

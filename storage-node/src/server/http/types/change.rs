@@ -1,7 +1,6 @@
 //! Parses request bodies that change a typed value.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::time::Duration;
 
 use annulus_proto::model::{FieldRefused, Key};
@@ -114,51 +113,45 @@ impl<V> Default for Fields<V> {
 
 impl<'de> Deserialize<'de> for Texts {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(OfTexts)
+        deserializer.deserialize_seq(Self::default()) // the empty value visits the items, and keeps them
     }
 }
 
-struct OfTexts;
-
-impl<'de> Visitor<'de> for OfTexts {
-    type Value = Texts;
+impl<'de> Visitor<'de> for Texts {
+    type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list of texts")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Texts, A::Error> {
-        let mut texts = Vec::new();
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
         while let Some(text) = list.next_element::<String>()? {
-            check_room(texts.len())?;
-            texts.push(Bytes::from(text));
+            check_room(self.0.len())?;
+            self.0.push(Bytes::from(text));
         }
-        Ok(Texts(texts))
+        Ok(self)
     }
 }
 
 impl<'de, V: Deserialize<'de>> Deserialize<'de> for Fields<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(OfFields(PhantomData))
+        deserializer.deserialize_map(Self::default())
     }
 }
 
-struct OfFields<V>(PhantomData<V>);
-
-impl<'de, V: Deserialize<'de>> Visitor<'de> for OfFields<V> {
-    type Value = Fields<V>;
+impl<'de, V: Deserialize<'de>> Visitor<'de> for Fields<V> {
+    type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<V>, A::Error> {
-        let mut fields = Vec::new();
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some((name, value)) = map.next_entry::<String, V>()? {
-            check_room(fields.len())?;
-            fields.push((Bytes::from(name), value));
+            check_room(self.0.len())?;
+            self.0.push((Bytes::from(name), value));
         }
-        Ok(Fields(fields))
+        Ok(self)
     }
 }
 
@@ -290,11 +283,8 @@ fn of_counter(counter: OfCounter) -> Parsed {
 
 fn of_set(set: OfSet) -> Parsed {
     let empty = MemberWrite::Put(Scalar::Text(Bytes::new()));
-    let added = set
-        .add
-        .0
-        .into_iter()
-        .map(|name| member(name, empty.clone()));
+    let add = |name| member(name, empty.clone());
+    let added = set.add.0.into_iter().map(add);
     let changes = added.chain(set.remove.0.into_iter().map(remove)).collect();
     members("set", Kind::Set, changes)
 }
