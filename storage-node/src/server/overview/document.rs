@@ -177,10 +177,7 @@ impl Document {
                 left,
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
-                clock_problem: seen.own.clock_problem,
-                certificate_expired: seen.own.certificate_expired,
-                joining: seen.own.joining.as_deref(),
-                sites_behind: seen.own.sites_behind.as_deref(),
+                own: &seen.own,
             })
         });
         let all_in_doubt = seen.own.clock_problem.is_some_and(ClockDoubt::is_of_all);
@@ -258,7 +255,7 @@ impl Seen<'_> {
     fn node(&self, placement: &Placement, node: &Node, vnodes: u32) -> SeenNode {
         let sighting = self.sighting(node.id);
         let name = |id: &NodeId| placement.node_by_id(*id).map(|node| node.name.clone());
-        let accusers = sighting.map(|sighting| sighting.accusers.as_slice());
+        let accusers = sighting.iter().flat_map(|sighting| &sighting.accusers);
         let liveness = sighting.map_or(Liveness::Alive, |sighting| sighting.liveness);
         SeenNode {
             id: node.id.to_string(),
@@ -273,11 +270,7 @@ impl Seen<'_> {
             liveness: liveness.as_str(),
             since_ms: self.chronicle.since_ms(node.id),
             is_unreached: self.own.unreached.contains(&node.id),
-            accusers: accusers
-                .unwrap_or_default()
-                .iter()
-                .filter_map(name)
-                .collect(),
+            accusers: accusers.filter_map(name).collect(),
             said: self.facts(node.id).map(Said::from),
         }
     }

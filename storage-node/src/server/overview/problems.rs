@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use annulus_cluster::membership::{DiskState, Liveness};
-use annulus_replica::clock::ClockDoubt;
 use serde::Serialize;
 
 use super::copies::Left;
-use super::document::SeenNode;
+use super::document::{Own, SeenNode};
 use super::kinds::Kind;
 
 /// Most nodes that a text names; of further ones, it only gives the number.
@@ -20,8 +19,9 @@ const NAMED: usize = 3;
 const JOINING: &str = "AnnulusSiteJoining";
 
 /// State of the cluster in one word.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::IntoStaticStr)]
 #[serde(into = "&'static str")]
+#[strum(serialize_all = "lowercase")]
 pub(super) enum Verdict {
     /// This node has not received a placement yet.
     Founding,
@@ -33,20 +33,10 @@ pub(super) enum Verdict {
     Unavailable,
 }
 
-impl From<Verdict> for &'static str {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Founding => "founding",
-            Verdict::Healthy => "healthy",
-            Verdict::Degraded => "degraded",
-            Verdict::Unavailable => "unavailable",
-        }
-    }
-}
-
 /// How bad a problem is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::IntoStaticStr)]
 #[serde(into = "&'static str")]
+#[strum(serialize_all = "lowercase")]
 pub(super) enum Severity {
     /// Client requests fail.
     Critical,
@@ -54,16 +44,6 @@ pub(super) enum Severity {
     Warning,
     /// For information only.
     Notice,
-}
-
-impl From<Severity> for &'static str {
-    fn from(severity: Severity) -> Self {
-        match severity {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-            Severity::Notice => "notice",
-        }
-    }
 }
 
 /// A problem of the cluster, with texts for humans.
@@ -95,12 +75,7 @@ pub(super) struct Situation<'a> {
     /// Number of partitions that may not answer reads: a quorum of their owners is up, but not without those that mend
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
-    pub(super) clock_problem: Option<ClockDoubt>,
-    pub(super) certificate_expired: Option<&'a str>,
-    /// What this node waits for while its site joins others.
-    pub(super) joining: Option<&'a str>,
-    /// Which other sites don't get this node's writes.
-    pub(super) sites_behind: Option<&'a str>,
+    pub(super) own: &'a Own,
 }
 
 /// Returns the state of the cluster in one word. `refusing` is the number of partitions that can't be written, and
@@ -179,9 +154,9 @@ impl Situation<'_> {
             let title = format!("{lost} of {all} partitions can't be served: {names} {is} down");
             return Some(self.problem("AnnulusUnavailable", title, &cause, &down));
         }
+        let title = format!("{names} {is} down");
         if self.doubtful > 0 {
             let doubtful = self.doubtful;
-            let title = format!("{names} {is} down");
             let problem = self.problem("AnnulusDegraded", title, "", &down);
             let text = format!(
                 "{cause}Further copies are being mended, so up to {doubtful} of {all} partitions may lack their quorum. {}",
@@ -198,12 +173,7 @@ impl Situation<'_> {
             "{cause}{} of {all} partitions lack a copy; {quorum}. ",
             counts.missing
         );
-        Some(self.problem(
-            "AnnulusDegraded",
-            format!("{names} {is} down"),
-            &facts,
-            &down,
-        ))
+        Some(self.problem("AnnulusDegraded", title, &facts, &down))
     }
 
     /// Returns the problem that this node does not reach others though they run, if there are any.
@@ -251,21 +221,17 @@ impl Situation<'_> {
             }
             _ => String::new(),
         };
-        let problem = self.problem(id, title, &facts, &those);
-        Some(Problem {
-            since_ms: None,
-            severity: if facts.is_empty() {
-                problem.severity
-            } else {
-                Severity::Critical
-            },
-            ..problem
-        })
+        let mut problem = self.problem(id, title, &facts, &those);
+        problem.since_ms = None;
+        if !facts.is_empty() {
+            problem.severity = Severity::Critical;
+        }
+        Some(problem)
     }
 
     /// Returns the problem with this node's own clock, if there is one.
     fn clock(&self) -> Option<Problem> {
-        let doubt = self.clock_problem?;
+        let doubt = self.own.clock_problem?;
         let title = format!("{}'s wall clock is in doubt", self.asked);
         let facts = format!("It says: {doubt}. ");
         let mut problem = self.problem("AnnulusClockWrong", title, &facts, &[]);
@@ -277,23 +243,20 @@ impl Situation<'_> {
 
     /// Returns the problem that a certificate of this node has expired, if one has.
     fn certificate(&self) -> Option<Problem> {
-        let title = format!("{}: {}", self.asked, self.certificate_expired?);
+        let title = format!("{}: {}", self.asked, self.own.certificate_expired?);
         let facts = "New connections fail. ";
         Some(self.problem("AnnulusCertificateEnds", title, facts, &[]))
     }
 
     /// Returns the problem that this site is joining others, if it is.
     fn joining(&self) -> Option<Problem> {
-        let (title, facts) = (
-            "this site is joining",
-            format!("So far: {}. ", self.joining?),
-        );
-        Some(self.problem(JOINING, title.to_owned(), &facts, &[]))
+        let facts = format!("So far: {}. ", self.own.joining.as_ref()?);
+        Some(self.problem(JOINING, "this site is joining".to_owned(), &facts, &[]))
     }
 
     /// Returns the problem that other sites don't get this node's writes, if there are any.
     fn sites(&self) -> Option<Problem> {
-        let title = self.sites_behind?.to_owned();
+        let title = self.own.sites_behind.clone()?;
         Some(self.problem("AnnulusSiteBehind", title, "", &[]))
     }
 
