@@ -140,10 +140,8 @@ impl SitesDoor {
 
     /// Returns until when the states of a call may be merged; `None`: it is too late, or nobody can tell.
     fn merge_deadline(&self, request: &MergeRequest) -> Option<Instant> {
-        let (now, deadline) = (
-            self.sites.node.clock.now(),
-            self.deadline(request.within_ms),
-        );
+        let now = self.sites.node.clock.now();
+        let deadline = self.deadline(request.within_ms);
         let counts = !mistake::is_made(Mistake::LateStatesMerged);
         let Some(not_after) = request.not_after.filter(|_| counts) else {
             return Some(deadline);
@@ -264,19 +262,14 @@ impl Sites for SitesDoor {
         // What a site was sent while it joined must be seen by quorum reads, and must not wait for all owners.
         let is_joining = self.sites.node.site_notes.gate().is_joining();
         let level = (by_majority || is_joining).then_some(Consistency::Quorum);
-        let merges = (0_u32..)
-            .zip(request.states)
-            .map(|(place, sent)| async move {
-                let merged = self.merge_one((sent, is_dated), (level, deadline)).await;
-                let refusal = merged.map_or_else(
-                    |error| {
-                        tracing::debug!(%error, "a state of another site was not taken");
-                        error.code.as_str().to_owned()
-                    },
-                    |()| String::new(),
-                );
-                (place, refusal)
-            });
+        let merge = |(place, sent)| async move {
+            let Err(error) = self.merge_one((sent, is_dated), (level, deadline)).await else {
+                return (place, String::new());
+            };
+            tracing::debug!(%error, "a state of another site was not taken");
+            (place, error.code.as_str().to_owned())
+        };
+        let merges = (0_u32..).zip(request.states).map(merge);
         let merges = stream::iter(merges).buffer_unordered(AT_ONCE);
         let refusals: BTreeMap<_, _> = merges.collect().await;
         Ok(Response::new(MergeResponse {
@@ -299,15 +292,12 @@ impl Sites for SitesDoor {
         let deadline = self.deadline(request.within_ms);
         let is_routine = request.is_routine;
         let at_once = if is_routine { ROUTINE_STEP } else { AT_ONCE };
-        let looks = (0_u32..)
-            .zip(request.records)
-            .map(|(place, sent)| async move {
-                (
-                    place,
-                    sent.digest,
-                    self.digest((sent, is_routine), deadline).await,
-                )
-            });
+        let look = |(place, sent): (u32, RecordDigest)| async move {
+            let theirs = sent.digest;
+            let own = self.digest((sent, is_routine), deadline).await;
+            (place, theirs, own)
+        };
+        let looks = (0..).zip(request.records).map(look);
         let mut looks = stream::iter(looks).buffer_unordered(at_once);
         let mut answer = CompareResponse::default();
         while let Some((place, theirs, own)) = looks.next().await {
