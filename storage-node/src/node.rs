@@ -26,7 +26,6 @@ use annulus_causality::ContextKey;
 use annulus_cluster::access::AccessStore;
 use annulus_cluster::agreement::{Agreement, AgreementSettings};
 use annulus_cluster::components::{ComponentMetrics, Components, Inputs};
-use annulus_cluster::hints::Hints;
 use annulus_cluster::membership::{Membership, MembershipView, OwnState};
 use annulus_cluster::net::{Network, Resolver};
 use annulus_cluster::parts::NodeParts;
@@ -37,7 +36,6 @@ use annulus_cluster::tasks::{Tasks, blocking};
 use annulus_replica::clock::{Clock, ComparedClock, SystemClock};
 use annulus_replica::entropy::{Randomness, SystemRandomness};
 use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
 use annulus_replica::storage::DataDir;
 use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
@@ -50,6 +48,7 @@ use self::edges::{Core, Edges, Listeners};
 use self::own_state::own_state;
 use self::sites::SitesPort;
 use crate::config::{Config, ConfigError};
+use crate::server::admin::{Sources, Withheld};
 use crate::server::contexts::Contexts;
 use crate::server::phase::{Phase, PhaseSetter};
 use crate::telemetry::{CertificateCollector, Metrics};
@@ -110,30 +109,47 @@ pub struct Addresses {
 #[derive(Debug)]
 #[must_use]
 pub struct Node {
-    id: NodeId,
     /// The open data directory; `None` in simulations, which have no files.
     dir: Option<Arc<DataDir>>,
     drain_timeout: Duration,
     phase: Arc<PhaseSetter>,
-    replica: Replica,
-    hints: Hints,
-    others: OtherCopies,
+    parts: NodeParts,
     edges: Edges,
     membership: Membership,
-    tasks: Tasks,
 }
 
-/// The node's environment (clocks, randomness, network) and its opened data.
+/// The node's environment (clocks, randomness, network), and what exists before its data is opened.
 struct Environment {
     clocks: ComparedClock,
+    /// The same clocks, for the parts that only read the time.
+    clock: Arc<dyn Clock>,
     randomness: Arc<dyn Randomness>,
     network: Network,
     context_key: ContextKey,
     keyspaces: Arc<Keyspaces>,
     tasks: Tasks,
-    data: Data,
-    sites: SitesPort,
     registry: Registry,
+}
+
+impl Environment {
+    fn new(
+        clock: Arc<dyn Clock>,
+        randomness: Arc<dyn Randomness>,
+        network: Network,
+        context_key: ContextKey,
+    ) -> Self {
+        let clocks = ComparedClock::new(clock);
+        Self {
+            clock: Arc::new(clocks.clone()),
+            clocks,
+            randomness,
+            network,
+            context_key,
+            keyspaces: Arc::new(Keyspaces::unknown()),
+            tasks: Tasks::default(),
+            registry: Metrics::registry(),
+        }
+    }
 }
 
 /// Reason why a node did not stop cleanly. The next start treats the end of its log as suspect.
@@ -152,67 +168,47 @@ impl Node {
         let shown = client_certificate(&config).await?;
         let listeners = Listeners::bind(&network, &config.listen, shown.clone()).await?;
         let sites = SitesPort::bind(&config, &network).await?;
-        let clocks = ComparedClock::new(Arc::new(SystemClock));
-        let clock: Arc<dyn Clock> = Arc::new(clocks.clone());
-        let randomness: Arc<dyn Randomness> = Arc::new(SystemRandomness);
-        let mut registry = Metrics::registry();
-        let keyspaces = Arc::new(Keyspaces::unknown());
-        let tasks = Tasks::default();
-        let with = (&keyspaces, &tasks.requests);
-        let data = data::open(&config, &clock, &randomness, &mut registry, with).await?;
-        registry.register_collector(Box::new(CertificateCollector {
-            own: network.certificates().cloned(),
+        let (clock, randomness) = (Arc::new(SystemClock), Arc::new(SystemRandomness));
+        let mut around = Environment::new(clock, randomness, network, context_key);
+        let data = data::open(&config, &mut around).await?;
+        let (own, tasks) = (around.network.certificates(), &around.tasks);
+        let certificates = CertificateCollector {
+            own: own.cloned(),
             shown: shown.clone(),
             sites: sites.certificates(),
-        }));
-        if let Some(certificates) = network.certificates() {
-            let following = certificates.clone().follow(CERTIFICATES_READ_EVERY);
-            tasks.until_stopped(following);
+        };
+        around.registry.register_collector(Box::new(certificates));
+        if let Some(own) = own {
+            tasks.until_stopped(own.clone().follow(CERTIFICATES_READ_EVERY));
         }
         if let Some(shown) = shown {
             tasks.until_stopped(shown.follow(CERTIFICATES_READ_EVERY));
         }
-        let around = Environment {
-            clocks,
-            randomness,
-            network,
-            context_key,
-            keyspaces,
-            tasks,
-            data,
-            sites,
-            registry,
-        };
-        Ok(Self::compose(&config, listeners, around))
+        Ok(Self::compose(&config, around, data, listeners, sites))
     }
 
     /// Builds the node from its parts, and begins to serve.
-    fn compose(config: &Config, listeners: Listeners, around: Environment) -> Self {
-        let Environment {
-            clocks,
-            randomness,
-            network,
-            context_key,
-            keyspaces,
-            tasks,
-            data,
-            sites,
-            mut registry,
-        } = around;
+    fn compose(
+        config: &Config,
+        mut around: Environment,
+        data: Data,
+        listeners: Listeners,
+        sites: SitesPort,
+    ) -> Self {
         // Before any other task, which would take an older disk for the latest one.
-        let (own, vouches) = begin_to_vouch(&data, &keyspaces, &tasks);
-        let clock = clocks.registered(&mut registry);
+        let (own, vouches) = begin_to_vouch(&data, &around);
+        let clock = around.clocks.registered(&mut around.registry);
         let phase = Arc::new(first_phase(config, &data));
         let takes_part = phase.get() != Phase::OtherRing;
-        let outside = (network, clock, randomness);
-        let (parts, transport) = connect(config, outside, &data, keyspaces, &tasks, takes_part);
+        let (parts, transport) = connect(config, &around, clock, &data, takes_part);
+        let mut registry = around.registry;
         let between_sites = sites.certificates();
         let (sites, other_sites) = sites.connect(config, &parts, &mut registry);
-        let agreement = agree(config, &parts, &data, &context_key);
+        let agreement = agree(config, &parts, &data, &around.context_key);
         let disks = DiskStanding::registered(&mut registry);
         let inputs = Inputs {
             own,
-            clock: clocks.clone(),
+            clock: around.clocks.clone(),
             disks: disks.clone(),
             agreement: Some(agreement.clone()),
             other_sites,
@@ -229,56 +225,65 @@ impl Node {
             sites.serve(config, components.coordinator.clone(), &metrics);
         }
 
-        let (membership, others) = (components.membership.clone(), OtherCopies(parts.clone()));
-        let core = Core {
-            data,
-            parts,
-            components,
-            transport,
+        let sources = Sources {
+            node: parts.clone(),
+            name: config.name.clone(),
+            cluster_name: config.cluster_name.clone(),
+            data_dir: config.data_dir.clone(),
+            started: around.clocks.now(),
+            clock: around.clocks,
+            brought: data.brought,
+            access: data.access,
+            shown: listeners.shown.clone(),
             between_sites,
+            transport,
+            membership: components.membership.clone(),
+            anti_entropy: components.anti_entropy,
+            reaping: components.reaping,
+            moves: components.moves,
             disks,
-            vouches,
+            coordinator: components.coordinator,
+            consistency: config.consistency,
+            phase: phase.subscribe(),
+            withheld: Withheld::default(),
             agreement,
-            contexts: Contexts::new(context_key),
             metrics,
-            clock: clocks,
+        };
+        let core = Core {
+            sources: Arc::new(sources),
+            responder: components.responder,
+            vouches,
+            contexts: Contexts::new(around.context_key),
             takes_part,
         };
-        let (id, dir) = (core.data.node_id, core.data.dir.clone());
-        let (replica, hints) = (core.data.replica.clone(), core.data.hints.clone());
-        let edges = Edges::serve(listeners, core, config, &phase);
         Self {
-            id,
-            dir,
+            edges: Edges::serve(listeners, core, config, &phase),
+            dir: data.dir,
             drain_timeout: config.drain_timeout,
             phase,
-            replica,
-            hints,
-            others,
-            edges,
-            membership,
-            tasks,
+            parts,
+            membership: components.membership,
         }
     }
 
     /// Returns the node's identity, which is kept in its data directory.
     pub fn id(&self) -> NodeId {
-        self.id
+        self.parts.placement.node()
     }
 
     /// Returns the addresses on which the node listens.
     pub fn addresses(&self) -> Addresses {
-        self.edges.addresses()
+        self.edges.addresses
     }
 
     /// Resolves with the reason when the disk can no longer be trusted. The process must then exit at once with an
     /// error.
     pub async fn failed(&self) -> String {
-        let reason = self.replica.fatal().await;
-        if self.replica.database_is_damaged()
+        let reason = self.parts.replica.fatal().await;
+        if self.parts.replica.database_is_damaged()
             && let Some(dir) = self.dir.clone()
         {
-            if !self.others.serve_all().await {
+            if !OtherCopies(self.parts.clone()).serve_all().await {
                 tracing::error!(
                     "the damaged database stays: too few other nodes serve what it has; this one asks again when it meets \
                      the damage after its next start"
@@ -298,7 +303,7 @@ impl Node {
         self.phase.set(Phase::Draining { has_served });
         let finished = async {
             self.edges.finish_clients().await;
-            self.tasks.finish_requests().await;
+            self.parts.tasks.finish_requests().await;
         };
         if timeout(self.drain_timeout, finished).await.is_err() {
             tracing::warn!(timeout = ?self.drain_timeout, "requests are cut off");
@@ -309,12 +314,9 @@ impl Node {
         if left.is_err() {
             tracing::debug!("nobody hears that this node stops");
         }
-        self.tasks.stop_background().await;
-        let ended = self
-            .replica
-            .stop()
-            .await
-            .map_err(|error| UncleanEnd(error.to_string()));
+        self.parts.tasks.stop_background().await;
+        let ended = self.parts.replica.stop().await;
+        let ended = ended.map_err(|error| UncleanEnd(error.to_string()));
         self.edges.finish_admin().await;
         tracing::info!(clean = ended.is_ok(), "stopped");
         ended
@@ -323,7 +325,7 @@ impl Node {
     /// Logs which hints for other nodes remain on this disk. A node that is to leave the cluster for good must not have
     /// any.
     fn report_hints(&self) {
-        for (target, kept) in self.hints.backlog() {
+        for (target, kept) in self.parts.hints.backlog() {
             tracing::warn!(
                 %target,
                 hints = kept.hints,
@@ -392,23 +394,22 @@ async fn client_certificate(config: &Config) -> Result<Option<ClientCertificate>
 /// Unless the node `takes_part` in the ring on its disk, its links are stopped before they connect, and all calls fail.
 fn connect(
     config: &Config,
-    (network, clock, randomness): (Network, Arc<dyn Clock>, Arc<dyn Randomness>),
+    around: &Environment,
+    clock: Arc<dyn Clock>,
     data: &Data,
-    keyspaces: Arc<Keyspaces>,
-    tasks: &Tasks,
     takes_part: bool,
 ) -> (NodeParts, TonicTransport) {
-    let links_stop = tasks.stop.child_token();
+    let links_stop = around.tasks.stop.child_token();
     if !takes_part {
         links_stop.cancel();
     }
     let transport = TonicTransport::start(
-        network,
+        around.network.clone(),
         ClusterName::new(&config.cluster_name),
         data.placement.clone(),
         clock.clone(),
-        randomness.clone(),
-        tasks.background.clone(),
+        around.randomness.clone(),
+        around.tasks.background.clone(),
         links_stop,
     );
     let peers = Peers::new(
@@ -418,16 +419,16 @@ fn connect(
     );
     let parts = NodeParts {
         placement: data.placement.clone(),
-        keyspaces,
+        keyspaces: around.keyspaces.clone(),
         replica: data.replica.clone(),
         peers,
         membership: MembershipView::default(),
         hints: data.hints.clone(),
         site_notes: config.sites.notes(&data.replica),
         overload: data.overload.clone(),
-        tasks: tasks.clone(),
+        tasks: around.tasks.clone(),
         clock,
-        randomness,
+        randomness: around.randomness.clone(),
     };
     (parts, transport)
 }
@@ -447,16 +448,13 @@ fn agree(config: &Config, parts: &NodeParts, data: &Data, secret: &ContextKey) -
 
 /// Returns the state that this node reports by gossip, and whether it vouches for its disk, before which it serves
 /// nothing. Also starts the task that acts on what other nodes know of this disk.
-fn begin_to_vouch(
-    data: &Data,
-    keyspaces: &Arc<Keyspaces>,
-    tasks: &Tasks,
-) -> (OwnState, Arc<Watched<bool>>) {
+fn begin_to_vouch(data: &Data, around: &Environment) -> (OwnState, Arc<Watched<bool>>) {
     let placement = data.placement.current();
     let (verdicts, vouches, acting) = vouching::begin(&data.replica, placement.as_deref());
-    tasks.until_stopped(acting);
+    around.tasks.until_stopped(acting);
     let load = data.overload.clone();
     let in_flight = move || u32::try_from(load.requests_in_flight()).unwrap_or(u32::MAX);
+    let keyspaces = &around.keyspaces;
     let own = own_state(&data.replica, &data.hints, keyspaces, in_flight, verdicts);
     (own, vouches)
 }

@@ -1,11 +1,9 @@
 //! Bounds the disk space of cache keyspaces: what their rules allow, but never so much that the disk fills up.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_replica::keyspace::Keyspaces;
-use annulus_replica::replica::Replica;
+use annulus_cluster::parts::NodeParts;
 use annulus_replica::storage::free_space::{DiskSpace, FreeSpaceSteps, disk_space};
 use tokio::time::sleep;
 
@@ -16,33 +14,22 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// and takes no further partitions: `(5, 4)` is a quarter more.
 const LEAVE: (u64, u64) = (5, 4);
 
-/// Keeps the data of cache keyspaces within its bounds on disk.
-pub(super) struct Bounds {
-    pub(super) keyspaces: Arc<Keyspaces>,
-    pub(super) replica: Replica,
-    pub(super) data_dir: PathBuf,
-    pub(super) steps: FreeSpaceSteps,
-}
-
-impl Bounds {
-    /// Keeps caches within their bounds, until the future is dropped.
-    pub(super) async fn keep(self) {
-        loop {
-            // The keyspaces become known soon after the start.
-            let seen = self.keyspaces.version();
-            if let Some(wanted) = self.keyspaces.cache_bytes() {
-                let used = self.replica.estimates().cache_bytes;
-                let disk = disk_space(&self.data_dir).ok();
-                let bytes = allowed(wanted, used, disk, self.steps);
-                if let Err(error) = self.replica.bound_caches(bytes).await {
-                    tracing::warn!(%error, bytes, "caches keep the bound that they have");
-                }
+/// Keeps the data of cache keyspaces within its bounds on disk, until the future is dropped.
+pub(super) async fn keep_bounded(node: NodeParts, data_dir: PathBuf, steps: FreeSpaceSteps) {
+    loop {
+        // The keyspaces become known soon after the start.
+        let seen = node.keyspaces.version();
+        if let Some(wanted) = node.keyspaces.cache_bytes() {
+            let used = node.replica.estimates().cache_bytes;
+            let bytes = allowed(wanted, used, disk_space(&data_dir).ok(), steps);
+            if let Err(error) = node.replica.bound_caches(bytes).await {
+                tracing::warn!(%error, bytes, "caches keep the bound that they have");
             }
-            tokio::select! {
-                biased;
-                () = self.keyspaces.version_after(seen) => {}
-                () = sleep(LOOK_EVERY) => {}
-            }
+        }
+        tokio::select! {
+            biased;
+            () = node.keyspaces.version_after(seen) => {}
+            () = sleep(LOOK_EVERY) => {}
         }
     }
 }

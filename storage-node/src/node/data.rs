@@ -8,20 +8,15 @@ use annulus_cluster::hints::{HintMetrics, HintParts, Hints};
 use annulus_cluster::overload::Overload;
 use annulus_cluster::placement::{self, InstallError, PlacementStorage, PlacementStore};
 use annulus_cluster::tasks::blocking;
-use annulus_replica::clock::Clock;
-use annulus_replica::entropy::Randomness;
-use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{Replica, ReplicaError, ReplicaOptions};
 use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{
     DataDir, EngineError, RocksOptions, Store, StoreError, lost_database,
 };
-use annulus_ring::{NodeId, RingEpoch};
+use annulus_ring::RingEpoch;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
-use prometheus_client::registry::Registry;
-use tokio_util::task::TaskTracker;
 
-use super::StartError;
+use super::{Environment, StartError};
 use crate::config::{Config, EngineKind};
 
 /// What to do about a damaged database that is not replaced.
@@ -31,7 +26,6 @@ const WAY_OUT: &str = "the database is kept, because this node knows of no secon
 /// The node's opened data.
 #[derive(Debug)]
 pub(super) struct Data {
-    pub(super) node_id: NodeId,
     /// The data directory; `None` in simulations, which have no files.
     pub(super) dir: Option<Arc<DataDir>>,
     /// Where the agreed keyspaces of the ring are stored, and the record that was found there.
@@ -47,13 +41,9 @@ pub(super) struct Data {
 }
 
 /// Opens the data directory, replays the log, and loads the placement from disk.
-pub(super) async fn open(
-    config: &Config,
-    clock: &Arc<dyn Clock>,
-    randomness: &Arc<dyn Randomness>,
-    registry: &mut Registry,
-    with: (&Arc<Keyspaces>, &TaskTracker),
-) -> Result<Data, StartError> {
+pub(super) async fn open(config: &Config, around: &mut Environment) -> Result<Data, StartError> {
+    let (clock, randomness) = (&around.clock, &around.randomness);
+    let registry = &mut around.registry;
     let dir = DataDir::open(&config.data_dir, randomness.as_ref()).map_err(data_error)?;
     let dir = Arc::new(dir);
     let agreed = agreement::VoteStorage::DataDir(dir.clone());
@@ -100,14 +90,13 @@ pub(super) async fn open(
     let disk = disk_space(&config.data_dir).ok();
     let parts = HintParts {
         disk_bytes: disk.map(|disk| disk.total_bytes),
-        ..hint_parts(config, &replica, (clock, &overload), registry, with)
+        ..hint_parts(config, &replica, &overload, around)
     };
     let loading = blocking(move || Hints::load(parts));
     let hints = loading.await.map_err(data_error)?;
-    hints.register_backlog(registry, &placement);
+    hints.register_backlog(&mut around.registry, &placement);
     blocking(move || engine.resume_compactions()).await;
     Ok(Data {
-        node_id: dir.node_id(),
         access: AccessStore::open(dir.path()),
         dir: Some(dir),
         agreed: (agreed, record),
@@ -183,20 +172,18 @@ pub(super) fn replica_options(config: &Config) -> ReplicaOptions {
 pub(super) fn hint_parts(
     config: &Config,
     replica: &Replica,
-    (clock, overload): (&Arc<dyn Clock>, &Overload),
-    registry: &mut Registry,
-    (keyspaces, tasks): (&Arc<Keyspaces>, &TaskTracker),
+    overload: &Overload,
+    around: &mut Environment,
 ) -> HintParts {
-    let metrics = HintMetrics::registered(registry);
     HintParts {
         limits: config.hints.clone(),
         disk_bytes: None,
         overload: overload.clone(),
         replica: replica.clone(),
-        keyspaces: keyspaces.clone(),
-        clock: clock.clone(),
-        tasks: tasks.clone(),
-        metrics,
+        keyspaces: around.keyspaces.clone(),
+        clock: around.clock.clone(),
+        tasks: around.tasks.requests.clone(),
+        metrics: HintMetrics::registered(&mut around.registry),
     }
 }
 

@@ -13,7 +13,7 @@ use annulus_replica::storage::free_space::disk_space;
 use annulus_replica::storage::{DataDir, lost_database};
 use tokio::time::sleep;
 
-use super::caches::Bounds;
+use super::caches;
 use crate::config::Config;
 
 /// Interval at which databases that were set aside as damaged are checked for removal.
@@ -42,13 +42,8 @@ pub(super) fn look_after(dir: &Arc<DataDir>, config: &Config, parts: &NodeParts)
     tasks.until_stopped(rename_spent_vnodes(replica.clone()));
     tasks.until_stopped(keep_log_short(replica.clone()));
     tasks.until_stopped(free_deleted_data(dir.clone(), replica.clone()));
-    let bounds = Bounds {
-        keyspaces: parts.keyspaces.clone(),
-        replica: replica.clone(),
-        data_dir: dir.path().to_owned(),
-        steps: config.storage.free_space,
-    };
-    tasks.until_stopped(bounds.keep());
+    let (path, steps) = (dir.path().to_owned(), config.storage.free_space);
+    tasks.until_stopped(caches::keep_bounded(parts.clone(), path, steps));
 }
 
 async fn keep_log_short(replica: Replica) {

@@ -4,29 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use annulus_cluster::access::{Access, Refusals};
-use annulus_cluster::agreement::Agreement;
-use annulus_cluster::components::Components;
 use annulus_cluster::net::Network;
-use annulus_cluster::parts::NodeParts;
-use annulus_cluster::peer::{ClusterName, TonicTransport};
-use annulus_cluster::placement::PlacementStore;
-use annulus_cluster::slow_disk::DiskStanding;
-use annulus_cluster::tasks::Tasks;
-use annulus_replica::clock::{Clock, ComparedClock};
-use annulus_replica::keyspace::Keyspaces;
+use annulus_cluster::peer::ClusterName;
+use annulus_cluster::responder::Responder;
+use annulus_replica::clock::Clock as _;
 use annulus_replica::watched::Watched;
-use annulus_ring::RingEpoch;
-use annulus_tls::{Certificates, ClientCertificate, SiteCertificates};
-use tokio::sync::watch;
+use annulus_tls::{Certificates, ClientCertificate};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use super::data::Data;
 use super::{Addresses, StartError};
 use crate::config::{Config, Listen};
-use crate::server::admin::{self, Sources, StatusSource};
+use crate::server::admin::{self, Sources};
 use crate::server::answer_bytes::AnswerBytes;
 use crate::server::client_edge::{ClientEdge, Parts};
 use crate::server::contexts::Contexts;
@@ -38,7 +29,7 @@ use crate::server::phase::{Phase, PhaseSetter};
 use crate::server::request_bytes::RequestBytes;
 use crate::server::served::Served;
 use crate::server::{grpc, http, redis};
-use crate::telemetry::{Metrics, RingMetrics, Traces};
+use crate::telemetry::Traces;
 
 /// Longest time that the admin port's last answers may take when the node stops.
 const ADMIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -52,8 +43,7 @@ pub(super) struct Listeners {
     redis: Listener,
     redis_cluster: Listener,
     /// Certificate shown to clients, if it is a separate one.
-    shown: Option<ClientCertificate>,
-    addresses: Addresses,
+    pub(super) shown: Option<ClientCertificate>,
 }
 
 impl Listeners {
@@ -70,14 +60,6 @@ impl Listeners {
         let redis = bind(network, "redis", listen.redis, Protocol::Redis).await?;
         let redis_cluster = listen.redis_cluster;
         let redis_cluster = bind(network, "redis_cluster", redis_cluster, Protocol::Redis).await?;
-        let addresses = Addresses {
-            grpc: grpc.1,
-            http: http.1,
-            admin: admin.1,
-            peer: peer.1,
-            redis: redis.1,
-            redis_cluster: redis_cluster.1,
-        };
         let door = |to: fn(Certificates) -> Door| {
             let certificates = network.certificates().cloned();
             certificates.map_or_default(to)
@@ -87,15 +69,25 @@ impl Listeners {
             (certificates, shown) => Door::Clients(certificates.cloned(), shown),
         };
         Ok(Self {
-            grpc: grpc.0.behind(for_clients.clone()),
-            http: http.0.behind(for_clients.clone()),
-            admin: admin.0.before_clients().behind(door(Door::Anybody)),
-            peer: peer.0.before_clients().behind(door(Door::Nodes)),
-            redis: redis.0.behind(for_clients.clone()),
-            redis_cluster: redis_cluster.0.behind(for_clients),
+            grpc: grpc.behind(for_clients.clone()),
+            http: http.behind(for_clients.clone()),
+            admin: admin.before_clients().behind(door(Door::Anybody)),
+            peer: peer.before_clients().behind(door(Door::Nodes)),
+            redis: redis.behind(for_clients.clone()),
+            redis_cluster: redis_cluster.behind(for_clients),
             shown,
-            addresses,
         })
+    }
+
+    fn addresses(&self) -> Addresses {
+        Addresses {
+            grpc: self.grpc.address(),
+            http: self.http.address(),
+            admin: self.admin.address(),
+            peer: self.peer.address(),
+            redis: self.redis.address(),
+            redis_cluster: self.redis_cluster.address(),
+        }
     }
 }
 
@@ -104,34 +96,22 @@ pub(super) async fn bind(
     name: &'static str,
     address: SocketAddr,
     protocol: Protocol,
-) -> Result<(Listener, SocketAddr), StartError> {
-    let failed = |source| StartError::Listen {
+) -> Result<Listener, StartError> {
+    let bound = Listener::bind(network, name, address, protocol).await;
+    bound.map_err(|source| StartError::Listen {
         listener: name,
         address,
         source,
-    };
-    let listener = Listener::bind(network, name, address, protocol)
-        .await
-        .map_err(failed)?;
-    let address = listener.address().map_err(failed)?;
-    Ok((listener, address))
+    })
 }
 
 /// The parts of the node that its ports need.
 pub(super) struct Core {
-    pub(super) data: Data,
-    pub(super) parts: NodeParts,
-    pub(super) components: Components,
-    pub(super) transport: TonicTransport,
-    /// The node's own certificate with the authorities of the other sites, if there are any.
-    pub(super) between_sites: Option<SiteCertificates>,
-    pub(super) disks: DiskStanding,
+    pub(super) sources: Arc<Sources>,
+    pub(super) responder: Responder,
     /// Whether the node vouches for its disk. It serves nothing before.
     pub(super) vouches: Arc<Watched<bool>>,
-    pub(super) agreement: Agreement,
     pub(super) contexts: Contexts,
-    pub(super) metrics: Metrics,
-    pub(super) clock: ComparedClock,
     /// Whether the node takes part in the ring on its disk.
     pub(super) takes_part: bool,
 }
@@ -139,7 +119,7 @@ pub(super) struct Core {
 /// The ports that are being served.
 #[derive(Debug)]
 pub(super) struct Edges {
-    addresses: Addresses,
+    pub(super) addresses: Addresses,
     /// Connections of clients, on all client ports together.
     clients: TaskTracker,
     clients_stop: Stop,
@@ -157,34 +137,33 @@ impl Edges {
         config: &Config,
         phase: &Arc<PhaseSetter>,
     ) -> Self {
-        let limits = &config.limits;
-        let status = status_source(&core, config, phase, listeners.shown.clone());
-        let overview = Overview::new(status.clone(), core.data.brought, &config.cluster_name);
-        core.parts.tasks.until_stopped(overview.clone().follow());
-        let lately = core.metrics.requests.lately().clone();
-        let clock: Arc<dyn Clock> = Arc::new(core.clock.clone());
-        core.parts.tasks.until_stopped(lately.follow(clock));
-        let (health, follower) = health(&core, phase);
-        core.parts.tasks.until_stopped(follower.follow());
+        let (sources, limits, addresses) = (&core.sources, &config.limits, listeners.addresses());
+        let (node, metrics) = (&sources.node, sources.metrics.requests.clone());
+        let overview = Overview::new(sources.clone());
+        node.tasks.until_stopped(overview.clone().follow());
+        let lately = metrics.lately().clone();
+        node.tasks.until_stopped(lately.follow(node.clock.clone()));
+        let reporter = HealthReporter::new();
+        let health = HealthService::from_health_reporter(reporter.clone());
+        let following = follow_phase(sources.clone(), core.vouches, phase.clone(), reporter);
+        node.tasks.until_stopped(following);
         if core.takes_part {
-            serve_peers(listeners.peer, &core, config);
+            serve_peers(listeners.peer, core.responder, sources, config);
         }
 
-        let (metrics, admin_stop) = (core.metrics.requests.clone(), Stop::default());
-        let (agreement, all_metrics) = (core.agreement.clone(), core.metrics.clone());
-        let admin: Served = admin::router(status, agreement, all_metrics, limits).into();
+        let (admin, admin_stop) = (admin::router(sources.clone(), limits), Stop::default());
         let admin = listeners
             .admin
             .serve(admin, limits.clone(), metrics, admin_stop.clone());
         let edges = Self {
-            addresses: listeners.addresses,
+            addresses,
             clients: TaskTracker::new(),
             clients_stop: Stop::default(),
             requests: TaskTracker::new(),
             admin: tokio::spawn(admin),
             admin_stop,
         };
-        let (node_id, addresses) = (core.data.node_id, edges.addresses);
+        let node_id = node.placement.node();
         if core.takes_part {
             let ports = [
                 listeners.http,
@@ -192,7 +171,8 @@ impl Edges {
                 listeners.redis,
                 listeners.redis_cluster,
             ];
-            edges.serve_clients(ports, core, config, phase, (overview, health));
+            let edge = client_edge(sources, core.contexts, config, edges.requests.clone());
+            edges.serve_clients(ports, &edge, sources, config, (overview, health));
             tracing::info!(%node_id, ?addresses, "listening");
         } else {
             tracing::info!(%node_id, address = %addresses.admin, "only the admin port is open");
@@ -204,25 +184,18 @@ impl Edges {
     fn serve_clients(
         &self,
         [http_port, grpc_port, redis_port, redis_cluster_port]: [Listener; 4],
-        core: Core,
+        edge: &ClientEdge,
+        sources: &Sources,
         config: &Config,
-        phase: &PhaseSetter,
         (overview, health): (Overview, HealthService),
     ) {
         let (clients, clients_stop) = (&self.clients, &self.clients_stop);
-        let metrics = core.metrics.requests.clone();
+        let (coordinator, metrics) = (&sources.coordinator, edge.metrics());
         let serve = |listener: Listener, served: Served| {
-            listener.serve(
-                served,
-                config.limits.clone(),
-                metrics.clone(),
-                clients_stop.clone(),
-            )
+            let limits = config.limits.clone();
+            clients.spawn(listener.serve(served, limits, metrics.clone(), clients_stop.clone()));
         };
-        let clock: Arc<dyn Clock> = Arc::new(core.clock.clone());
-        let (coordinator, brought) = (core.components.coordinator.clone(), core.data.brought);
-        let (own, addresses) = (core.data.node_id, self.addresses);
-        let edge = client_edge(core, config, phase, self.requests.clone());
+        let (own, addresses) = (sources.node.placement.node(), self.addresses);
         let for_clients = |router| {
             let marks = Marks::new(&config.name, coordinator.clone());
             Served::for_clients(router, edge.request_bytes().clone(), marks)
@@ -231,12 +204,12 @@ impl Edges {
         if addresses.http.ip().is_loopback() {
             http = http::for_this_machine(http);
         }
-        clients.spawn(serve(http_port, for_clients(http)));
+        serve(http_port, for_clients(http));
         let drain = clients_stop.drain.clone();
-        let ring = (coordinator.clone(), brought);
+        let ring = (coordinator.clone(), sources.brought);
         let (grpc, key_value) = grpc::router(edge.clone(), overview, ring, health, drain);
         let grpc = for_clients(grpc).with_calls(key_value, edge.clone());
-        clients.spawn(serve(grpc_port, grpc));
+        serve(grpc_port, grpc);
         let port = |address: SocketAddr| i32::from(address.port());
         let above_grpc = port(addresses.redis_cluster) - port(addresses.grpc);
         let listeners_of_channels = Arc::new(redis::Listeners::default());
@@ -245,15 +218,11 @@ impl Edges {
             [(redis_port, None), (redis_cluster_port, Some(above_grpc))]
         {
             let cluster = redis::Cluster::new(coordinator.clone(), own, port_above_grpc);
-            let outside = (clock.clone(), coordinator.randomness());
+            let outside = (sources.node.clock.clone(), coordinator.randomness());
             let heard = listeners_of_channels.clone();
             let door = redis::Door::new(edge.clone(), outside, cluster, heard, &config.redis);
             clients.spawn(door.serve(listener, metrics.clone(), clients_stop.clone()));
         }
-    }
-
-    pub(super) fn addresses(&self) -> Addresses {
-        self.addresses
     }
 
     /// Accepts no more connections and requests, and returns when the current ones have ended.
@@ -281,150 +250,87 @@ impl Edges {
     }
 }
 
-fn status_source(
-    core: &Core,
-    config: &Config,
-    phase: &PhaseSetter,
-    shown: Option<ClientCertificate>,
-) -> StatusSource {
-    StatusSource::new(Sources {
-        node_id: core.data.node_id,
-        name: config.name.clone(),
-        cluster_name: config.cluster_name.clone(),
-        data_dir: config.data_dir.clone(),
-        started: core.clock.now(),
-        clock: core.clock.clone(),
-        placement: core.data.placement.clone(),
-        access: core.data.access.clone(),
-        shown,
-        between_sites: core.between_sites.clone(),
-        keyspaces: core.parts.keyspaces.clone(),
-        replica: core.data.replica.clone(),
-        transport: core.transport.clone(),
-        hints: core.data.hints.clone(),
-        membership: core.components.membership.clone(),
-        anti_entropy: core.components.anti_entropy.clone(),
-        reaping: core.components.reaping.clone(),
-        moves: core.components.moves.clone(),
-        disks: core.disks.clone(),
-        coordinator: core.components.coordinator.clone(),
-        consistency: config.consistency,
-        phase: phase.subscribe(),
-    })
-}
-
 fn client_edge(
-    core: Core,
+    sources: &Sources,
+    contexts: Contexts,
     config: &Config,
-    phase: &PhaseSetter,
     requests: TaskTracker,
 ) -> ClientEdge {
-    let limits = &config.limits;
+    let (node, limits, metrics) = (&sources.node, &config.limits, &sources.metrics.requests);
     let (traces, export) = Traces::new(&config.traces, &config.name);
     if let Some(export) = export {
-        core.parts.tasks.until_stopped(export);
+        node.tasks.until_stopped(export);
     }
     ClientEdge::new(Parts {
-        coordinator: core.components.coordinator,
-        agreement: core.agreement,
+        coordinator: sources.coordinator.clone(),
+        agreement: sources.agreement.clone(),
         access: Access {
-            certificates: core.transport.certificates().cloned(),
-            store: core.data.access,
+            certificates: sources.transport.certificates().cloned(),
+            store: sources.access.clone(),
             refusals: Refusals::default(),
-            clock: Arc::new(core.clock.clone()),
-            started: core.clock.now(),
+            clock: node.clock.clone(),
+            started: sources.clock.now(),
         },
-        contexts: core.contexts,
-        phase: phase.subscribe(),
-        overload: core.data.overload,
-        request_bytes: RequestBytes::new(limits, &core.metrics.requests),
-        answer_bytes: AnswerBytes::new(limits, core.metrics.requests.clone()),
+        contexts,
+        phase: sources.phase.clone(),
+        overload: node.overload.clone(),
+        request_bytes: RequestBytes::new(limits, metrics),
+        answer_bytes: AnswerBytes::new(limits, metrics.clone()),
         limits: limits.clone(),
-        clock: Arc::new(core.clock),
-        metrics: core.metrics.requests,
+        clock: node.clock.clone(),
+        metrics: metrics.clone(),
         traces,
         requests,
     })
 }
 
-fn serve_peers(listener: Listener, core: &Core, config: &Config) {
-    let Tasks {
-        background, stop, ..
-    } = &core.parts.tasks;
-    let responder = core.components.responder.clone();
+fn serve_peers(listener: Listener, responder: Responder, sources: &Sources, config: &Config) {
+    let (background, stop) = (&sources.node.tasks.background, &sources.node.tasks.stop);
     let name = ClusterName::new(&config.cluster_name);
-    let links = core.transport.clone();
+    let links = sources.transport.clone();
     let service = PeerService::new(responder, links, name, background.clone(), stop.clone());
-    let metrics = core.metrics.requests.clone();
     let stop = Stop {
         drain: stop.clone(),
         ..Stop::default()
     };
-    let limits = config.limits.clone();
+    let (limits, metrics) = (config.limits.clone(), sources.metrics.requests.clone());
     background.spawn(listener.serve(service.router(), limits, metrics, stop));
 }
 
-/// Returns the gRPC health service, and what keeps it in line with the placement and the node's phase.
-fn health(core: &Core, phase: &Arc<PhaseSetter>) -> (HealthService, Follower) {
-    let reporter = HealthReporter::new();
-    let service = HealthService::from_health_reporter(reporter.clone());
-    let follower = Follower {
-        placement: core.data.placement.clone(),
-        brought: core.data.brought,
-        vouches: core.vouches.clone(),
-        keyspaces: core.parts.keyspaces.clone(),
-        phase: phase.clone(),
-        reporter,
-        ring: core.metrics.ring.clone(),
-    };
-    (service, follower)
-}
-
-struct Follower {
-    placement: PlacementStore,
-    brought: RingEpoch,
-    vouches: Arc<Watched<bool>>,
-    keyspaces: Arc<Keyspaces>,
+/// Lets the node serve once it has a placement of this cluster, vouches for its disk and knows the keyspaces.
+/// Reports each change to the gRPC health service.
+async fn follow_phase(
+    sources: Arc<Sources>,
+    vouching: Arc<Watched<bool>>,
     phase: Arc<PhaseSetter>,
-    reporter: HealthReporter,
-    ring: RingMetrics,
-}
-
-impl Follower {
-    /// Lets the node serve once it has a placement of this cluster, vouches for its disk and knows the keyspaces.
-    /// Reports each change to the health service.
-    async fn follow(self) {
-        let mut phases = self.phase.subscribe();
-        loop {
-            let (seen, vouches) = (self.placement.epoch(), self.vouches.get());
-            let knows = self.keyspaces.version() > 0;
-            phases.mark_unchanged();
-            if let Some(placement) = self.placement.current() {
-                self.ring.set(&placement);
-                if vouches && knows && placement.epoch() > self.brought {
-                    self.phase.set(Phase::Serving);
-                }
-            }
-            self.report(&phases).await;
-            tokio::select! {
-                biased;
-                changed = phases.changed() => if changed.is_err() { return },
-                () = self.placement.epoch_after(seen) => {}
-                _ = self.vouches.wait_for(|vouches| vouches), if !vouches => {}
-                () = self.keyspaces.version_after(0), if !knows => {}
+    health: HealthReporter,
+) {
+    let (node, mut phases) = (&sources.node, phase.subscribe());
+    loop {
+        let (seen, vouches) = (node.placement.epoch(), vouching.get());
+        let knows = node.keyspaces.version() > 0;
+        phases.mark_unchanged();
+        if let Some(placement) = node.placement.current() {
+            sources.metrics.ring.set(&placement);
+            if vouches && knows && placement.epoch() > sources.brought {
+                phase.set(Phase::Serving);
             }
         }
-    }
-
-    async fn report(&self, phases: &watch::Receiver<Phase>) {
-        let status = match *phases.borrow() {
+        let status = match phase.get() {
             Phase::Serving => ServingStatus::Serving,
             Phase::WaitingForPlacement | Phase::Draining { .. } | Phase::OtherRing => {
                 ServingStatus::NotServing
             }
         };
         for service in grpc::SERVICES.into_iter().chain([""]) {
-            self.reporter.set_service_status(service, status).await;
+            health.set_service_status(service, status).await;
+        }
+        tokio::select! {
+            biased;
+            changed = phases.changed() => if changed.is_err() { return },
+            () = node.placement.epoch_after(seen) => {}
+            _ = vouching.wait_for(|vouches| vouches), if !vouches => {}
+            () = node.keyspaces.version_after(0), if !knows => {}
         }
     }
 }

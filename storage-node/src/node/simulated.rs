@@ -10,15 +10,9 @@ use annulus_cluster::hints::Hints;
 use annulus_cluster::net::{Network, SimulatedNetwork};
 use annulus_cluster::overload::Overload;
 use annulus_cluster::placement::{PlacementStorage, PlacementStore};
-use annulus_cluster::tasks::Tasks;
-use annulus_replica::clock::{Clock, ComparedClock};
-use annulus_replica::entropy::Randomness;
-use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::Replica;
 use annulus_replica::storage::Store;
 use annulus_ring::{NodeId, RingEpoch};
-use prometheus_client::registry::Registry;
-use tokio_util::task::TaskTracker;
 
 use super::data::{Data, data_error, hint_parts, replica_options};
 use super::edges::Listeners;
@@ -26,7 +20,6 @@ use super::sites::SitesPort;
 use super::{Environment, Node, StartError};
 use crate::config::Config;
 use crate::simulation::{Chance, SimClock, SimDisk, SimFile};
-use crate::telemetry::Metrics;
 
 /// Environment that a simulation provides for one run of a node.
 #[derive(Debug)]
@@ -54,37 +47,21 @@ impl Node {
         let network = Network::Simulated(around.network.clone());
         let listeners = Listeners::bind(&network, &config.listen, None).await?;
         let sites = SitesPort::bind(&config, &network).await?;
-        let clocks = ComparedClock::new(around.clock.clone());
-        let clock: Arc<dyn Clock> = Arc::new(clocks.clone());
-        let randomness: Arc<dyn Randomness> = around.randomness.clone();
-        let mut registry = Metrics::registry();
-        let keyspaces = Arc::new(Keyspaces::unknown());
-        let tasks = Tasks::default();
-        let with = (&keyspaces, &tasks.requests);
-        let world = (&around, &config);
-        let data = open(world, &clock, &randomness, &mut registry, with).await?;
-        let around = Environment {
-            clocks,
-            randomness,
-            network,
-            context_key: ContextKey::new(around.context_key),
-            keyspaces,
-            tasks,
-            data,
-            sites,
-            registry,
-        };
-        Ok(Self::compose(&config, listeners, around))
+        let (clock, randomness) = (around.clock.clone(), around.randomness.clone());
+        let context_key = ContextKey::new(around.context_key);
+        let mut environment = Environment::new(clock, randomness, network, context_key);
+        let data = open(&config, &around, &mut environment).await?;
+        Ok(Self::compose(&config, environment, data, listeners, sites))
     }
 }
 
 async fn open(
-    (around, config): (&Simulated, &Config),
-    clock: &Arc<dyn Clock>,
-    randomness: &Arc<dyn Randomness>,
-    registry: &mut Registry,
-    with: (&Arc<Keyspaces>, &TaskTracker),
+    config: &Config,
+    around: &Simulated,
+    environment: &mut Environment,
 ) -> Result<Data, StartError> {
+    let (clock, randomness) = (&environment.clock, &environment.randomness);
+    let registry = &mut environment.registry;
     let engine = around.disk.open();
     let pace = engine.pace();
     let had_data = around.placement.read().is_some();
@@ -97,12 +74,11 @@ async fn open(
     let storage = PlacementStorage::Simulated(around.placement.clone());
     let placement = PlacementStore::open(around.id, storage, replica.clone()).await;
     let overload = Overload::new(config.limits.concurrency(), clock.clone(), registry);
-    let parts = hint_parts(config, &replica, (clock, &overload), registry, with);
+    let parts = hint_parts(config, &replica, &overload, environment);
     let hints = Hints::load(parts);
     let keyspaces = agreement::VoteStorage::Simulated(around.placement.clone());
     let record = keyspaces.read().await.map_err(data_error)?;
     Ok(Data {
-        node_id: around.id,
         dir: None,
         agreed: (keyspaces, record),
         replica,

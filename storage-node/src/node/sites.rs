@@ -1,7 +1,5 @@
 //! Replication between sites: the port for other sites, and the tasks that send to them.
 
-use std::net::SocketAddr;
-
 use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::net::Network;
 use annulus_cluster::parts::NodeParts;
@@ -24,7 +22,6 @@ pub(super) struct SitesPort(Option<Open>);
 #[derive(Debug)]
 struct Open {
     listener: Listener,
-    address: SocketAddr,
     certificates: Option<SiteCertificates>,
     network: Network,
 }
@@ -41,12 +38,10 @@ impl SitesPort {
             let opened = opened.map_err(|error| ConfigError::field("tls_dir", error.to_string()));
             Some(opened?)
         };
-        let protocol = Protocol::Grpc;
-        let (listener, address) = bind(network, "sites", config.sites.listen, protocol).await?;
+        let listener = bind(network, "sites", config.sites.listen, Protocol::Grpc).await?;
         let door = certificates.clone().map_or(Door::Open, Door::Sites);
         Ok(Self(Some(Open {
             listener: listener.behind(door),
-            address,
             certificates,
             network: network.clone(),
         })))
@@ -85,7 +80,6 @@ impl SitesPort {
         let other_sites = OtherSites::new(&parts);
         let serving = SitesServing {
             listener: open.listener,
-            address: open.address,
             parts,
         };
         (Some(serving), other_sites)
@@ -95,14 +89,13 @@ impl SitesPort {
 /// The port for other sites, ready to be served once the coordinator and the request metrics exist.
 pub(super) struct SitesServing {
     listener: Listener,
-    address: SocketAddr,
     parts: SitesParts,
 }
 
 impl SitesServing {
     /// Starts the tasks that send to other sites, and answers their requests.
     pub(super) fn serve(self, config: &Config, coordinator: Coordinator, metrics: &Metrics) {
-        tracing::info!(address = %self.address, "listening for other sites");
+        tracing::info!(address = %self.listener.address(), "listening for other sites");
         let node = self.parts.node.clone();
         for work in sites::work(&self.parts) {
             node.tasks.until_stopped(work);

@@ -85,13 +85,6 @@ impl Verdicts {
     }
 }
 
-/// Task that acts on what other nodes know of this node's disk.
-#[derive(Debug)]
-struct Vouching {
-    switch: Switch,
-    verdicts: mpsc::Receiver<Verdict>,
-}
-
 /// Decides whether the node vouches for its disk at its start; must be called before anything is served. `placement` is
 /// the one found on the disk.
 ///
@@ -122,31 +115,26 @@ pub(crate) fn begin(
     };
     let vouches = Arc::new(Watched::new(!is_in_doubt));
     let (sender, verdicts) = mpsc::channel(WAITING);
-    let taking = Verdicts {
-        switch: switch.clone(),
-        sender,
-    };
-    let vouching = Vouching { switch, verdicts };
-    let acting = vouching.run(vouches.clone());
-    (taking, vouches, acting)
+    let acting = switch.clone().run(verdicts, vouches.clone());
+    (Verdicts { switch, sender }, vouches, acting)
 }
 
-impl Vouching {
+impl Switch {
     /// Acts on verdicts for as long as there may be any. `vouches` becomes true once the node vouches for its disk.
-    async fn run(mut self, vouches: Arc<Watched<bool>>) {
-        while let Some(verdict) = self.verdicts.recv().await {
+    async fn run(self, mut verdicts: mpsc::Receiver<Verdict>, vouches: Arc<Watched<bool>>) {
+        while let Some(verdict) = verdicts.recv().await {
             if let Err(error) = self.act(verdict).await {
                 // The verdict must be on disk, or the next start would not know of it.
                 let reason = format!("this node can't note what the others know of it: {error}");
-                self.switch.replica.end_for(&error, &reason);
+                self.replica.end_for(&error, &reason);
                 return;
             }
-            vouches.set(self.switch.replica.vouches());
+            vouches.set(self.replica.vouches());
         }
     }
 
     async fn act(&self, verdict: Verdict) -> Result<(), ReplicaError> {
-        let replica = &self.switch.replica;
+        let replica = &self.replica;
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.settle_ids().await?,
             Verdict::Met => {}
@@ -156,7 +144,7 @@ impl Vouching {
             ),
             Verdict::Sole => replica.set_sole(true),
             Verdict::OlderDisk if mistake::is_made(Mistake::OlderDiskServes) => {
-                self.switch.change(|reasons| reasons.is_in_doubt = false);
+                self.change(|reasons| reasons.is_in_doubt = false);
             }
             Verdict::OlderDisk => {
                 tracing::error!(
@@ -166,7 +154,7 @@ impl Vouching {
                 // Or a node that remembers only the lost run would put the mended disk in doubt again at the next start.
                 replica.settle_earlier_runs().await?;
                 self.settle_ids().await?;
-                self.switch.change(|reasons| reasons.is_in_doubt = false);
+                self.change(|reasons| reasons.is_in_doubt = false);
             }
             // This comes after the notes about an older disk: once the generation is raised, the next start would not
             // hear of the older disk again.
@@ -188,18 +176,18 @@ impl Vouching {
 
     /// Gives the vnodes new ids if they are suspect, and stores that they are safe.
     async fn settle_ids(&self) -> Result<(), ReplicaError> {
-        let ids = self.switch.reasons.lock().ids;
+        let ids = self.reasons.lock().ids;
         match ids {
             VnodeIds::Safe | VnodeIds::NeedAnswers => return Ok(()),
-            VnodeIds::NeedWitness => self.switch.replica.confirm_ids().await?,
+            VnodeIds::NeedWitness => self.replica.confirm_ids().await?,
             VnodeIds::Suspect => {
                 tracing::info!(
                     "no node confirms that this disk is the latest: its copies keep their data under new ids"
                 );
-                self.switch.replica.rename_vnodes().await?;
+                self.replica.rename_vnodes().await?;
             }
         }
-        self.switch.change(|reasons| reasons.ids = VnodeIds::Safe);
+        self.change(|reasons| reasons.ids = VnodeIds::Safe);
         Ok(())
     }
 }

@@ -117,6 +117,8 @@ impl RefusalLog {
 pub(crate) struct Listener {
     name: &'static str,
     socket: Acceptor,
+    /// The address that was bound.
+    address: SocketAddr,
     protocol: Protocol,
     door: Door,
     files_left: FilesLeft,
@@ -130,9 +132,11 @@ impl Listener {
         address: SocketAddr,
         protocol: Protocol,
     ) -> std::io::Result<Self> {
+        let socket = network.listen(address).await?;
         Ok(Self {
             name,
-            socket: network.listen(address).await?,
+            address: socket.address()?,
+            socket,
             protocol,
             door: Door::default(),
             files_left: FilesLeft::Quarter,
@@ -165,8 +169,8 @@ impl Listener {
     }
 
     /// Returns the address that was bound.
-    pub(crate) fn address(&self) -> std::io::Result<SocketAddr> {
-        self.socket.address()
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Serves connections until `stop.drain`, and returns once every connection has ended.

@@ -23,6 +23,5 @@ pub(crate) use lately::{Lately, ROW_TIME, Row};
 pub use log_output::LogOutput;
 pub(crate) use registry::{Metrics, OPENMETRICS};
 pub(crate) use request_metrics::{Counted, Operation, RequestMetrics};
-pub(crate) use ring_metrics::RingMetrics;
 pub(crate) use traces::{Parent, Span, Traces};
 pub use tracing::start_logging;

@@ -3,12 +3,13 @@
 //! As with requests of other nodes, nothing is read or written under a placement in which the partition had another
 //! owner. Reads are limited to the rate of moves, which is lowered in favour of clients.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::KeyState;
-use annulus_cluster::agreement::Agreement;
 use annulus_cluster::moves::Direction;
 use annulus_cluster::overload::Throttle as _;
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::wire;
 use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::copies_server::Copies;
@@ -23,7 +24,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::status::StatusSource;
+use super::Sources;
 
 /// Largest message in bytes, in each direction: a key of the largest size, with some room.
 pub(super) const MAX_STATES_BYTES: usize = 64 << 20;
@@ -43,28 +44,24 @@ const MERGED_WITHIN: Duration = Duration::from_secs(30);
 /// The service that reads and writes this node's copies.
 #[derive(Debug)]
 pub(super) struct CopiesService {
-    status: StatusSource,
-    agreement: Agreement,
+    sources: Arc<Sources>,
     pages: Semaphore,
 }
 
 impl CopiesService {
-    pub(super) fn new(status: StatusSource, agreement: Agreement) -> Self {
-        Self {
-            status,
-            agreement,
-            pages: Semaphore::new(PAGES_AT_ONCE),
-        }
+    pub(super) fn new(sources: Arc<Sources>) -> Self {
+        let pages = Semaphore::new(PAGES_AT_ONCE);
+        Self { sources, pages }
     }
 
     /// Checks that the partition still has the same owners as under the caller's placement, and that the site is whole.
     fn check(&self, epoch: RingEpoch, partition: PartitionId) -> Result<(), RequestError> {
-        if self.status.joining().is_some() {
+        if self.sources.joining().is_some() {
             let message = "this site is joining others, which send it all data: back it up once it has joined, and \
                            restore nothing into it";
             return Err(RequestError::rejected(ErrorCode::Conflict, message));
         }
-        let held = self.status.placement().in_use();
+        let held = self.sources.node.placement.in_use();
         let Some(held) = held.filter(|held| held.placement.epoch() >= epoch) else {
             let message = format!("this node does not hold placement epoch {epoch} yet");
             return Err(RequestError::rejected(ErrorCode::Behind, message));
@@ -77,12 +74,10 @@ impl CopiesService {
     }
 
     async fn sums(&self, asked: pb::ReadSumsRequest) -> Result<Vec<Sum>, RequestError> {
-        let (epoch, partition) = (
-            RingEpoch(asked.epoch),
-            wire::read_partition(asked.partition)?,
-        );
+        let epoch = RingEpoch(asked.epoch);
+        let partition = wire::read_partition(asked.partition)?;
         self.check(epoch, partition)?;
-        let sums = self.status.replica().slice_sums(partition).await?;
+        let sums = self.sources.node.replica.slice_sums(partition).await?;
         self.check(epoch, partition)?;
         Ok(sums)
     }
@@ -91,13 +86,11 @@ impl CopiesService {
         &self,
         asked: pb::ReadStatesRequest,
     ) -> Result<pb::ReadStatesResponse, RequestError> {
-        let (epoch, partition) = (
-            RingEpoch(asked.epoch),
-            wire::read_partition(asked.partition)?,
-        );
+        let epoch = RingEpoch(asked.epoch);
+        let partition = wire::read_partition(asked.partition)?;
         self.check(epoch, partition)?;
-        let partitions = self.status.placement().require()?.partitions();
-        let pace = self.status.moves().pace();
+        let partitions = self.sources.node.placement.require()?.partitions();
+        let pace = self.sources.moves.pace();
         let most = pace.cap_page(asked.limit_bytes.min(MAX_PAGE_BYTES));
         let wanted = SlicesWanted {
             slices: asked.first_slice..asked.end_slice,
@@ -105,8 +98,8 @@ impl CopiesService {
             bytes: usize::try_from(most).unwrap_or(usize::MAX),
         };
         let _turn = self.pages.acquire().await; // never closed
-        let page = self.status.replica().slices(partitions, partition, wanted);
-        let page = page.await?;
+        let replica = &self.sources.node.replica;
+        let page = replica.slices(partitions, partition, wanted).await?;
         self.check(epoch, partition)?;
         let bytes = |stored: &StoredState| stored.key.as_bytes().len() + stored.state.len();
         let bytes: usize = page.states.iter().map(bytes).sum();
@@ -120,11 +113,11 @@ impl CopiesService {
 
     async fn merge_all(&self, asked: pb::MergeStatesRequest) -> Result<u64, RequestError> {
         let epoch = RingEpoch(asked.epoch);
-        let placement = self.status.placement().require()?;
-        if !self.status.replica().has_room_for_background() {
+        let placement = self.sources.node.placement.require()?;
+        if !self.sources.node.replica.has_room_for_background() {
             return Err(ReplicaError::DiskFull.into());
         }
-        let deadline = self.status.now() + MERGED_WITHIN;
+        let deadline = self.sources.now() + MERGED_WITHIN;
         let records = asked.records.into_iter();
         let merges = records.map(|record| self.merge(record, (&placement, epoch), deadline));
         let mut merges = stream::iter(merges).buffer_unordered(MERGES_AT_ONCE);
@@ -143,7 +136,7 @@ impl CopiesService {
         deadline: Instant,
     ) -> Result<bool, RequestError> {
         let keyspace = KeyspaceName::new(&record.keyspace)?;
-        let keyspace = self.agreement.find(&keyspace, deadline).await?;
+        let keyspace = self.sources.agreement.find(&keyspace, deadline).await?;
         let address = KeyAddress::of(placement, keyspace, Key::new(record.key)?);
         self.check(epoch, address.partition())?;
         let state = KeyState::decode(&record.state);
@@ -156,18 +149,16 @@ impl CopiesService {
                 return Ok(false); // it is deleted, and this ring has nothing that it could hide
             }
         }
-        let notes = self.status.sources().coordinator.site_notes();
-        let _marking = notes.ships(address.keyspace()).then(|| Marking {
-            status: &self.status,
-            partition: address.partition(),
-        });
+        let (node, partition) = (&self.sources.node, address.partition());
+        let is_shared = node.site_notes.ships(address.keyspace());
+        let _marking = is_shared.then(|| Marking { node, partition });
         let merge = Merge {
             address: address.with_member(member),
             state,
             deadline,
             fence: epoch,
         };
-        Ok(self.status.replica().merge(merge).await?.changed)
+        Ok(node.replica.merge(merge).await?.changed)
     }
 }
 
@@ -176,14 +167,14 @@ impl CopiesService {
 /// No owner has minted a restored state, so none has noted it. A merge that is given up may still be written. A mark
 /// before the merge would not do: a comparison could remove it without having seen the state.
 struct Marking<'a> {
-    status: &'a StatusSource,
+    node: &'a NodeParts,
     partition: PartitionId,
 }
 
 impl Drop for Marking<'_> {
     fn drop(&mut self) {
-        for site in self.status.sources().coordinator.site_notes().sites() {
-            site.may_lack_all(self.partition, self.status.now());
+        for site in self.node.site_notes.sites() {
+            site.may_lack_all(self.partition, self.node.clock.now());
         }
     }
 }

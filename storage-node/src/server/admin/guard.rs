@@ -11,13 +11,14 @@ use std::sync::Arc;
 use annulus_cluster::access::{Login, Right};
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_proto::write_status;
-use annulus_tls::{Certificates, Clients, Identity, Role, Stage};
+use annulus_replica::clock::Clock as _;
+use annulus_tls::{Clients, Identity, Role, Stage};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use super::status::StatusSource;
+use super::Sources;
 use crate::server::answer_bytes::AnswerPlaces;
 use crate::server::request_bytes::RequestBytes;
 use crate::server::served::REFLECTION;
@@ -56,9 +57,7 @@ const LISTS_OF_KEYS: [&str; 2] = [
 /// Decides about each request on the admin port. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Guard {
-    /// Certificates of the node; `None` if it has none: then everyone may do everything.
-    pub(super) certificates: Option<Certificates>,
-    pub(super) status: StatusSource,
+    pub(super) sources: Arc<Sources>,
     /// Limit on the bytes of requests with copies of keys. It does not apply to the operator, whom nobody must keep
     /// out.
     pub(super) copies: RequestBytes,
@@ -77,27 +76,19 @@ enum Caller {
 
 /// Middleware that passes on a request if its caller may make it, and refuses it otherwise.
 pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    let judged = match &guard.certificates {
-        Some(certificates) => judge(&request, certificates, &guard.status),
-        None => Ok(Caller::Anyone),
-    };
+    let judged = judge(&request, &guard.sources);
     let path = request.uri().path();
     match judged {
         Ok(Caller::Operator) => {
-            tell(&guard.status, "the operator", path);
+            tell(&guard.sources, "the operator", path);
             return next.run(request).await;
         }
-        Ok(Caller::User(name)) => tell(&guard.status, &name, path),
+        Ok(Caller::User(name)) => tell(&guard.sources, &name, path),
         Ok(Caller::Anyone) => {}
         Err(reason) => {
             // Not the path, which is any text of a stranger.
-            let audit = guard.status.access().audit();
-            audit.tell(
-                &shown(&request),
-                "call on the admin port",
-                "refused",
-                guard.status.now(),
-            );
+            let (audit, now) = (guard.sources.access.audit(), guard.sources.now());
+            audit.tell(&shown(&request), "call on the admin port", "refused", now);
             let refusal = RequestError::rejected(ErrorCode::PermissionDenied, reason);
             return write_status(&refusal).into_http::<Body>().into_response();
         }
@@ -110,10 +101,8 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
     let needs_place = OPEN.contains(&path) && !PROBES.contains(&path);
     let (request, _held) = bytes.count(request);
     if needs_place {
-        return guard
-            .open
-            .answer(request, |request| next.run(request))
-            .await;
+        let answer = |request| next.run(request);
+        return guard.open.answer(request, answer).await;
     }
     next.run(request).await
 }
@@ -122,11 +111,11 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
 /// for.
 ///
 /// This is separate from `guard`, because a borrow of the request can't be held across an await there.
-fn judge(
-    request: &Request,
-    certificates: &Certificates,
-    status: &StatusSource,
-) -> Result<Caller, &'static str> {
+fn judge(request: &Request, sources: &Sources) -> Result<Caller, &'static str> {
+    // Without certificates, everyone may do everything.
+    let Some(certificates) = sources.transport.certificates() else {
+        return Ok(Caller::Anyone);
+    };
     let held = certificates.held();
     let caller = request.extensions().get::<Arc<Identity>>();
     let is_operator = caller.is_some_and(|caller| {
@@ -144,9 +133,9 @@ fn judge(
     }
     if let Some(login) = Login::read(request.headers(), request.extensions())
         && let Some(right) = right_everywhere(path)
-        && let Some(user) = status
-            .access()
-            .may_everywhere(&login, right, status.wall_ms())
+        && let Some(user) = sources
+            .access
+            .may_everywhere(&login, right, sources.clock.wall_ms())
     {
         return Ok(Caller::User(user));
     }
@@ -171,10 +160,10 @@ fn shows_keys(path: &str) -> bool {
     path.starts_with(COPIES) || LISTS_OF_KEYS.contains(&path)
 }
 
-fn tell(status: &StatusSource, who: &str, path: &str) {
+fn tell(sources: &Sources, who: &str, path: &str) {
     if is_told(path) {
-        let audit = status.access().audit();
-        audit.tell(who, path, "let in", status.now());
+        let audit = sources.access.audit();
+        audit.tell(who, path, "let in", sources.now());
     }
 }
 

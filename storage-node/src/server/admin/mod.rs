@@ -12,9 +12,9 @@ mod service;
 mod status;
 mod withheld;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::agreement::Agreement;
 use annulus_proto::admin::v1::admin_server::AdminServer;
 use annulus_proto::admin::v1::copies_server::CopiesServer;
 use annulus_proto::kv::v1::keyspaces_server::KeyspacesServer;
@@ -24,14 +24,13 @@ use tonic::service::Routes;
 use self::copies::{CopiesService, MAX_STATES_BYTES};
 use self::guard::Guard;
 use self::service::AdminService;
-pub(crate) use self::status::{Sources, StatusSource};
-use self::withheld::Withheld;
+pub(crate) use self::status::Sources;
+pub(crate) use self::withheld::Withheld;
 use super::answer_bytes::AnswerPlaces;
 use super::grpc::KeyspacesService;
 use super::request_bytes::RequestBytes;
 use super::{reflection, unserved};
 use crate::config::Limits;
-use crate::telemetry::Metrics;
 
 /// Largest request in bytes. A placement of a thousand nodes and sixteen thousand partitions takes less than 1 MiB.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
@@ -55,20 +54,17 @@ const COPIES_READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the router with everything that is served on the admin port. Of the limits, it uses how long a request's
 /// body may take, and when to retry.
-pub(crate) fn router(
-    status: StatusSource,
-    agreement: Agreement,
-    metrics: Metrics,
-    limits: &Limits,
-) -> Router {
-    let withheld = Withheld::default();
-    let service = AdminServer::new(AdminService::new(status.clone(), withheld.clone()))
+pub(crate) fn router(sources: Arc<Sources>, limits: &Limits) -> Router {
+    let service = AdminService {
+        sources: sources.clone(),
+    };
+    let service = AdminServer::new(service)
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(MAX_ANSWER_BYTES);
-    let copies = CopiesServer::new(CopiesService::new(status.clone(), agreement.clone()))
+    let copies = CopiesServer::new(CopiesService::new(sources.clone()))
         .max_decoding_message_size(MAX_STATES_BYTES)
         .max_encoding_message_size(MAX_STATES_BYTES);
-    let keyspaces = KeyspacesServer::new(KeyspacesService::new(agreement));
+    let keyspaces = KeyspacesServer::new(KeyspacesService::new(sources.agreement.clone()));
     let routes = Routes::new(service)
         .add_service(copies)
         .add_service(keyspaces);
@@ -83,15 +79,14 @@ pub(crate) fn router(
         ..limits.clone()
     };
     let guard = Guard {
-        certificates: status.certificates().cloned(),
         copies: RequestBytes::unreported(&of_copies, MAX_COPIES_BYTES),
         others: RequestBytes::unreported(limits, MAX_OTHER_BYTES),
         open: AnswerPlaces::new(MAX_OPEN_ANSWERS),
-        status: status.clone(),
+        sources: sources.clone(),
     };
     let router = grpc
         .into_axum_router()
-        .merge(probes::router(status, metrics, withheld))
+        .merge(probes::router(sources))
         .layer(middleware::from_fn_with_state(guard, guard::guard));
     unserved::refuse_others(router, "/livez, /readyz, /metrics, /v1/status and gRPC")
 }

@@ -1,5 +1,6 @@
 //! The `Admin` service.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::access::AccessError;
@@ -20,20 +21,12 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
-use super::status::StatusSource;
-use super::withheld::Withheld;
+use super::Sources;
 
 /// The service through which the operator manages this node.
 #[derive(Debug, Clone)]
 pub(super) struct AdminService {
-    status: StatusSource,
-    withheld: Withheld,
-}
-
-impl AdminService {
-    pub(super) fn new(status: StatusSource, withheld: Withheld) -> Self {
-        Self { status, withheld }
-    }
+    pub(super) sources: Arc<Sources>,
 }
 
 #[tonic::async_trait]
@@ -42,14 +35,14 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::GetStatusRequest>,
     ) -> Result<Response<pb::GetStatusResponse>, Status> {
-        Ok(Response::new(self.status.gather().await))
+        Ok(Response::new(self.sources.gather().await))
     }
 
     async fn get_placement(
         &self,
         _: Request<pb::GetPlacementRequest>,
     ) -> Result<Response<pb::GetPlacementResponse>, Status> {
-        let held = self.status.placement().current().ok_or_else(|| {
+        let held = self.sources.node.placement.current().ok_or_else(|| {
             let reason = "this node was not told its placement yet";
             RequestError::rejected(ErrorCode::NotFound, reason)
         })?;
@@ -67,7 +60,7 @@ impl Admin for AdminService {
         let offered = Placement::try_from(offered)
             .map_err(|refused| invalid("placement", &refused.to_string()))?;
         // The installation runs in a task of its own: a caller that goes away must not leave it half done.
-        let store = self.status.placement().clone();
+        let store = self.sources.node.placement.clone();
         let installed = tokio::spawn(async move { store.install(offered).await }).await;
         let installed =
             installed.map_err(|_| Status::internal("installing the placement failed"))?;
@@ -81,10 +74,10 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ListVnodesRequest>,
     ) -> Result<Response<pb::ListVnodesResponse>, Status> {
-        let comparisons = self.status.anti_entropy().statuses();
+        let comparisons = self.sources.anti_entropy.statuses();
         let mut vnodes = Vec::new();
-        for vnode in self.status.replica().vnodes() {
-            let tree = match tree_of(self.status.replica(), vnode.partition).await {
+        for vnode in self.sources.node.replica.vnodes() {
+            let tree = match tree_of(&self.sources.node.replica, vnode.partition).await {
                 Ok(tree) => tree,
                 Err(ReplicaError::Corrupt { .. }) => Sum::default(),
                 // The node gave up this vnode after it was listed.
@@ -117,7 +110,7 @@ impl Admin for AdminService {
         call: Request<pb::ListDigestsRequest>,
     ) -> Result<Response<Self::ListDigestsStream>, Status> {
         let partition = wire::read_partition(call.into_inner().partition)?;
-        let pages = pages(self.status.replica().clone(), partition);
+        let pages = pages(self.sources.node.replica.clone(), partition);
         Ok(Response::new(pages))
     }
 
@@ -129,11 +122,8 @@ impl Admin for AdminService {
         let partition = wire::read_partition(partition)?;
         let peer = node_id.parse();
         let peer = peer.map_err(|_| invalid("node_id", "must be a UUID in text form"))?;
-        if self
-            .status
-            .anti_entropy()
-            .request(partition, peer, Reason::Asked)
-        {
+        let anti_entropy = &self.sources.anti_entropy;
+        if anti_entropy.request(partition, peer, Reason::Asked) {
             return Ok(Response::new(pb::RequestComparisonResponse {}));
         }
         let reason = "this node and that one are not both owners of the partition";
@@ -144,7 +134,7 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::GetMovesRequest>,
     ) -> Result<Response<pb::GetMovesResponse>, Status> {
-        let (moves, placement) = (self.status.moves(), self.status.placement());
+        let (moves, placement) = (&self.sources.moves, &self.sources.node.placement);
         // Read first, because the acknowledged epoch only grows.
         let acked_epoch = placement.acknowledged().0;
         Ok(Response::new(pb::GetMovesResponse {
@@ -159,7 +149,7 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ListHotKeysRequest>,
     ) -> Result<Response<pb::ListHotKeysResponse>, Status> {
-        let hot = self.status.sources().coordinator.hot_keys();
+        let hot = self.sources.coordinator.hot_keys();
         Ok(Response::new(pb::ListHotKeysResponse {
             hot_keys: hot.iter().map(write_hot_key).collect(),
         }))
@@ -173,7 +163,7 @@ impl Admin for AdminService {
         if bytes_per_second == 0 {
             return Err(invalid("bytes_per_second", "must be 1 or more"));
         }
-        let moves = self.status.moves();
+        let moves = &self.sources.moves;
         if moves.pace().bytes_per_second() != bytes_per_second {
             moves.pace().set(bytes_per_second);
             tracing::info!(bytes_per_second, "the rate of moves was changed");
@@ -186,7 +176,7 @@ impl Admin for AdminService {
         call: Request<pb::WithholdReadinessRequest>,
     ) -> Result<Response<pb::WithholdReadinessResponse>, Status> {
         let time = Duration::from_secs(call.into_inner().seconds.into());
-        self.withheld.set(time, self.status.now());
+        self.sources.withheld.set(time, self.sources.now());
         Ok(Response::new(pb::WithholdReadinessResponse {}))
     }
 
@@ -197,7 +187,7 @@ impl Admin for AdminService {
         let offered = call.into_inner().access;
         let offered = offered.ok_or_else(|| invalid("access", "is missing"))?;
         let issue = offered.issue.clone();
-        let installed = self.status.access().install(offered).await;
+        let installed = self.sources.access.install(offered).await;
         installed.map_err(|error| match error {
             AccessError::Refused(refused) => RequestError::from(refused),
             AccessError::File { .. } => {

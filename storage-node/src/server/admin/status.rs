@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::access::AccessStore;
+use annulus_cluster::agreement::Agreement;
 use annulus_cluster::antientropy::AntiEntropy;
 use annulus_cluster::coordinator::Coordinator;
-use annulus_cluster::hints::{Hints, TargetBacklog};
+use annulus_cluster::hints::TargetBacklog;
 use annulus_cluster::membership::{Liveness, Membership, Sighting};
 use annulus_cluster::moves::Moves;
+use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::TonicTransport;
-use annulus_cluster::placement::PlacementStore;
 use annulus_cluster::reaping::{ReapingReport, ReapingStatus, turn};
 use annulus_cluster::slow_disk::DiskStanding;
 use annulus_proto::admin::v1::{
@@ -22,16 +22,18 @@ use annulus_proto::admin::v1::{
 use annulus_replica::clock::{Clock as _, ClockDoubt, ClockStanding, ComparedClock, milliseconds};
 use annulus_replica::disk_meter::micros;
 use annulus_replica::keyspace::{Keyspaces, Levels};
-use annulus_replica::replica::{Amount, Replica};
+use annulus_replica::replica::Amount;
 use annulus_replica::storage::free_space::{DiskSpace, disk_space};
 use annulus_replica::versions;
-use annulus_ring::{NodeId, NodeIndex, Placement};
+use annulus_ring::{NodeId, NodeIndex, Placement, RingEpoch};
 use annulus_tls::{Certificates, ClientCertificate, SiteCertificates};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::Withheld;
 use crate::server::phase::Phase;
+use crate::telemetry::Metrics;
 
 /// Time after which a node counts as ready even if it has compared its clock with too few others, provided that it
 /// holds data: the others are down by then, and it can still be read from.
@@ -40,29 +42,25 @@ const OTHERS_ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Longest time that a status waits for the number of keys. It is known at once, except for a moment after a start.
 const COUNTED_WITHIN: Duration = Duration::from_millis(100);
 
-/// Collects the node's status. Cheap to clone.
-#[derive(Debug, Clone)]
-pub(crate) struct StatusSource(Arc<Sources>);
-
-/// The parts of the node from which its status is collected.
+/// The parts of the node that its ports work with, and from which its status is collected.
 #[derive(Debug)]
 pub(crate) struct Sources {
-    pub(crate) node_id: NodeId,
+    pub(crate) node: NodeParts,
     pub(crate) name: String,
+    /// Name of the cluster from the configuration; empty if it has none.
     pub(crate) cluster_name: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) started: Instant,
     pub(crate) clock: ComparedClock,
-    pub(crate) placement: PlacementStore,
+    /// Epoch of the last placement that came with the disk from a cluster of another name. It says nothing about this
+    /// cluster.
+    pub(crate) brought: RingEpoch,
     pub(crate) access: AccessStore,
     /// Certificate shown to clients, if it is a separate one.
     pub(crate) shown: Option<ClientCertificate>,
     /// The node's own certificate with the authorities of the other sites, if there are any.
     pub(crate) between_sites: Option<SiteCertificates>,
-    pub(crate) replica: Replica,
-    pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) transport: TonicTransport,
-    pub(crate) hints: Hints,
     pub(crate) membership: Membership,
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) reaping: ReapingStatus,
@@ -71,6 +69,9 @@ pub(crate) struct Sources {
     pub(crate) coordinator: Coordinator,
     pub(crate) consistency: Levels,
     pub(crate) phase: watch::Receiver<Phase>,
+    pub(crate) withheld: Withheld,
+    pub(crate) agreement: Agreement,
+    pub(crate) metrics: Metrics,
 }
 
 /// The status as `/v1/status` returns it: the same fields as over gRPC, in JSON form.
@@ -170,29 +171,20 @@ struct JsonRepairs {
     partitions: u32,
 }
 
-impl StatusSource {
-    pub(crate) fn new(sources: Sources) -> Self {
-        Self(Arc::new(sources))
-    }
-
-    /// Returns the parts of the node from which the status is collected.
-    pub(crate) fn sources(&self) -> &Sources {
-        &self.0
-    }
-
+impl Sources {
     pub(super) fn phase(&self) -> Phase {
-        *self.0.phase.borrow()
+        *self.phase.borrow()
     }
 
     /// Returns what this site waits for while it joins others; `None`: it is not joining.
     pub(crate) fn joining(&self) -> Option<String> {
-        self.0.coordinator.site_notes().gate().progress()
+        self.node.site_notes.gate().progress()
     }
 
     /// Says which other sites don't get this node's writes; `None`: all do.
     pub(crate) fn sites_behind(&self) -> Option<String> {
         let (now, mut behind) = (self.now(), Vec::new());
-        for site in self.0.coordinator.site_notes().sites() {
+        for site in self.node.site_notes.sites() {
             let name = site.name();
             if site.is_away(now) {
                 behind.push(format!("site {name} is not reached"));
@@ -206,91 +198,62 @@ impl StatusSource {
     /// Returns a problem of this node's clock that is a reason for clients to use another node, although this one
     /// serves; `None` if there is none.
     pub(crate) fn clock_problem(&self) -> Option<ClockDoubt> {
-        let doubt = self.0.clock.doubt()?;
-        let uptime = self.0.clock.now() - self.0.started;
-        let keeps_data = !self.0.replica.vnodes().is_empty();
+        let doubt = self.clock.doubt()?;
+        let uptime = self.clock.now() - self.started;
+        let keeps_data = !self.node.replica.vnodes().is_empty();
         sends_clients_away(&doubt, uptime, keeps_data).then_some(doubt)
     }
 
     /// Says which of the certificates that this node presents has expired; `None`: none has.
     pub(crate) fn certificate_expired(&self) -> Option<&'static str> {
-        let now = Duration::from_millis(self.0.clock.wall_ms());
+        let now = Duration::from_millis(self.clock.wall_ms());
         let is_over = |ends: Option<Duration>| ends.is_some_and(|ends| ends < now);
-        if is_over(self.certificates().and_then(Certificates::ends)) {
+        if is_over(self.transport.certificates().and_then(Certificates::ends)) {
             return Some("its own certificate has expired");
         }
-        is_over(self.0.shown.as_ref().and_then(ClientCertificate::ends))
+        is_over(self.shown.as_ref().and_then(ClientCertificate::ends))
             .then_some("the certificate for clients has expired")
     }
 
-    pub(super) fn certificates(&self) -> Option<&Certificates> {
-        self.0.transport.certificates()
-    }
-
-    pub(super) fn placement(&self) -> &PlacementStore {
-        &self.0.placement
-    }
-
-    pub(super) fn access(&self) -> &AccessStore {
-        &self.0.access
-    }
-
-    pub(super) fn keyspaces(&self) -> &Keyspaces {
-        &self.0.keyspaces
-    }
-
-    pub(super) fn replica(&self) -> &Replica {
-        &self.0.replica
-    }
-
-    pub(super) fn anti_entropy(&self) -> &AntiEntropy {
-        &self.0.anti_entropy
-    }
-
-    pub(super) fn moves(&self) -> &Moves {
-        &self.0.moves
-    }
-
     pub(super) fn now(&self) -> Instant {
-        self.0.clock.now()
-    }
-
-    pub(super) fn wall_ms(&self) -> u64 {
-        self.0.clock.wall_ms()
+        self.clock.now()
     }
 
     pub(super) async fn gather(&self) -> GetStatusResponse {
-        let counted = self.0.replica.count_keys(COUNTED_WITHIN).await;
-        let replica = &self.0.replica;
-        let placement = self.0.placement.current();
+        let counted = self.node.replica.count_keys(COUNTED_WITHIN).await;
+        let replica = &self.node.replica;
+        let placement = self.node.placement.current();
         let placement = placement.as_deref();
-        let disk = disk_space(&self.0.data_dir).unwrap_or(DiskSpace {
+        let disk = disk_space(&self.data_dir).unwrap_or(DiskSpace {
             free_bytes: 0,
             total_bytes: 0,
         });
-        let uptime = self.0.clock.now() - self.0.started;
+        let uptime = self.clock.now() - self.started;
         let estimates = replica.estimates();
-        let sightings = self.0.membership.sightings();
+        let sightings = self.membership.sightings();
         let deleted = placement.map(|placement| self.deleted(placement, &sightings));
-        let reaping = write_reaping(&self.0.reaping.report(), deleted.unwrap_or_default());
-        let lag = self.0.anti_entropy.lag();
-        let slowness = self.0.disks.own();
+        let reaping = write_reaping(&self.reaping.report(), deleted.unwrap_or_default());
+        let lag = self.anti_entropy.lag();
+        let slowness = self.disks.own();
         let unsound = replica.unsound();
         let mending = unsound.iter().filter(|vnode| vnode.had_all_keys());
         let mending: Vec<u32> = mending.map(|vnode| vnode.partition.0.into()).collect();
         let repairs = self.repairs();
-        let ClockStanding { ahead_ms, doubt } = self.0.clock.standing();
+        let ClockStanding { ahead_ms, doubt } = self.clock.standing();
         let versions = versions::own();
-        let refused = self.certificates().and_then(Certificates::refusal);
-        let refused = refused.or_else(|| self.0.between_sites.as_ref()?.refusal());
-        let shown_refused = self.0.shown.as_ref().and_then(ClientCertificate::refusal);
+        let refused = self
+            .transport
+            .certificates()
+            .and_then(Certificates::refusal);
+        let refused = refused.or_else(|| self.between_sites.as_ref()?.refusal());
+        let shown_refused = self.shown.as_ref().and_then(ClientCertificate::refusal);
         GetStatusResponse {
-            node_id: self.0.node_id.to_string(),
-            name: self.0.name.clone(),
+            node_id: self.node.placement.node().to_string(),
+            name: self.name.clone(),
             cluster_id: placement.map_or_else(String::new, |it| it.cluster_id().to_string()),
             phase: self.phase().to_wire().into(),
             epoch: placement.map_or(0, |it| it.epoch().0),
-            acked_epoch: self.0.placement.acknowledged().0,
+            acked_epoch: self.node.placement.acknowledged().0,
             fingerprint: placement.map_or(0, Placement::fingerprint),
             version: versions.program.to_owned(),
             speaks: versions.peer,
@@ -304,20 +267,20 @@ impl StatusSource {
             comparison_lag_ms: milliseconds(lag.longest),
             comparison_bound_ms: milliseconds(lag.bound),
             comparisons_overdue: u32::try_from(lag.overdue).unwrap_or(u32::MAX),
-            peers: peers(&self.0.transport, &sightings),
+            peers: peers(&self.transport, &sightings),
             keys: counted.map_or(estimates.keys, |(keys, _)| keys),
             keys_counted: counted.is_some_and(|(_, is_exact)| is_exact),
             hints: self.hints(),
             repairs_needed: repairs.iter().map(|needed| needed.partitions).sum(),
             repairs,
-            local_health: self.0.membership.local_health(),
+            local_health: self.membership.local_health(),
             reaping: Some(reaping),
             vnodes_unsound: u32::try_from(unsound.len()).unwrap_or(u32::MAX),
             vnodes_mending: u32::try_from(mending.len()).unwrap_or(u32::MAX),
             partitions_mending: mending,
-            default_read: self.0.consistency.read.to_string(),
-            default_write: self.0.consistency.write.to_string(),
-            keyspace_levels: levels(&self.0.keyspaces),
+            default_read: self.consistency.read.to_string(),
+            default_write: self.consistency.write.to_string(),
+            keyspace_levels: levels(&self.node.keyspaces),
             site_joining: self.joining().is_some(),
             copies_aside: u32::try_from(replica.released().len()).unwrap_or(u32::MAX),
             disk_room: replica.room().as_str().to_owned(),
@@ -327,12 +290,12 @@ impl StatusSource {
             clock_ahead_ms: ahead_ms,
             clock_problem: doubt.map_or_default(|doubt| doubt.to_string()),
             clock_unheard: matches!(doubt, Some(ClockDoubt::Unheard { .. })),
-            certificates: self.0.transport.certificates_issue(),
+            certificates: self.transport.certificates_issue(),
             certificate_refused: refused.unwrap_or_default(),
             client_certificate_refused: shown_refused.unwrap_or_default(),
             certificate_expired: self.certificate_expired().unwrap_or_default().to_owned(),
-            access: self.0.access.issue(),
-            cluster_name: self.0.cluster_name.clone(),
+            access: self.access.issue(),
+            cluster_name: self.cluster_name.clone(),
         }
     }
 
@@ -340,7 +303,7 @@ impl StatusSource {
     /// reports each partition.
     fn deleted(&self, placement: &Placement, sightings: &[Sighting]) -> Amount {
         let mut deleted = Amount::default();
-        let Some(own) = self.0.placement.own_index(placement) else {
+        let Some(own) = self.node.placement.own_index(placement) else {
             return deleted;
         };
         let down = sightings.iter();
@@ -349,14 +312,14 @@ impl StatusSource {
         let is_live = |owner: NodeIndex| !down.contains(&placement.node(owner).id);
         for partition in placement.partitions().ids() {
             if turn::place(placement.owners(partition), own, is_live) == Some(0) {
-                deleted.add(self.0.replica.deleted(partition));
+                deleted.add(self.node.replica.deleted(partition));
             }
         }
         deleted
     }
 
     fn hints(&self) -> Vec<HintBacklog> {
-        let hints = &self.0.hints;
+        let hints = &self.node.hints;
         let backlog = |(target, kept): (NodeId, TargetBacklog)| HintBacklog {
             target: target.to_string(),
             hints: kept.hints,
@@ -369,7 +332,7 @@ impl StatusSource {
 
     fn repairs(&self) -> Vec<RepairsNeeded> {
         let mut partitions: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for (_, target) in self.0.hints.repairs_needed() {
+        for (_, target) in self.node.hints.repairs_needed() {
             *partitions.entry(target).or_default() += 1;
         }
         let needed = |(target, partitions): (NodeId, u32)| RepairsNeeded {
@@ -521,10 +484,7 @@ fn sighted(sighting: &Sighting) -> PeerStatus {
 fn write_reaping(report: &ReapingReport, deleted: Amount) -> WireReaping {
     let blocked = report.blocked.iter().map(|blocked| ReapingBlock {
         reason: blocked.blocked.reason.as_str().to_owned(),
-        node_id: blocked
-            .blocked
-            .node
-            .map_or_else(String::new, |node| node.to_string()),
+        node_id: blocked.blocked.node.map_or_default(|node| node.to_string()),
         partitions: blocked.partitions,
         tombstones: blocked.amount.keys,
         tombstone_bytes: blocked.amount.bytes,

@@ -3,15 +3,14 @@
 //! A node can't tell whether it is cut off or the last one alive, so the operator tells it. That counts only for a
 //! time, and only while the node has no connection. So no node needs the operator to become ready again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The moment until which other nodes can take this one's clients. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Withheld(Arc<Mutex<Option<Instant>>>);
+/// The moment until which other nodes can take this one's clients.
+#[derive(Debug, Default)]
+pub(crate) struct Withheld(Mutex<Option<Instant>>);
 
 impl Withheld {
     /// Notes for how long other nodes can take the clients, in place of what was noted before.

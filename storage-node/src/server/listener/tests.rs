@@ -56,7 +56,7 @@ async fn serve_behind(door: Door, protocol: Protocol, router: Router, limits: Li
     let network = Network::System(Resolver::default());
     let listener = Listener::bind(&network, "test", address, protocol);
     let listener = listener.await.unwrap().behind(door);
-    let address = listener.address().unwrap();
+    let address = listener.address();
     let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
     let stop = Stop::default();
     let ended = tokio::spawn(listener.serve(router, limits, metrics, stop.clone()));

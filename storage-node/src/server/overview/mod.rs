@@ -39,7 +39,7 @@ use annulus_replica::storage::free_space::disk_space;
 use annulus_ring::{NodeId, Placement, RingEpoch};
 use futures::Stream;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use self::chronicle::Chronicle;
@@ -47,8 +47,7 @@ use self::document::{Document, Kept, Own, Seen};
 pub(crate) use self::edition::Edition;
 pub(crate) use self::viewer::News;
 use self::viewer::Viewer;
-use super::admin::StatusSource;
-use super::phase::Phase;
+use super::admin::Sources;
 
 /// How long an edition of the document is reused for all readers.
 const GOOD_FOR: Duration = Duration::from_millis(500);
@@ -78,12 +77,7 @@ pub(crate) struct Overview(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    status: StatusSource,
-    /// Epoch of the last placement that came with the disk from a cluster of another name. It says nothing about this
-    /// cluster.
-    brought: RingEpoch,
-    /// Name of the cluster from the configuration; empty if it has none.
-    cluster_name: String,
+    sources: Arc<Sources>,
     started_ms: u64,
     chronicle: Mutex<Chronicle>,
     last: tokio::sync::Mutex<Option<(Instant, Arc<Edition>)>>,
@@ -93,38 +87,35 @@ struct Inner {
 }
 
 impl Overview {
-    /// Creates the overview. `cluster_name` is the one from the configuration.
-    pub(crate) fn new(status: StatusSource, brought: RingEpoch, cluster_name: &str) -> Self {
+    pub(crate) fn new(sources: Arc<Sources>) -> Self {
         Self(Arc::new(Inner {
-            brought,
-            cluster_name: cluster_name.to_owned(),
-            started_ms: status.sources().clock.wall_ms(),
+            started_ms: sources.clock.wall_ms(),
             chronicle: Mutex::default(),
             last: tokio::sync::Mutex::default(),
             planned: Mutex::default(),
             places: Arc::new(Semaphore::new(MAX_VIEWERS)),
-            status,
+            sources,
         }))
     }
 
     /// Returns the placement of this cluster; `None` if this node has not received one yet.
     pub(crate) fn placement(&self) -> Option<Arc<Placement>> {
-        let placement = self.0.status.sources().placement.current();
-        placement.filter(|placement| placement.epoch() > self.0.brought)
+        let placement = self.0.sources.node.placement.current();
+        placement.filter(|placement| placement.epoch() > self.0.sources.brought)
     }
 
     /// Records changes even while nobody reads them, because the cause of a problem lies before the moment when
     /// somebody looks. Runs until the future is dropped.
     pub(crate) async fn follow(self) {
-        let sources = self.0.status.sources();
+        let sources = &self.0.sources;
         let view = sources.membership.view();
         loop {
-            let (changes, epoch) = (view.changes(), sources.placement.epoch());
+            let (changes, epoch) = (view.changes(), sources.node.placement.epoch());
             self.note();
             sleep(NOTED_EVERY).await;
             tokio::select! {
                 biased;
-                () = sources.placement.epoch_after(epoch) => {}
+                () = sources.node.placement.epoch_after(epoch) => {}
                 () = view.changed_since(changes) => {}
             }
         }
@@ -132,7 +123,7 @@ impl Overview {
 
     fn note(&self) {
         if let Some(placement) = self.placement() {
-            let sources = self.0.status.sources();
+            let sources = &self.0.sources;
             let view = sources.membership.view();
             let now_ms = sources.clock.wall_ms();
             let mut chronicle = self.0.chronicle.lock();
@@ -144,7 +135,7 @@ impl Overview {
     pub(crate) async fn edition(&self) -> Arc<Edition> {
         // Concurrent callers wait here, and get the same edition.
         let mut last = self.0.last.lock().await;
-        let clock = &self.0.status.sources().clock;
+        let clock = &self.0.sources.clock;
         if let Some((made, edition)) = &*last
             && clock.now() < *made + GOOD_FOR
         {
@@ -170,15 +161,11 @@ impl Overview {
         Ok(Viewer::new(self.clone(), place).stream())
     }
 
-    fn phases(&self) -> watch::Receiver<Phase> {
-        self.0.status.sources().phase.clone()
-    }
-
     async fn document(&self) -> Document {
         let placement = self.placement();
         // Includes the latest changes in the document.
         self.note();
-        let sources = self.0.status.sources();
+        let sources = &self.0.sources;
         let sightings = sources.membership.sightings();
         let own = self.own(placement.as_deref()).await;
         let planned = match &placement {
@@ -188,8 +175,8 @@ impl Overview {
         let chronicle = self.0.chronicle.lock();
         Document::of(Seen {
             asked: &sources.name,
-            asked_id: sources.node_id,
-            cluster_name: &self.0.cluster_name,
+            asked_id: sources.node.placement.node(),
+            cluster_name: &sources.cluster_name,
             placement: placement.as_deref(),
             planned: &planned,
             sightings: &sightings,
@@ -215,25 +202,23 @@ impl Overview {
 
     /// Returns what only this node knows about itself.
     async fn own(&self, placement: Option<&Placement>) -> Own {
-        let sources = self.0.status.sources();
-        let counted = sources.replica.count_keys(COUNTED_WITHIN).await;
+        let sources = &self.0.sources;
+        let counted = sources.node.replica.count_keys(COUNTED_WITHIN).await;
         let disk = disk_space(&sources.data_dir).ok();
         // A dispute leaves the node ready, because no other one is better off. It takes no writes all the same.
         let is_dispute = |doubt: &ClockDoubt| matches!(doubt, ClockDoubt::Disputed { .. });
         let dispute = sources.clock.doubt().filter(is_dispute);
-        let clock_problem = dispute.or_else(|| self.0.status.clock_problem());
+        let clock_problem = dispute.or_else(|| sources.clock_problem());
         let lag = sources.anti_entropy.lag();
-        let compared_ms = sources
-            .clock
-            .wall_ms()
-            .saturating_sub(milliseconds(lag.longest));
-        let unsound = sources.replica.unsound();
+        let now_ms = sources.clock.wall_ms();
+        let compared_ms = now_ms.saturating_sub(milliseconds(lag.longest));
+        let unsound = sources.node.replica.unsound();
         let incomplete = unsound.iter().filter(|it| it.rebuilding.is_some());
         Own {
             phase: sources.phase.borrow().as_str(),
             started_ms: self.0.started_ms,
             keys: counted.and_then(|(keys, is_exact)| is_exact.then_some(keys)),
-            data_bytes: sources.replica.estimates().bytes,
+            data_bytes: sources.node.replica.estimates().bytes,
             disk_free_bytes: disk.map(|disk| whole_mebibytes(disk.free_bytes)),
             disk_total_bytes: disk.map(|disk| disk.total_bytes),
             unsound_vnodes: unsound.len(),
@@ -243,9 +228,9 @@ impl Overview {
                 .then_some(compared_ms / COMPARED_STEP_MS * COMPARED_STEP_MS),
             compared_within_ms: milliseconds(lag.bound),
             clock_problem,
-            certificate_expired: self.0.status.certificate_expired(),
-            joining: self.0.status.joining(),
-            sites_behind: self.0.status.sites_behind(),
+            certificate_expired: sources.certificate_expired(),
+            joining: sources.joining(),
+            sites_behind: sources.sites_behind(),
             unreached: sources.membership.view().cut_off_from(sources.clock.now()),
             hints: placement.map_or_else(BTreeMap::new, |placement| self.hints(placement)),
         }
@@ -254,7 +239,7 @@ impl Overview {
     /// Returns the hints that this node keeps for others, by node name.
     fn hints(&self, placement: &Placement) -> BTreeMap<String, Kept> {
         let name = |id: NodeId| placement.node_by_id(id).map(|node| node.name.clone());
-        let backlog = self.0.status.sources().hints.backlog().into_iter();
+        let backlog = self.0.sources.node.hints.backlog().into_iter();
         let backlog = backlog.filter(|(_, kept)| kept.hints > 0);
         let named = backlog.filter_map(|(target, kept)| {
             let kept = Kept {

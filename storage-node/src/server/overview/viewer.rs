@@ -34,7 +34,7 @@ pub(super) struct Viewer {
 impl Viewer {
     pub(super) fn new(overview: Overview, place: OwnedSemaphorePermit) -> Self {
         Self {
-            phases: overview.phases(),
+            phases: overview.0.sources.phase.clone(),
             overview,
             seen: 0,
             _place: place,

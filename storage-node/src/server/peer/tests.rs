@@ -122,7 +122,7 @@ async fn listen(count: u16) -> (PlacementDocument, Vec<Listener>) {
     let mut listeners = Vec::new();
     for node in &mut document.nodes {
         let listener = listen_on("127.0.0.1:0").await;
-        node.addresses.peer = listener.address().unwrap().to_string();
+        node.addresses.peer = listener.address().to_string();
         listeners.push(listener);
     }
     (document, listeners)

@@ -32,7 +32,7 @@ async fn a_node_that_dns_does_not_know_is_found_where_it_calls_from() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_attempt_at_a_silent_old_address_does_not_hold_up_the_new_one() {
     let (mut document, mut listeners) = listen(2).await;
-    let new = listeners[1].address().unwrap();
+    let new = listeners[1].address();
     let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
     // A socket whose backlog is full does not answer, like the address of a pod that is gone.
     let silent = TcpSocket::new_v4().unwrap();
@@ -105,7 +105,7 @@ impl Peer for EndsStreams {
 async fn a_node_that_was_called_back_is_not_looked_for_at_its_old_address_again() {
     let (mut document, mut listeners) = listen(2).await;
     let (peer, listener) = (document.nodes[1].id, listeners.remove(1));
-    let new = listener.address().unwrap();
+    let new = listener.address();
     let old = SocketAddr::from(([127, 0, 0, 2], new.port()));
     let silent = TcpSocket::new_v4().unwrap();
     silent.bind(old).unwrap();
