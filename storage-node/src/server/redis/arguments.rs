@@ -1,15 +1,15 @@
 //! Parses the words of a command.
 
-use std::ops::Deref;
-
 use annulus_proto::model::Key;
 use bytes::Bytes;
+use derive_more::Deref;
 
 use super::failure::Failure;
 use super::numbers;
 
 /// The words of a command, with its name at 0 as in Redis. Derefs to the words.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Deref)]
+#[deref(forward)]
 pub(super) struct Arguments(Vec<Bytes>);
 
 impl Arguments {
@@ -45,6 +45,17 @@ impl Arguments {
         numbers::float(&self.bytes(at)).ok_or(Failure::NOT_A_FLOAT)
     }
 
+    /// Returns the command's name in lower case, for use in an error.
+    pub(super) fn name(&self) -> String {
+        shorten(&self.bytes(0)).to_lowercase()
+    }
+
+    /// Returns the error for a command with the wrong number of arguments.
+    pub(super) fn wrong_number(&self) -> Failure {
+        let message = format!("wrong number of arguments for '{}' command", self.name());
+        Failure::new(&message)
+    }
+
     /// Returns the error for an unknown subcommand, or one with the wrong number of arguments.
     pub(super) fn unknown_subcommand(&self) -> Failure {
         let [command, subcommand] = [0, 1].map(|at| shorten(&self.bytes(at)));
@@ -58,17 +69,17 @@ impl Arguments {
         self.0.get(at..).unwrap_or_default()
     }
 
+    /// Returns all words from this position on in pairs. Fails if one is left over.
+    pub(super) fn pairs(&self, at: usize) -> Result<&[[Bytes; 2]], Failure> {
+        let (pairs, []) = self.rest(at).as_chunks() else {
+            return Err(self.wrong_number());
+        };
+        Ok(pairs)
+    }
+
     /// Returns the words from this position on, to be read one by one.
     pub(super) fn options(&self, at: usize) -> Options<'_> {
         Options(self.rest(at))
-    }
-}
-
-impl Deref for Arguments {
-    type Target = [Bytes];
-
-    fn deref(&self) -> &[Bytes] {
-        &self.0
     }
 }
 
@@ -98,6 +109,11 @@ impl Options<'_> {
         self.0.is_empty()
     }
 
+    /// Fails unless all words were read.
+    pub(super) fn end(&self) -> Result<(), Failure> {
+        self.is_over().then_some(()).ok_or(Failure::SYNTAX)
+    }
+
     /// Takes the next word if it is `word`, ignoring case.
     pub(super) fn take(&mut self, word: &str) -> bool {
         let Some((next, rest)) = self.0.split_first() else {
@@ -108,6 +124,21 @@ impl Options<'_> {
             self.0 = rest;
         }
         is_it
+    }
+
+    /// Takes the next word if it is one of these, and returns its meaning.
+    pub(super) fn take_one<T: Copy>(&mut self, meanings: &[(&str, T)]) -> Option<T> {
+        let found = meanings.iter().find(|(word, _)| self.take(word));
+        found.map(|(_, meaning)| *meaning)
+    }
+
+    /// Takes words for as long as they are among these. Returns which of them were given.
+    pub(super) fn take_flags<const N: usize>(&mut self, flags: [&str; N]) -> [bool; N] {
+        let mut given = [false; N];
+        while let Some(at) = flags.iter().position(|flag| self.take(flag)) {
+            given[at] = true;
+        }
+        given
     }
 
     /// Takes the next word, whatever it is.
@@ -123,7 +154,7 @@ impl Options<'_> {
 
     /// Takes the next word as a count, which can't be negative.
     pub(super) fn count(&mut self) -> Result<usize, Failure> {
-        usize::try_from(self.integer()?).map_err(|_| Failure::NOT_AN_INTEGER)
+        numbers::count(&self.value()?).ok_or(Failure::NOT_AN_INTEGER)
     }
 }
 
@@ -133,7 +164,7 @@ pub(crate) fn pop_count(words: &Arguments) -> Result<(usize, bool), Failure> {
         [] => Ok((1, false)),
         [_] => usize::try_from(words.integer(2)?)
             .map(|count| (count, true))
-            .map_err(|_| Failure::known("ERR value is out of range, must be positive")),
+            .map_err(|_| Failure::NEGATIVE),
         _ => Err(Failure::SYNTAX),
     }
 }

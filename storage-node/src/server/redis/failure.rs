@@ -26,6 +26,7 @@ impl Failure {
     pub(super) const NOT_AN_INTEGER: Self =
         Self::known("ERR value is not an integer or out of range");
     pub(super) const NOT_A_FLOAT: Self = Self::known("ERR value is not a valid float");
+    pub(super) const NEGATIVE: Self = Self::known("ERR value is out of range, must be positive");
     pub(super) const OVERFLOW: Self = Self::known("ERR increment or decrement would overflow");
     pub(super) const TOO_LARGE: Self = Self::known(
         "ERR a transaction takes at most 8 MiB from a list, and replaces 48 MiB of values; do the rest afterwards",
@@ -103,13 +104,6 @@ impl Failure {
     /// Creates the error that redirects a client to the node that has the slot's keys.
     pub(super) fn moved(slot: u16, host: &str, port: i64) -> Self {
         Self(Cow::Owned(format!("MOVED {slot} {host}:{port}")))
-    }
-
-    /// Creates the error for a command with the wrong number of arguments.
-    pub(super) fn argument_count(command: &str) -> Self {
-        Self::new(&format!(
-            "wrong number of arguments for '{command}' command"
-        ))
     }
 }
 

@@ -43,7 +43,7 @@ impl Next {
         }
         let command = table::find(&words[0]).ok_or_else(|| table::unknown(&words))?;
         if !command.takes(words.len()) {
-            let failure = Failure::argument_count(command.name);
+            let failure = words.wrong_number();
             if command.name == "exec" && session.queue.is_open() {
                 session.queue.clear(); // as in Redis: the client takes the transaction for ended
                 return Err(failure.of_transaction());

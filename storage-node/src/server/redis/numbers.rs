@@ -21,6 +21,11 @@ pub(super) fn integer(text: &[u8]) -> Option<i64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
+/// Parses an integer that can't be negative.
+pub(super) fn count(text: &[u8]) -> Option<usize> {
+    usize::try_from(integer(text)?).ok()
+}
+
 /// Parses a number, which may be `inf`, but neither NaN nor too large for 64 bits.
 pub(super) fn float(text: &[u8]) -> Option<f64> {
     bound(text).filter(|number| number.is_finite() || !text.iter().any(u8::is_ascii_digit))

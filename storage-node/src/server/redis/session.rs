@@ -274,7 +274,7 @@ pub(super) fn ping(session: &mut Session, words: &Arguments) -> Answered {
         }
         [] => Ok(Reply::Status("PONG")),
         [message] => Ok(Reply::Bytes(message.clone())),
-        _ => Err(Failure::argument_count("ping")),
+        _ => Err(words.wrong_number()),
     }
 }
 
@@ -354,9 +354,7 @@ fn list_clients(session: &Session, options: &mut Options<'_>) -> Answered {
             ids.insert(options.count()? as u64);
         }
     }
-    if !options.is_over() {
-        return Err(Failure::SYNTAX);
-    }
+    options.end()?;
     let is_wanted = |id| are_wanted && (ids.is_empty() || ids.contains(&id));
     let now = session.door.clock.now();
     Ok(Reply::Text(session.door.clients.list(is_wanted, now)))

@@ -20,7 +20,7 @@ use super::store::MOST_AT_ONCE;
 
 /// Members that are popped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Which {
+pub(crate) enum Which {
     Random,
     Lowest,
     Highest,

@@ -8,12 +8,15 @@ use bytes::Bytes;
 
 use super::arguments::{Arguments, shorten};
 use super::call::OnData;
-use super::commands::{
-    bits, expiry, hashes, keys, lists, pops, scans, scripts, sets, sorted_sets as sorted, strings,
-    waiting,
-};
+use super::commands::expiry::{self, Unit};
+use super::commands::pops::{self, Off};
+use super::commands::sets::{self, Combined};
+use super::commands::sorted_sets::{self as sorted, Bounds, Order, combined};
+use super::commands::{bits, hashes, keys, lists, members, scans, scripts, strings, waiting};
 use super::failure::{Answered, Failure};
 use super::session::Session;
+use super::shared_pops::Which;
+use super::store::{End, Kind, Only};
 use super::{channels, cluster, info, numbers, session, settings, transactions};
 
 /// Most bytes in a command's name.
@@ -89,8 +92,7 @@ impl Command {
         }
         if self.flags.ends_with("movablekeys") {
             let mut rest = words.iter().skip(if first == 0 { 1 } else { 2 });
-            let count = rest.next().and_then(|count| numbers::integer(count));
-            let count = count.and_then(|count| usize::try_from(count).ok());
+            let count = rest.next().and_then(|count| numbers::count(count));
             keys.extend(rest.take(count.unwrap_or(0)).cloned());
         }
         keys
@@ -127,15 +129,17 @@ macro_rules! run {
     (Here $run:path) => {
         Run::Here($run)
     };
-    (Data $run:path) => {
-        Run::Data(|call| Box::pin($run(call)))
+    (Data $run:path $(, $argument:expr)*) => {
+        Run::Data(|call| Box::pin($run(call $(, $argument)*)))
     };
 }
 
 /// Builds the table, by groups, from lines of `name form arity flags (first last step) since: place function, summary`.
+/// Arguments in brackets behind a function on data are passed to it after the call.
 macro_rules! commands {
     ($($group:literal { $($name:literal $form:literal $arity:literal $flags:literal
-        ($first:literal $last:literal $step:literal) $since:literal: $place:ident $run:path, $summary:literal;)* })*) => {
+        ($first:literal $last:literal $step:literal) $since:literal: $place:ident
+        $module:ident::$run:ident $(($($argument:expr),+))?, $summary:literal;)* })*) => {
         &[$($(Command {
             name: $name,
             form: $form,
@@ -145,7 +149,7 @@ macro_rules! commands {
             group: $group,
             since: $since,
             summary: $summary,
-            run: run!($place $run),
+            run: run!($place $module::$run $($(, $argument)+)?),
         },)*)*]
     };
 }
@@ -243,11 +247,11 @@ static COMMANDS: &[Command] = commands! {
         "exists" "key [key ...]" -2 "readonly fast" (1 -1 1) "1.0.0":
             Data keys::exists, "Counts the keys that there are";
         "expire" "key seconds [NX|XX|GT|LT]" -3 "write fast" (1 1 1) "1.0.0":
-            Data expiry::expire, "Lets a key end after so many seconds";
+            Data expiry::expire(Unit::Seconds), "Lets a key end after so many seconds";
         "expireat" "key unix-time-seconds [NX|XX|GT|LT]" -3 "write fast" (1 1 1) "1.2.0":
-            Data expiry::expireat, "Lets a key end at a time";
+            Data expiry::expire(Unit::AtSeconds), "Lets a key end at a time";
         "expiretime" "key" 2 "readonly fast" (1 1 1) "7.0.0":
-            Data expiry::expiretime, "Tells when a key ends";
+            Data expiry::ttl(Unit::AtSeconds), "Tells when a key ends";
         "keys" "pattern" 2 "readonly" (0 0 0) "1.0.0":
             Data scans::keys, "Finds keys by reading all of them";
         "object" "ENCODING|REFCOUNT|IDLETIME key" -2 "readonly" (2 2 1) "2.2.3":
@@ -255,13 +259,13 @@ static COMMANDS: &[Command] = commands! {
         "persist" "key" 2 "write fast" (1 1 1) "2.2.0":
             Data expiry::persist, "Lets a key live for ever";
         "pexpire" "key milliseconds [NX|XX|GT|LT]" -3 "write fast" (1 1 1) "2.6.0":
-            Data expiry::pexpire, "Lets a key end after so many milliseconds";
+            Data expiry::expire(Unit::Milliseconds), "Lets a key end after so many milliseconds";
         "pexpireat" "key unix-time-milliseconds [NX|XX|GT|LT]" -3 "write fast" (1 1 1) "2.6.0":
-            Data expiry::pexpireat, "Lets a key end at a time in milliseconds";
+            Data expiry::expire(Unit::AtMilliseconds), "Lets a key end at a time in milliseconds";
         "pexpiretime" "key" 2 "readonly fast" (1 1 1) "7.0.0":
-            Data expiry::pexpiretime, "Tells when a key ends, in milliseconds";
+            Data expiry::ttl(Unit::AtMilliseconds), "Tells when a key ends, in milliseconds";
         "pttl" "key" 2 "readonly fast" (1 1 1) "2.6.0":
-            Data expiry::pttl, "Tells how many milliseconds a key has left";
+            Data expiry::ttl(Unit::Milliseconds), "Tells how many milliseconds a key has left";
         "randomkey" "" 1 "readonly" (0 0 0) "1.0.0":
             Data scans::randomkey, "Gives some key";
         "rename" "key newkey" 3 "write" (1 2 1) "1.0.0":
@@ -273,7 +277,7 @@ static COMMANDS: &[Command] = commands! {
         "touch" "key [key ...]" -2 "readonly fast" (1 -1 1) "3.2.1":
             Data keys::exists, "Counts the keys that there are";
         "ttl" "key" 2 "readonly fast" (1 1 1) "1.0.0":
-            Data expiry::ttl, "Tells how many seconds a key has left";
+            Data expiry::ttl(Unit::Seconds), "Tells how many seconds a key has left";
         "type" "key" 2 "readonly fast" (1 1 1) "1.0.0":
             Data keys::type_of, "Tells what a key holds";
         "unlink" "key [key ...]" -2 "write fast" (1 -1 1) "4.0.0":
@@ -285,7 +289,7 @@ static COMMANDS: &[Command] = commands! {
         "append" "key value" 3 "write denyoom fast" (1 1 1) "2.0.0":
             Data strings::append, "Adds to the end of a string";
         "decr" "key" 2 "write denyoom fast" (1 1 1) "1.0.0":
-            Data strings::decr, "Takes one from a number";
+            Data strings::add(-1), "Takes one from a number";
         "decrby" "key decrement" 3 "write denyoom fast" (1 1 1) "1.0.0":
             Data strings::decrby, "Takes so much from a number";
         "get" "key" 2 "readonly fast" (1 1 1) "1.0.0":
@@ -299,7 +303,7 @@ static COMMANDS: &[Command] = commands! {
         "getset" "key value" 3 "write denyoom fast" (1 1 1) "1.0.0":
             Data strings::getset, "Sets a string and gives what it was";
         "incr" "key" 2 "write denyoom fast" (1 1 1) "1.0.0":
-            Data strings::incr, "Adds one to a number";
+            Data strings::add(1), "Adds one to a number";
         "incrby" "key increment" 3 "write denyoom fast" (1 1 1) "1.0.0":
             Data strings::incrby, "Adds so much to a number";
         "incrbyfloat" "key increment" 3 "write denyoom fast" (1 1 1) "2.6.0":
@@ -311,11 +315,11 @@ static COMMANDS: &[Command] = commands! {
         "msetnx" "key value [key value ...]" -3 "write denyoom" (1 -1 2) "1.0.1":
             Data strings::msetnx, "Sets several strings, if there is none of them";
         "psetex" "key milliseconds value" 4 "write denyoom" (1 1 1) "2.6.0":
-            Data strings::psetex, "Sets a string that ends after so many milliseconds";
+            Data strings::setex(Unit::Milliseconds), "Sets a string that ends after so many milliseconds";
         "set" "key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]" -3 "write denyoom" (1 1 1) "1.0.0":
             Data strings::set, "Sets a string";
         "setex" "key seconds value" 4 "write denyoom" (1 1 1) "2.0.0":
-            Data strings::setex, "Sets a string that ends after so many seconds";
+            Data strings::setex(Unit::Seconds), "Sets a string that ends after so many seconds";
         "setnx" "key value" 3 "write denyoom fast" (1 1 1) "1.0.0":
             Data strings::setnx, "Sets a string, if there is nothing";
         "setrange" "key offset value" 4 "write denyoom" (1 1 1) "2.2.0":
@@ -339,7 +343,7 @@ static COMMANDS: &[Command] = commands! {
     }
     "hash" {
         "hdel" "key field [field ...]" -3 "write fast" (1 1 1) "2.0.0":
-            Data hashes::hdel, "Removes fields";
+            Data members::remove(Kind::Map), "Removes fields";
         "hexists" "key field" 3 "readonly fast" (1 1 1) "2.0.0":
             Data hashes::hexists, "Tells whether there is a field";
         "hget" "key field" 3 "readonly fast" (1 1 1) "2.0.0":
@@ -353,7 +357,7 @@ static COMMANDS: &[Command] = commands! {
         "hkeys" "key" 2 "readonly" (1 1 1) "2.0.0":
             Data hashes::hkeys, "Gives the names of all fields";
         "hlen" "key" 2 "readonly fast" (1 1 1) "2.0.0":
-            Data hashes::hlen, "Counts the fields";
+            Data members::count(Kind::Map), "Counts the fields";
         "hmget" "key field [field ...]" -3 "readonly fast" (1 1 1) "2.0.0":
             Data hashes::hmget, "Gives the values of several fields";
         "hmset" "key field value [field value ...]" -4 "write denyoom fast" (1 1 1) "2.0.0":
@@ -361,7 +365,7 @@ static COMMANDS: &[Command] = commands! {
         "hrandfield" "key [count [WITHVALUES]]" -2 "readonly" (1 1 1) "6.2.0":
             Data hashes::hrandfield, "Gives random fields";
         "hscan" "key cursor [MATCH pattern] [COUNT count]" -3 "readonly" (1 1 1) "2.8.0":
-            Data scans::hscan, "Goes through all fields, page by page";
+            Data scans::scan_members(Kind::Map), "Goes through all fields, page by page";
         "hset" "key field value [field value ...]" -4 "write denyoom fast" (1 1 1) "2.0.0":
             Data hashes::hset, "Sets fields";
         "hsetnx" "key field value" 4 "write denyoom fast" (1 1 1) "2.0.0":
@@ -375,17 +379,17 @@ static COMMANDS: &[Command] = commands! {
         "sadd" "key member [member ...]" -3 "write denyoom fast" (1 1 1) "1.0.0":
             Data sets::sadd, "Adds members";
         "scard" "key" 2 "readonly fast" (1 1 1) "1.0.0":
-            Data sets::scard, "Counts the members";
+            Data members::count(Kind::Set), "Counts the members";
         "sdiff" "key [key ...]" -2 "readonly" (1 -1 1) "1.0.0":
-            Data sets::sdiff, "Gives what is in the first set alone";
+            Data sets::show(Combined::Difference), "Gives what is in the first set alone";
         "sdiffstore" "destination key [key ...]" -3 "write denyoom" (1 -1 1) "1.0.0":
-            Data sets::sdiffstore, "Keeps what is in the first set alone";
+            Data sets::keep(Combined::Difference), "Keeps what is in the first set alone";
         "sinter" "key [key ...]" -2 "readonly" (1 -1 1) "1.0.0":
-            Data sets::sinter, "Gives what is in all sets";
+            Data sets::show(Combined::Intersection), "Gives what is in all sets";
         "sintercard" "numkeys key [key ...] [LIMIT limit]" -3 "readonly movablekeys" (0 0 0) "7.0.0":
             Data sets::sintercard, "Counts what is in all sets";
         "sinterstore" "destination key [key ...]" -3 "write denyoom" (1 -1 1) "1.0.0":
-            Data sets::sinterstore, "Keeps what is in all sets";
+            Data sets::keep(Combined::Intersection), "Keeps what is in all sets";
         "sismember" "key member" 3 "readonly fast" (1 1 1) "1.0.0":
             Data sets::sismember, "Tells whether there is a member";
         "smembers" "key" 2 "readonly" (1 1 1) "1.0.0":
@@ -399,43 +403,43 @@ static COMMANDS: &[Command] = commands! {
         "srandmember" "key [count]" -2 "readonly" (1 1 1) "1.0.0":
             Data sets::srandmember, "Gives random members";
         "srem" "key member [member ...]" -3 "write fast" (1 1 1) "1.0.0":
-            Data sets::srem, "Removes members";
+            Data members::remove(Kind::Set), "Removes members";
         "sscan" "key cursor [MATCH pattern] [COUNT count]" -3 "readonly" (1 1 1) "2.8.0":
-            Data scans::sscan, "Goes through all members, page by page";
+            Data scans::scan_members(Kind::Set), "Goes through all members, page by page";
         "sunion" "key [key ...]" -2 "readonly" (1 -1 1) "1.0.0":
-            Data sets::sunion, "Gives what is in any of the sets";
+            Data sets::show(Combined::Union), "Gives what is in any of the sets";
         "sunionstore" "destination key [key ...]" -3 "write denyoom" (1 -1 1) "1.0.0":
-            Data sets::sunionstore, "Keeps what is in any of the sets";
+            Data sets::keep(Combined::Union), "Keeps what is in any of the sets";
     }
     "list" {
         "blmpop" "timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]" -5 "write blocking movablekeys" (2 0 0) "7.0.0":
-            Data waiting::blmpop, "Takes elements off the first list that has some, once there is one";
+            Data waiting::pop_some(Kind::List), "Takes elements off the first list that has some, once there is one";
         "blpop" "key [key ...] timeout" -3 "write blocking" (1 -2 1) "2.0.0":
-            Data waiting::blpop, "Takes an element off the left end, once there is one";
+            Data waiting::pop(Off::List(End::Left)), "Takes an element off the left end, once there is one";
         "blmove" "source destination LEFT|RIGHT LEFT|RIGHT timeout" 6 "write denyoom blocking" (1 2 1) "6.2.0":
             Data waiting::blmove, "Moves an element to another list, once there is one";
         "brpop" "key [key ...] timeout" -3 "write blocking" (1 -2 1) "2.0.0":
-            Data waiting::brpop, "Takes an element off the right end, once there is one";
+            Data waiting::pop(Off::List(End::Right)), "Takes an element off the right end, once there is one";
         "brpoplpush" "source destination timeout" 4 "write denyoom blocking" (1 2 1) "2.2.0":
-            Data waiting::brpoplpush, "Moves the last element to the left end of another list, once there is one";
+            Data waiting::blmove, "Moves the last element to the left end of another list, once there is one";
         "lindex" "key index" 3 "readonly" (1 1 1) "1.0.0":
             Data lists::lindex, "Gives an element by its place";
         "linsert" "key BEFORE|AFTER pivot element" 5 "write denyoom" (1 1 1) "2.2.0":
             Data lists::linsert, "Puts an element beside another";
         "llen" "key" 2 "readonly fast" (1 1 1) "1.0.0":
-            Data lists::llen, "Counts the elements";
+            Data members::count(Kind::List), "Counts the elements";
         "lmove" "source destination LEFT|RIGHT LEFT|RIGHT" 5 "write denyoom" (1 2 1) "6.2.0":
             Data lists::lmove, "Moves an element to another list";
         "lmpop" "numkeys key [key ...] LEFT|RIGHT [COUNT count]" -4 "write movablekeys" (0 0 0) "7.0.0":
-            Data pops::lmpop, "Takes elements off the first list that has some";
+            Data pops::pop_first(Kind::List), "Takes elements off the first list that has some";
         "lpop" "key [count]" -2 "write fast" (1 1 1) "1.0.0":
-            Data lists::lpop, "Takes elements off the left end";
+            Data lists::pop(End::Left), "Takes elements off the left end";
         "lpos" "key element [RANK rank] [COUNT num-matches] [MAXLEN len]" -3 "readonly" (1 1 1) "6.0.6":
             Data lists::lpos, "Finds the places of an element";
         "lpush" "key element [element ...]" -3 "write denyoom fast" (1 1 1) "1.0.0":
-            Data lists::lpush, "Puts elements to the left end";
+            Data lists::push(End::Left, Only::Always), "Puts elements to the left end";
         "lpushx" "key element [element ...]" -3 "write denyoom fast" (1 1 1) "2.2.0":
-            Data lists::lpushx, "Puts elements to the left end, if there is such a list";
+            Data lists::push(End::Left, Only::Present), "Puts elements to the left end, if there is such a list";
         "lrange" "key start stop" 4 "readonly" (1 1 1) "1.0.0":
             Data lists::lrange, "Gives a part of a list";
         "lrem" "key count element" 4 "write" (1 1 1) "1.0.0":
@@ -445,85 +449,85 @@ static COMMANDS: &[Command] = commands! {
         "ltrim" "key start stop" 4 "write" (1 1 1) "1.0.0":
             Data lists::ltrim, "Keeps a part of a list alone";
         "rpop" "key [count]" -2 "write fast" (1 1 1) "1.0.0":
-            Data lists::rpop, "Takes elements off the right end";
+            Data lists::pop(End::Right), "Takes elements off the right end";
         "rpoplpush" "source destination" 3 "write denyoom" (1 2 1) "1.2.0":
-            Data lists::rpoplpush, "Moves the last element to the left end of another list";
+            Data lists::lmove, "Moves the last element to the left end of another list";
         "rpush" "key element [element ...]" -3 "write denyoom fast" (1 1 1) "1.0.0":
-            Data lists::rpush, "Puts elements to the right end";
+            Data lists::push(End::Right, Only::Always), "Puts elements to the right end";
         "rpushx" "key element [element ...]" -3 "write denyoom fast" (1 1 1) "2.2.0":
-            Data lists::rpushx, "Puts elements to the right end, if there is such a list";
+            Data lists::push(End::Right, Only::Present), "Puts elements to the right end, if there is such a list";
     }
     "sorted_set" {
         "bzmpop" "timeout numkeys key [key ...] MIN|MAX [COUNT count]" -5 "write blocking movablekeys" (2 0 0) "7.0.0":
-            Data waiting::bzmpop, "Takes members of the first sorted set that has some, once there is one";
+            Data waiting::pop_some(Kind::SortedSet), "Takes members of the first sorted set that has some, once there is one";
         "bzpopmax" "key [key ...] timeout" -3 "write fast blocking" (1 -2 1) "5.0.0":
-            Data waiting::bzpopmax, "Takes the member with the highest score, once there is one";
+            Data waiting::pop(Off::SortedSet(Which::Highest)), "Takes the member with the highest score, once there is one";
         "bzpopmin" "key [key ...] timeout" -3 "write fast blocking" (1 -2 1) "5.0.0":
-            Data waiting::bzpopmin, "Takes the member with the lowest score, once there is one";
+            Data waiting::pop(Off::SortedSet(Which::Lowest)), "Takes the member with the lowest score, once there is one";
         "zadd" "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]" -4 "write denyoom fast" (1 1 1) "1.2.0":
             Data sorted::zadd, "Sets the scores of members";
         "zcard" "key" 2 "readonly fast" (1 1 1) "1.2.0":
-            Data sorted::zcard, "Counts the members";
+            Data members::count(Kind::SortedSet), "Counts the members";
         "zcount" "key min max" 4 "readonly fast" (1 1 1) "2.0.0":
-            Data sorted::zcount, "Counts the members between two scores";
+            Data sorted::count(Bounds::Scores), "Counts the members between two scores";
         "zdiff" "numkeys key [key ...] [WITHSCORES]" -3 "readonly movablekeys" (0 0 0) "6.2.0":
-            Data sorted::zdiff, "Gives what is in the first set alone";
+            Data combined::show(Combined::Difference), "Gives what is in the first set alone";
         "zdiffstore" "destination numkeys key [key ...]" -4 "write denyoom movablekeys" (1 1 1) "6.2.0":
-            Data sorted::zdiffstore, "Keeps what is in the first set alone";
+            Data combined::keep(Combined::Difference), "Keeps what is in the first set alone";
         "zincrby" "key increment member" 4 "write denyoom fast" (1 1 1) "1.2.0":
             Data sorted::zincrby, "Adds to a member's score";
         "zinter" "numkeys key [key ...] [WEIGHTS weight [WEIGHTS weight ...]] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]" -3 "readonly movablekeys" (0 0 0) "6.2.0":
-            Data sorted::zinter, "Gives what is in all sets";
+            Data combined::show(Combined::Intersection), "Gives what is in all sets";
         "zintercard" "numkeys key [key ...] [LIMIT limit]" -3 "readonly movablekeys" (0 0 0) "7.0.0":
-            Data sorted::zintercard, "Counts what is in all sets";
+            Data combined::zintercard, "Counts what is in all sets";
         "zinterstore" "destination numkeys key [key ...] [WEIGHTS weight [WEIGHTS weight ...]] [AGGREGATE SUM|MIN|MAX]" -4 "write denyoom movablekeys" (1 1 1) "2.0.0":
-            Data sorted::zinterstore, "Keeps what is in all sets";
+            Data combined::keep(Combined::Intersection), "Keeps what is in all sets";
         "zlexcount" "key min max" 4 "readonly fast" (1 1 1) "2.8.9":
-            Data sorted::zlexcount, "Counts the members between two names";
+            Data sorted::count(Bounds::Names), "Counts the members between two names";
         "zmpop" "numkeys key [key ...] MIN|MAX [COUNT count]" -4 "write movablekeys" (0 0 0) "7.0.0":
-            Data pops::zmpop, "Takes members of the first sorted set that has some";
+            Data pops::pop_first(Kind::SortedSet), "Takes members of the first sorted set that has some";
         "zmscore" "key member [member ...]" -3 "readonly fast" (1 1 1) "6.2.0":
             Data sorted::zmscore, "Gives the scores of several members";
         "zpopmax" "key [count]" -2 "write fast" (1 1 1) "5.0.0":
-            Data sorted::zpopmax, "Takes the members with the highest scores";
+            Data sorted::pop(Which::Highest), "Takes the members with the highest scores";
         "zpopmin" "key [count]" -2 "write fast" (1 1 1) "5.0.0":
-            Data sorted::zpopmin, "Takes the members with the lowest scores";
+            Data sorted::pop(Which::Lowest), "Takes the members with the lowest scores";
         "zrandmember" "key [count [WITHSCORES]]" -2 "readonly" (1 1 1) "6.2.0":
             Data sorted::zrandmember, "Gives random members";
         "zrange" "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]" -4 "readonly" (1 1 1) "1.2.0":
             Data sorted::zrange, "Gives members in their order";
         "zrangebylex" "key min max [LIMIT offset count]" -4 "readonly" (1 1 1) "2.8.9":
-            Data sorted::zrangebylex, "Gives the members between two names";
+            Data sorted::older_range(Bounds::Names, Order::Ascending), "Gives the members between two names";
         "zrangebyscore" "key min max [WITHSCORES] [LIMIT offset count]" -4 "readonly" (1 1 1) "1.0.5":
-            Data sorted::zrangebyscore, "Gives the members between two scores";
+            Data sorted::older_range(Bounds::Scores, Order::Ascending), "Gives the members between two scores";
         "zrangestore" "dst src min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]" -5 "write denyoom" (1 2 1) "6.2.0":
             Data sorted::zrangestore, "Keeps a part of a sorted set under another name";
         "zrank" "key member" 3 "readonly fast" (1 1 1) "2.0.0":
-            Data sorted::zrank, "Tells a member's place from the lowest on";
+            Data sorted::rank(Order::Ascending), "Tells a member's place from the lowest on";
         "zrem" "key member [member ...]" -3 "write fast" (1 1 1) "1.2.0":
-            Data sorted::zrem, "Removes members";
+            Data members::remove(Kind::SortedSet), "Removes members";
         "zremrangebylex" "key min max" 4 "write" (1 1 1) "2.8.9":
-            Data sorted::zremrangebylex, "Removes the members between two names";
+            Data sorted::remove_range(Bounds::Names), "Removes the members between two names";
         "zremrangebyrank" "key start stop" 4 "write" (1 1 1) "2.0.0":
-            Data sorted::zremrangebyrank, "Removes the members between two places";
+            Data sorted::remove_range(Bounds::Places), "Removes the members between two places";
         "zremrangebyscore" "key min max" 4 "write" (1 1 1) "1.2.0":
-            Data sorted::zremrangebyscore, "Removes the members between two scores";
+            Data sorted::remove_range(Bounds::Scores), "Removes the members between two scores";
         "zrevrange" "key start stop [WITHSCORES]" -4 "readonly" (1 1 1) "1.2.0":
-            Data sorted::zrevrange, "Gives members from the highest on";
+            Data sorted::older_range(Bounds::Places, Order::Descending), "Gives members from the highest on";
         "zrevrangebylex" "key max min [LIMIT offset count]" -4 "readonly" (1 1 1) "2.8.9":
-            Data sorted::zrevrangebylex, "Gives the members between two names from the highest on";
+            Data sorted::older_range(Bounds::Names, Order::Descending), "Gives the members between two names from the highest on";
         "zrevrangebyscore" "key max min [WITHSCORES] [LIMIT offset count]" -4 "readonly" (1 1 1) "2.2.0":
-            Data sorted::zrevrangebyscore, "Gives the members between two scores from the highest on";
+            Data sorted::older_range(Bounds::Scores, Order::Descending), "Gives the members between two scores from the highest on";
         "zrevrank" "key member" 3 "readonly fast" (1 1 1) "2.0.0":
-            Data sorted::zrevrank, "Tells a member's place from the highest on";
+            Data sorted::rank(Order::Descending), "Tells a member's place from the highest on";
         "zscan" "key cursor [MATCH pattern] [COUNT count]" -3 "readonly" (1 1 1) "2.8.0":
-            Data scans::zscan, "Goes through all members, page by page";
+            Data scans::scan_members(Kind::SortedSet), "Goes through all members, page by page";
         "zscore" "key member" 3 "readonly fast" (1 1 1) "1.2.0":
             Data sorted::zscore, "Gives a member's score";
         "zunion" "numkeys key [key ...] [WEIGHTS weight [WEIGHTS weight ...]] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]" -3 "readonly movablekeys" (0 0 0) "6.2.0":
-            Data sorted::zunion, "Gives what is in any of the sets";
+            Data combined::show(Combined::Union), "Gives what is in any of the sets";
         "zunionstore" "destination numkeys key [key ...] [WEIGHTS weight [WEIGHTS weight ...]] [AGGREGATE SUM|MIN|MAX]" -4 "write denyoom movablekeys" (1 1 1) "2.0.0":
-            Data sorted::zunionstore, "Keeps what is in any of the sets";
+            Data combined::keep(Combined::Union), "Keeps what is in any of the sets";
     }
 };
 

@@ -4,22 +4,18 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::strings::{check_length, text_part};
+use super::strings::{check_length, set_to, text_part};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
+use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{Change, Only, Scalar, Step, at_once};
+use crate::server::redis::store::{Change, Only, Step, at_once};
 
 /// Offsets of bits that Redis allows.
-const OFFSETS: Range<i64> = 0..1 << 32;
+const OFFSETS: Range<usize> = 0..1 << 32;
 
 fn offset(call: &Call) -> Result<usize, Failure> {
-    let offset = call
-        .words
-        .integer(2)
-        .ok()
-        .filter(|offset| OFFSETS.contains(offset));
-    let offset = offset.and_then(|offset| usize::try_from(offset).ok());
+    let offset = numbers::count(&call.words.bytes(2)).filter(|offset| OFFSETS.contains(offset));
     offset.ok_or(Failure::known(
         "ERR bit offset is not an integer or out of range",
     ))
@@ -145,8 +141,7 @@ pub(crate) async fn bitpos(call: &Call) -> Answered {
     let Some(text) = call.store.text(&call.words.key(1)?).await? else {
         return Ok(Reply::Integer(if bit { -1 } else { 0 }));
     };
-    let range = bits(call, 5, (first, last), text.bytes.len())?;
-    let Some(range) = range else {
+    let Some(range) = bits(call, 5, (first, last), text.bytes.len())? else {
         return Ok(Reply::Integer(-1));
     };
     let found = find(&text.bytes, &range, bit);
@@ -188,10 +183,7 @@ pub(crate) async fn bitop(call: &Call) -> Answered {
         let change = if result.is_empty() {
             Change::Delete
         } else {
-            Change::Set {
-                value: Scalar::Text(result.into()),
-                only: Only::Always,
-            }
+            set_to(result.into(), Only::Always)
         };
         steps.push(Step::new(key.clone(), change).with_expiry(store.usual_expiry()));
         if store.update(steps).await?.is_some() {

@@ -11,7 +11,7 @@ use crate::server::redis::store::{Change, Expiry};
 
 /// Unit in which a command gives a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Seconds,
     Milliseconds,
     /// Unix time in seconds.
@@ -43,21 +43,17 @@ impl Unit {
     }
 }
 
-fn invalid_time(command: &str) -> Failure {
+fn invalid_time(words: &Arguments) -> Failure {
+    let command = words.name();
     Failure::new(&format!("invalid expire time in '{command}' command"))
 }
 
 /// Parses the lifetime of a new value, which must be positive.
-pub(super) fn time_to_live(
-    call: &Call,
-    unit: Unit,
-    number: i64,
-    command: &str,
-) -> Result<Expiry, Failure> {
+pub(super) fn time_to_live(call: &Call, unit: Unit, number: i64) -> Result<Expiry, Failure> {
     let now_ms = call.store.door.clock.wall_ms();
     let at_ms = Some(number).filter(|number| *number > 0);
     let at_ms = at_ms.and_then(|number| unit.at_ms(number, now_ms));
-    let at_ms = at_ms.ok_or_else(|| invalid_time(command))?;
+    let at_ms = at_ms.ok_or_else(|| invalid_time(&call.words))?;
     Ok(unit.expiry(at_ms, now_ms))
 }
 
@@ -65,51 +61,28 @@ pub(super) fn time_to_live(
 pub(super) fn take_expiry(
     call: &Call,
     options: &mut Options<'_>,
-    command: &str,
 ) -> Result<Option<Expiry>, Failure> {
-    for (word, unit) in [
+    let unit = options.take_one(&[
         ("EX", Unit::Seconds),
         ("PX", Unit::Milliseconds),
         ("EXAT", Unit::AtSeconds),
         ("PXAT", Unit::AtMilliseconds),
-    ] {
-        if options.take(word) {
-            let number = options.integer()?;
-            return time_to_live(call, unit, number, command).map(Some);
-        }
-    }
-    Ok(None)
-}
-
-pub(crate) async fn expire(call: &Call) -> Answered {
-    expire_in(call, Unit::Seconds, "expire").await
-}
-
-pub(crate) async fn pexpire(call: &Call) -> Answered {
-    expire_in(call, Unit::Milliseconds, "pexpire").await
-}
-
-pub(crate) async fn expireat(call: &Call) -> Answered {
-    expire_in(call, Unit::AtSeconds, "expireat").await
-}
-
-pub(crate) async fn pexpireat(call: &Call) -> Answered {
-    expire_in(call, Unit::AtMilliseconds, "pexpireat").await
+    ]);
+    let expiry = unit.map(|unit| time_to_live(call, unit, options.integer()?));
+    expiry.transpose()
 }
 
 /// Sets the expiry of a key. With a condition, the current expiry is read first. It is no problem if another client
 /// changes it in between: of two writes, the later one counts anyway.
-async fn expire_in(call: &Call, unit: Unit, command: &str) -> Answered {
+pub(crate) async fn expire(call: &Call, unit: Unit) -> Answered {
     let (key, number) = (call.words.key(1)?, call.words.integer(2)?);
     let now_ms = call.store.door.clock.wall_ms();
     let at_ms = unit.at_ms(number, now_ms);
-    let at_ms = at_ms.ok_or_else(|| invalid_time(command))?;
+    let at_ms = at_ms.ok_or_else(|| invalid_time(&call.words))?;
     let conditions = Conditions::read(&call.words)?;
     if conditions.are_any() {
-        let Some(found) = call.store.head(&key).await? else {
-            return Ok(Reply::flag(false));
-        };
-        if !conditions.allow(found.expires_at_ms, at_ms) {
+        let found = call.store.head(&key).await?;
+        if !found.is_some_and(|found| conditions.allow(found.expires_at_ms, at_ms)) {
             return Ok(Reply::flag(false));
         }
     }
@@ -129,36 +102,27 @@ struct Conditions {
 
 impl Conditions {
     fn read(words: &Arguments) -> Result<Self, Failure> {
-        let (mut ends, mut orders, mut options) = (Vec::new(), Vec::new(), words.options(3));
-        while !options.is_over() {
-            if options.take("NX") {
-                ends.push(false);
-            } else if options.take("XX") {
-                ends.push(true);
-            } else if options.take("GT") {
-                orders.push(Ordering::Greater);
-            } else if options.take("LT") {
-                orders.push(Ordering::Less);
-            } else {
-                let option = shorten(&options.value()?);
-                return Err(Failure::new(&format!("Unsupported option {option}")));
-            }
+        let mut options = words.options(3);
+        let [nx, xx, gt, lt] = options.take_flags(["NX", "XX", "GT", "LT"]);
+        if !options.is_over() {
+            let option = shorten(&options.value()?);
+            return Err(Failure::new(&format!("Unsupported option {option}")));
         }
-        ends.dedup();
-        orders.dedup();
-        if ends.contains(&false) && ends.len() + orders.len() > 1 {
+        if nx && (xx || gt || lt) {
             return Err(Failure::known(
                 "ERR NX and XX, GT or LT options at the same time are not compatible",
             ));
         }
-        if orders.len() > 1 {
+        if gt && lt {
             return Err(Failure::known(
                 "ERR GT and LT options at the same time are not compatible",
             ));
         }
         Ok(Self {
-            ends: ends.pop(),
-            order: orders.pop(),
+            ends: (nx || xx).then_some(xx),
+            order: gt
+                .then_some(Ordering::Greater)
+                .or(lt.then_some(Ordering::Less)),
         })
     }
 
@@ -183,34 +147,11 @@ pub(crate) async fn persist(call: &Call) -> Answered {
         return Ok(Reply::flag(false));
     }
     let change = call.store.change(&key, Change::Expire, Expiry::Never);
-    Ok(Reply::flag(
-        change.await?.is_some_and(|answer| answer.existed),
-    ))
+    Ok(Reply::flag(change.await?.is_some_and(|it| it.existed)))
 }
 
-pub(crate) async fn ttl(call: &Call) -> Answered {
-    // Rounded to the nearest second, as in Redis.
-    left(call, |at_ms, now_ms| {
-        (at_ms.saturating_sub(now_ms) + 500) / 1_000
-    })
-    .await
-}
-
-pub(crate) async fn pttl(call: &Call) -> Answered {
-    left(call, u64::saturating_sub).await
-}
-
-pub(crate) async fn expiretime(call: &Call) -> Answered {
-    left(call, |at_ms, _| at_ms.saturating_add(500) / 1_000).await
-}
-
-pub(crate) async fn pexpiretime(call: &Call) -> Answered {
-    left(call, |at_ms, _| at_ms).await
-}
-
-/// Returns the remaining time or expiry of a key as computed by `shown`; -2 if there is no such key, -1 if it has no
-/// expiry.
-async fn left(call: &Call, shown: fn(u64, u64) -> u64) -> Answered {
+/// Returns the remaining time or expiry of a key in this unit; -2 if there is no such key, -1 if it has no expiry.
+pub(crate) async fn ttl(call: &Call, unit: Unit) -> Answered {
     let found = call.store.head(&call.words.key(1)?).await?;
     let Some(found) = found else {
         return Ok(Reply::Integer(-2));
@@ -218,7 +159,14 @@ async fn left(call: &Call, shown: fn(u64, u64) -> u64) -> Answered {
     let Some(at_ms) = found.expires_at_ms else {
         return Ok(Reply::Integer(-1));
     };
-    let shown = shown(at_ms, found.now_ms);
+    let left_ms = at_ms.saturating_sub(found.now_ms);
+    // Rounded to the nearest second, as in Redis.
+    let shown = match unit {
+        Unit::Seconds => (left_ms + 500) / 1_000,
+        Unit::Milliseconds => left_ms,
+        Unit::AtSeconds => at_ms.saturating_add(500) / 1_000,
+        Unit::AtMilliseconds => at_ms,
+    };
     Ok(Reply::Integer(i64::try_from(shown).unwrap_or(i64::MAX)))
 }
 

@@ -1,6 +1,5 @@
 //! Commands on hashes, which map fields to values.
 
-use annulus_proto::model::Key;
 use bytes::Bytes;
 
 use super::samples;
@@ -13,12 +12,9 @@ use crate::server::redis::store::{
 };
 
 /// Reads alternating fields and values.
-fn puts(call: &Call, command: &str) -> Result<Vec<MemberChange>, Failure> {
-    let (pairs, []) = call.words.rest(2).as_chunks() else {
-        return Err(Failure::argument_count(command));
-    };
+fn puts(call: &Call) -> Result<Vec<MemberChange>, Failure> {
     let put = |[field, value]: [_; 2]| MemberChange::put(field, value, Only::Always);
-    Ok(pairs.iter().cloned().map(put).collect())
+    Ok(call.words.pairs(2)?.iter().cloned().map(put).collect())
 }
 
 async fn change_one(
@@ -33,14 +29,14 @@ async fn change_one(
 }
 
 pub(crate) async fn hset(call: &Call) -> Answered {
-    let (key, puts) = (call.words.key(1)?, puts(call, "hset")?);
+    let (key, puts) = (call.words.key(1)?, puts(call)?);
     let answers = call.store.change_members(&key, Kind::Map, puts).await?;
     let new = answers.iter().filter(|answer| !answer.existed);
     Ok(Reply::count(new.count()))
 }
 
 pub(crate) async fn hmset(call: &Call) -> Answered {
-    let (key, puts) = (call.words.key(1)?, puts(call, "hmset")?);
+    let (key, puts) = (call.words.key(1)?, puts(call)?);
     call.store.change_members(&key, Kind::Map, puts).await?;
     Ok(Reply::OK)
 }
@@ -114,29 +110,6 @@ pub(crate) async fn hvals(call: &Call) -> Answered {
     ))
 }
 
-pub(crate) async fn hlen(call: &Call) -> Answered {
-    let key = call.words.key(1)?;
-    let length = call.store.length_about(&key, Kind::Map).await?;
-    Ok(Reply::count(length))
-}
-
-pub(crate) async fn hdel(call: &Call) -> Answered {
-    let removed = remove(call, &call.words.key(1)?, Kind::Map).await?;
-    Ok(Reply::count(removed))
-}
-
-/// Removes the members named from the third word on. Returns how many of them existed.
-pub(super) async fn remove(call: &Call, key: &Key, kind: Kind) -> Result<usize, Failure> {
-    let removals = call
-        .words
-        .rest(2)
-        .iter()
-        .map(|name| MemberChange::remove(name.clone(), Only::Always));
-    let answers = call.store.change_members(key, kind, removals.collect());
-    let answers = answers.await?;
-    Ok(answers.iter().filter(|answer| answer.existed).count())
-}
-
 pub(crate) async fn hincrby(call: &Call) -> Answered {
     let add = MemberWrite::Add(call.words.integer(3)?);
     let sum = change_one(call, add, Only::Always).await?;
@@ -158,35 +131,5 @@ pub(crate) async fn hincrbyfloat(call: &Call) -> Answered {
 
 /// `HRANDFIELD key [count [WITHVALUES]]`.
 pub(crate) async fn hrandfield(call: &Call) -> Answered {
-    random(call, Kind::Map, Some("WITHVALUES"), Reply::Bytes).await
-}
-
-/// Returns one random member, or as many as the count says, with their values if the last word asks for them.
-pub(super) async fn random(
-    call: &Call,
-    kind: Kind,
-    with_values: Option<&str>,
-    value: fn(Bytes) -> Reply,
-) -> Answered {
-    let key = call.words.key(1)?;
-    if call.words.len() == 2 {
-        return samples::one(&call.store, &key, kind).await;
-    }
-    let count = call.words.integer(2)?;
-    let shows_values = match call.words.rest(3) {
-        [] => false,
-        [_] if with_values.is_some_and(|word| call.words.is(3, word)) => true,
-        _ => return Err(Failure::SYNTAX),
-    };
-    let drawn = samples::counted(&call.store, (&key, kind), count, shows_values);
-    let drawn = drawn.await?.into_iter();
-    Ok(if shows_values {
-        Reply::Pairs(
-            drawn
-                .map(|(name, it)| (Reply::Bytes(name), value(it)))
-                .collect(),
-        )
-    } else {
-        Reply::list(drawn.map(|(name, _)| name))
-    })
+    samples::random(call, Kind::Map, Some("WITHVALUES"), Reply::Bytes).await
 }

@@ -2,13 +2,14 @@
 
 use annulus_proto::model::Key;
 
+use super::strings::set_to;
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
-    Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Scalar, Start, Step,
-    Store, at_once,
+    Change, End, Expiry, Kind, MOST_AT_ONCE, Member, MemberChange, Only, Start, Step, Store,
+    at_once,
 };
 
 /// Longest string, in bytes, that Redis stores within its object, which it calls `embstr`.
@@ -102,9 +103,7 @@ pub(crate) async fn memory(call: &Call) -> Answered {
     } else {
         SAMPLES
     };
-    if !options.is_over() {
-        return Err(Failure::SYNTAX);
-    }
+    options.end()?;
     let Some(found) = call.store.head(&key).await? else {
         return Ok(Reply::Null);
     };
@@ -183,10 +182,7 @@ async fn read(
             return Ok(None);
         };
         expires_at_ms = text.expires_at_ms;
-        let set = |only| Change::Set {
-            value: Scalar::Text(text.bytes.clone()),
-            only,
-        };
+        let set = |only| set_to(text.bytes.clone(), only);
         // If the string has changed, nothing is done.
         let removed = vec![set(Only::Unchanged(text.version)), Change::Delete];
         let made = set(only);
@@ -354,10 +350,10 @@ pub(crate) async fn renamenx(call: &Call) -> Answered {
 
 pub(crate) async fn copy(call: &Call) -> Answered {
     let (from, to) = (call.words.key(1)?, call.words.key(2)?);
-    let (mut options, mut may_replace, mut other) = (call.words.options(3), false, None);
+    let (mut options, mut only, mut other) = (call.words.options(3), Only::Absent, None);
     while !options.is_over() {
         if options.take("REPLACE") {
-            may_replace = true;
+            only = Only::Always;
         } else if options.take("DB") {
             other = Some(call.store.of_database(options.integer()?).await?);
         } else {
@@ -370,11 +366,6 @@ pub(crate) async fn copy(call: &Call) -> Answered {
             "ERR source and destination objects are the same",
         ));
     }
-    let only = if may_replace {
-        Only::Always
-    } else {
-        Only::Absent
-    };
     let Some(mut value) = read(&call.store, &from, (&to, only), false).await? else {
         return Ok(Reply::flag(false));
     };
@@ -382,7 +373,7 @@ pub(crate) async fn copy(call: &Call) -> Answered {
     if value.expiry == Expiry::Never && !target.is_same_keyspace(&call.store) {
         value.expiry = target.usual_expiry();
     }
-    if !may_replace && target.head(&to).await?.is_some() {
+    if only == Only::Absent && target.head(&to).await?.is_some() {
         return Ok(Reply::flag(false));
     }
     Ok(Reply::flag(write(target, value, &to, None).await?))

@@ -8,13 +8,18 @@ use bytes::Bytes;
 
 use self::reading::{Place, Search, from_end};
 use super::strings::part;
+use crate::server::redis::arguments::Arguments;
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::lines::Subject;
+use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{
     Change, End, Expiry, Kind, MAX_MEMBERS, Member, MemberChange, Only, Step, Store,
 };
+
+/// The words for the ends of a list.
+pub(super) const ENDS: [(&str, End); 2] = [("LEFT", End::Left), ("RIGHT", End::Right)];
 
 /// Most elements that one command pops.
 const MOST_TAKEN: usize = 1_000_000;
@@ -22,9 +27,15 @@ const MOST_TAKEN: usize = 1_000_000;
 /// Approximate limit on the bytes of the elements that one command pops.
 const MOST_TAKEN_BYTES: usize = 32 << 20;
 
-/// Pushes a command's values. `condition` may refuse the first of them; then the answer is 0.
-async fn push(call: &Call, end: End, mut condition: Option<Step>) -> Answered {
-    let key = call.words.key(1)?;
+/// Pushes a command's values to any list (`Always`), or to one that exists (`Present`). If it does not, the answer is 0.
+pub(crate) async fn push(call: &Call, end: End, only: Only) -> Answered {
+    let (key, mut condition) = (call.words.key(1)?, None);
+    if only == Only::Present {
+        if !call.store.has(&key, Kind::List).await? {
+            return Ok(Reply::count(0));
+        }
+        condition = call.store.only_if(&key, only);
+    }
     let mut parts = Vec::new();
     for values in call.words.rest(2).chunks(call.store.most_at_once()) {
         let values = values.to_vec();
@@ -49,30 +60,6 @@ async fn length_after(store: &Store, key: &Key, added: usize) -> Answered {
         Err(failure) if failure == Failure::WRONG_TYPE => Ok(Reply::count(added)),
         length => Ok(Reply::count(length?.max(added))),
     }
-}
-
-pub(crate) async fn lpush(call: &Call) -> Answered {
-    push(call, End::Left, None).await
-}
-
-pub(crate) async fn rpush(call: &Call) -> Answered {
-    push(call, End::Right, None).await
-}
-
-async fn push_to_some(call: &Call, end: End) -> Answered {
-    let key = call.words.key(1)?;
-    if !call.store.has(&key, Kind::List).await? {
-        return Ok(Reply::count(0));
-    }
-    push(call, end, call.store.only_if(&key, Only::Present)).await
-}
-
-pub(crate) async fn lpushx(call: &Call) -> Answered {
-    push_to_some(call, End::Left).await
-}
-
-pub(crate) async fn rpushx(call: &Call) -> Answered {
-    push_to_some(call, End::Right).await
 }
 
 /// Pops up to `most` elements from one end, fewer if they would take too much memory. `None` if there is no such list.
@@ -113,40 +100,21 @@ async fn take_part(store: &Store, key: &Key, end: End, most: usize) -> Result<Ve
     Ok(values.map(|value| value.to_bytes()).collect())
 }
 
-async fn pop(call: &Call, end: End) -> Answered {
+/// `LPOP|RPOP key [count]`.
+pub(crate) async fn pop(call: &Call, end: End) -> Answered {
     let key = call.words.key(1)?;
-    let [count] = call.words.rest(2) else {
-        if call.words.len() > 3 {
-            let is_left = end == End::Left;
-            return Err(Failure::argument_count(if is_left {
-                "lpop"
-            } else {
-                "rpop"
-            }));
+    match call.words.rest(2) {
+        [] => {
+            let taken = take(&call.store, &key, end, 1).await?;
+            Ok(Reply::found(taken.and_then(|mut taken| taken.pop())))
         }
-        let taken = take(&call.store, &key, end, 1).await?;
-        return Ok(Reply::found(taken.and_then(|mut taken| taken.pop())));
-    };
-    let count = crate::server::redis::numbers::integer(count);
-    let count = count.and_then(|count| usize::try_from(count).ok());
-    let count = count.ok_or(Failure::known(
-        "ERR value is out of range, must be positive",
-    ))?;
-    let taken = take(&call.store, &key, end, count).await?;
-    Ok(taken.map_or(Reply::NullList, Reply::list))
-}
-
-pub(crate) async fn lpop(call: &Call) -> Answered {
-    pop(call, End::Left).await
-}
-
-pub(crate) async fn rpop(call: &Call) -> Answered {
-    pop(call, End::Right).await
-}
-
-pub(crate) async fn llen(call: &Call) -> Answered {
-    let (key, store) = (call.words.key(1)?, &call.store);
-    Ok(Reply::count(store.length_about(&key, Kind::List).await?))
+        [count] => {
+            let count = numbers::count(count).ok_or(Failure::NEGATIVE)?;
+            let taken = take(&call.store, &key, end, count).await?;
+            Ok(taken.map_or(Reply::NullList, Reply::list))
+        }
+        _ => Err(call.words.wrong_number()),
+    }
 }
 
 /// Returns no elements, but fails if the key has another type.
@@ -157,19 +125,15 @@ async fn no_elements<T>(store: &Store, key: &Key) -> Result<Vec<T>, Failure> {
 
 /// Reads the elements from the first to the last position; negative ones count from the right end.
 async fn elements(store: &Store, key: &Key, first: i64, last: i64) -> Result<Vec<Member>, Failure> {
-    let count = |from: i64, to: i64| usize::try_from(to.saturating_sub(from)).ok();
     if first > last && (first < 0) == (last < 0) {
         return no_elements(store, key).await;
     }
+    let wanted = size(last.saturating_sub(first)).saturating_add(1);
     if first >= 0 && last >= 0 {
-        let wanted = count(first, last).map_or(0, |count| count.saturating_add(1));
-        let skipped = usize::try_from(first).unwrap_or(usize::MAX);
-        return from_end(store, key, false, skipped, wanted).await;
+        return from_end(store, key, false, size(first), wanted).await;
     }
     if first < 0 && last < 0 {
-        let wanted = count(first, last).map_or(0, |count| count.saturating_add(1));
-        let skipped = count(last, -1).unwrap_or(usize::MAX);
-        return from_end(store, key, true, skipped, wanted).await;
+        return from_end(store, key, true, size(-(last + 1)), wanted).await;
     }
     if last == -1 {
         // Reads everything up to the end, even if others push elements meanwhile.
@@ -346,57 +310,54 @@ fn size(number: i64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// Fails if two lists can't be changed in one update, so that no element could be moved between them.
-pub(super) fn check_together(store: &Store, from: &Key, to: &Key) -> Result<(), Failure> {
-    if store.are_together([from, to]) {
-        return Ok(());
+/// A move of an element from one end of a list to an end of another list, or of the same one.
+pub(super) struct Move {
+    pub(super) from: Key,
+    to: Key,
+    /// The end that the element is taken off, and the one that it is put onto.
+    ends: (End, End),
+}
+
+impl Move {
+    /// Parses `source destination [LEFT|RIGHT LEFT|RIGHT]`, which a timeout may follow. The arity of `RPOPLPUSH` and
+    /// `BRPOPLPUSH` leaves no room for ends.
+    pub(super) fn read(words: &Arguments) -> Result<Self, Failure> {
+        let (from, to) = (words.key(1)?, words.key(2)?);
+        let end = |at| words.options(at).take_one(&ENDS).ok_or(Failure::SYNTAX);
+        let ends = match words.rest(3) {
+            [] | [_] => (End::Right, End::Left),
+            _ => (end(3)?, end(4)?),
+        };
+        Ok(Self { from, to, ends })
     }
-    Err(Failure::known(
-        "CROSSSLOT an element can only be moved within a slot, so that it is never lost: give both lists the same {tag}, as in \
-         {jobs}todo and {jobs}doing",
-    ))
-}
 
-/// Moves an element from one end of a list to an end of another list, or of the same one. This is a single update, so
-/// the element is always in one of them.
-pub(super) async fn move_one(
-    store: &Store,
-    (from, off): (&Key, End),
-    (to, onto): (&Key, End),
-) -> Result<Option<Bytes>, Failure> {
-    check_together(store, from, to)?;
-    let step = |key: &Key, change| Step::new(key.clone(), change);
-    let pop = Change::Pop { end: off, most: 1 };
-    let push = Change::PushPopped { end: onto };
-    let moved = store.update(vec![step(from, pop), step(to, push)]).await?;
-    let taken = moved.into_iter().flatten().next();
-    let taken = taken.and_then(|taken| taken.members.into_iter().next());
-    Ok(taken.and_then(|taken| taken.value).map(|it| it.to_bytes()))
-}
+    /// Fails if the lists can't be changed in one update, so that no element could be moved between them.
+    pub(super) fn check_together(&self, store: &Store) -> Result<(), Failure> {
+        if store.are_together([&self.from, &self.to]) {
+            return Ok(());
+        }
+        Err(Failure::known(
+            "CROSSSLOT an element can only be moved within a slot, so that it is never lost: give both lists the same {tag}, as in \
+             {jobs}todo and {jobs}doing",
+        ))
+    }
 
-/// Parses `LEFT` or `RIGHT`.
-pub(super) fn read_end(call: &Call, at: usize) -> Result<End, Failure> {
-    if call.words.is(at, "LEFT") {
-        Ok(End::Left)
-    } else if call.words.is(at, "RIGHT") {
-        Ok(End::Right)
-    } else {
-        Err(Failure::SYNTAX)
+    /// Moves an element. This is a single update, so the element is always in one of the lists.
+    pub(super) async fn make(&self, store: &Store) -> Result<Option<Bytes>, Failure> {
+        self.check_together(store)?;
+        let (off, onto) = self.ends;
+        let pop = Step::new(self.from.clone(), Change::Pop { end: off, most: 1 });
+        let push = Step::new(self.to.clone(), Change::PushPopped { end: onto });
+        let moved = store.update(vec![pop, push]).await?;
+        let taken = moved.into_iter().flatten().next();
+        let taken = taken.and_then(|taken| taken.members.into_iter().next());
+        Ok(taken.and_then(|taken| taken.value).map(|it| it.to_bytes()))
     }
 }
 
-/// `LMOVE source destination LEFT|RIGHT LEFT|RIGHT`.
+/// `LMOVE source destination LEFT|RIGHT LEFT|RIGHT`, and `RPOPLPUSH source destination`.
 pub(crate) async fn lmove(call: &Call) -> Answered {
-    let (from, to) = (call.words.key(1)?, call.words.key(2)?);
-    let (off, onto) = (read_end(call, 3)?, read_end(call, 4)?);
-    let moved = move_one(&call.store, (&from, off), (&to, onto)).await?;
-    Ok(Reply::found(moved))
-}
-
-/// `RPOPLPUSH source destination`.
-pub(crate) async fn rpoplpush(call: &Call) -> Answered {
-    let (from, to) = (call.words.key(1)?, call.words.key(2)?);
-    let moved = move_one(&call.store, (&from, End::Right), (&to, End::Left)).await?;
+    let moved = Move::read(&call.words)?.make(&call.store).await?;
     Ok(Reply::found(moved))
 }
 

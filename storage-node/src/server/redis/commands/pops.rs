@@ -8,23 +8,22 @@ use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
+use crate::server::redis::shared_pops::Which;
 use crate::server::redis::store::{End, Kind, Store};
 
 /// Where elements are popped from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Off {
+pub(crate) enum Off {
     List(End),
-    /// The members with the lowest scores, or with the highest ones if `is_reverse`.
-    SortedSet {
-        is_reverse: bool,
-    },
+    /// The members with the lowest scores, or with the highest ones.
+    SortedSet(Which),
 }
 
 impl Off {
     pub(super) fn kind(self) -> Kind {
         match self {
             Self::List(_) => Kind::List,
-            Self::SortedSet { .. } => Kind::SortedSet,
+            Self::SortedSet(_) => Kind::SortedSet,
         }
     }
 }
@@ -42,31 +41,26 @@ impl Pop {
     /// Parses `numkeys key [key ...] LEFT|RIGHT [COUNT count]` from position `at` on; for sorted sets `MIN|MAX` instead
     /// of `LEFT|RIGHT`.
     pub(super) fn read(words: &Arguments, at: usize, kind: Kind) -> Result<Self, Failure> {
-        let positive = |word: &[u8], refusal| {
-            let number = numbers::integer(word).and_then(|number| usize::try_from(number).ok());
-            number.filter(|number| *number > 0).ok_or(refusal)
-        };
+        let positive =
+            |word: &[u8], refusal| numbers::count(word).filter(|it| *it > 0).ok_or(refusal);
         let few = Failure::known("ERR numkeys should be greater than 0");
         let count = positive(&words.bytes(at), few)?;
         let keys = words.rest(at + 1).get(..count).ok_or(Failure::SYNTAX)?;
         let (keys, mut options) = (read_keys(keys)?, words.options(at + 1 + count));
-        let ends = if kind == Kind::SortedSet {
-            [("MIN", false), ("MAX", true)]
-                .map(|(end, is_reverse)| (end, Off::SortedSet { is_reverse }))
+        let off = if kind == Kind::SortedSet {
+            let ends = [("MIN", Which::Lowest), ("MAX", Which::Highest)];
+            options.take_one(&ends).map(Off::SortedSet)
         } else {
-            [("LEFT", End::Left), ("RIGHT", End::Right)].map(|(name, end)| (name, Off::List(end)))
+            options.take_one(&lists::ENDS).map(Off::List)
         };
-        let end = ends.into_iter().find(|(name, _)| options.take(name));
-        let (_, off) = end.ok_or(Failure::SYNTAX)?;
+        let off = off.ok_or(Failure::SYNTAX)?;
         let most = if options.take("COUNT") {
             let few = Failure::known("ERR count should be greater than 0");
             positive(&options.value()?, few)?
         } else {
             1
         };
-        if !options.is_over() {
-            return Err(Failure::SYNTAX);
-        }
+        options.end()?;
         let most = Some(most);
         Ok(Self { keys, off, most })
     }
@@ -80,8 +74,8 @@ impl Pop {
                 let taken = taken.unwrap_or_default().into_iter();
                 taken.map(|element| vec![Reply::Bytes(element)]).collect()
             }
-            Off::SortedSet { is_reverse } => {
-                let taken = sorted_sets::take(store, key, is_reverse, most).await?;
+            Off::SortedSet(which) => {
+                let taken = sorted_sets::take(store, key, which, most).await?;
                 let taken = taken.into_iter();
                 taken
                     .map(|(name, score)| vec![Reply::Bytes(name), Reply::Float(score)])
@@ -98,7 +92,7 @@ impl Pop {
             (Some(_), Off::List(_)) => {
                 told.push(Reply::List(taken.into_iter().flatten().collect()));
             }
-            (Some(_), Off::SortedSet { .. }) => {
+            (Some(_), Off::SortedSet(_)) => {
                 told.push(Reply::List(taken.into_iter().map(Reply::List).collect()));
             }
         }
@@ -106,7 +100,8 @@ impl Pop {
     }
 }
 
-async fn pop_first(call: &Call, kind: Kind) -> Answered {
+/// `LMPOP|ZMPOP numkeys key [key ...] …`.
+pub(crate) async fn pop_first(call: &Call, kind: Kind) -> Answered {
     let pop = Pop::read(&call.words, 1, kind)?;
     for key in &pop.keys {
         if let Some(taken) = pop.take(&call.store, key).await? {
@@ -114,14 +109,6 @@ async fn pop_first(call: &Call, kind: Kind) -> Answered {
         }
     }
     Ok(Reply::NullList)
-}
-
-pub(crate) async fn lmpop(call: &Call) -> Answered {
-    pop_first(call, Kind::List).await
-}
-
-pub(crate) async fn zmpop(call: &Call) -> Answered {
-    pop_first(call, Kind::SortedSet).await
 }
 
 #[cfg(test)]
@@ -138,7 +125,7 @@ mod tests {
         };
         let pop = read("2 a b max count 5", Kind::SortedSet).unwrap();
         assert_eq!(pop.keys.len(), 2);
-        assert_eq!(pop.off, Off::SortedSet { is_reverse: true });
+        assert_eq!(pop.off, Off::SortedSet(Which::Highest));
         assert_eq!(pop.most, Some(5));
         assert_eq!(read("1 a left", Kind::List).unwrap().most, Some(1));
         for (line, kind, refusal) in [

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use annulus_proto::model::Key;
 use bytes::Bytes;
 
+use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::reply::Reply;
 use crate::server::redis::store::{Kind, MOST_AT_ONCE, Member, Start, Store};
@@ -28,13 +29,11 @@ pub(super) async fn some(
     kind: Kind,
     count: usize,
 ) -> Result<Vec<Member>, Failure> {
-    if count >= MOST_AT_ONCE && count >= store.length_about(key, kind).await? {
-        let mut all = store.all(key, kind).await?;
-        shuffle(store, &mut all);
-        all.truncate(count);
-        return Ok(all);
-    }
-    let mut members = near_random(store, (key, kind), count, count.max(FEW)).await?;
+    let mut members = if count >= MOST_AT_ONCE && count >= store.length_about(key, kind).await? {
+        store.all(key, kind).await?
+    } else {
+        near_random(store, (key, kind), count, count.max(FEW)).await?
+    };
     shuffle(store, &mut members);
     members.truncate(count);
     Ok(members)
@@ -83,7 +82,7 @@ fn below(store: &Store, end: usize) -> usize {
 
 /// Returns random members for `SRANDMEMBER`, `HRANDFIELD` and `ZRANDMEMBER` with a count, each with its value if
 /// `with_values`. If the count is negative, members may occur more than once.
-pub(super) async fn counted(
+async fn counted(
     store: &Store,
     (key, kind): (&Key, Kind),
     count: i64,
@@ -114,9 +113,27 @@ pub(super) async fn counted(
     Ok(drawn)
 }
 
-/// Returns the name of one random member, or `Null` if there is none.
-pub(super) async fn one(store: &Store, key: &Key, kind: Kind) -> Answered {
-    let found = some(store, key, kind, 1).await?;
-    let name = found.into_iter().next().map(|member| member.name);
-    Ok(Reply::found(name))
+/// Returns one random member, or as many as the count says, with their values if the last word asks for them.
+pub(super) async fn random(
+    call: &Call,
+    kind: Kind,
+    with_values: Option<&str>,
+    value: fn(Bytes) -> Reply,
+) -> Answered {
+    let key = call.words.key(1)?;
+    if call.words.len() == 2 {
+        let found = some(&call.store, &key, kind, 1).await?.pop();
+        return Ok(Reply::found(found.map(|member| member.name)));
+    }
+    let count = call.words.integer(2)?;
+    let mut options = call.words.options(3);
+    let shows_values = with_values.is_some_and(|word| options.take(word));
+    options.end()?;
+    let drawn = counted(&call.store, (&key, kind), count, shows_values);
+    let drawn = drawn.await?.into_iter();
+    if !shows_values {
+        return Ok(Reply::list(drawn.map(|(name, _)| name)));
+    }
+    let pairs = drawn.map(|(name, it)| (Reply::Bytes(name), value(it)));
+    Ok(Reply::Pairs(pairs.collect()))
 }

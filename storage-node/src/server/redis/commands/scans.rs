@@ -30,9 +30,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Most bytes of a pattern's prefix that are used to select keys.
 const MAX_PREFIX_BYTES: usize = 256;
 
+const TOO_MANY: Failure = Failure::known("ERR too many keys to read at once: use SCAN");
+
 /// Options of `SCAN` and similar commands after the cursor.
 struct Wanted {
-    pattern: Option<Bytes>,
+    pattern: Bytes,
     count: usize,
     /// Type of the wanted keys; only for `SCAN`.
     type_name: Option<Bytes>,
@@ -41,15 +43,14 @@ struct Wanted {
 impl Wanted {
     fn read(mut options: Options<'_>) -> Result<Self, Failure> {
         let mut wanted = Self {
-            pattern: None,
+            pattern: Bytes::from_static(b"*"),
             count: LEAST,
             type_name: None,
         };
         while !options.is_over() {
             if options.take("MATCH") {
-                let pattern = options.value()?;
-                glob::check_length(pattern.len())?;
-                wanted.pattern = Some(pattern);
+                wanted.pattern = options.value()?;
+                glob::check_length(wanted.pattern.len())?;
             } else if options.take("TYPE") {
                 wanted.type_name = Some(options.value()?);
             } else if options.take("COUNT") {
@@ -63,21 +64,6 @@ impl Wanted {
             }
         }
         Ok(wanted)
-    }
-
-    fn keep_fitting<T>(
-        &self,
-        items: &mut Vec<T>,
-        name_of: impl Fn(&T) -> &[u8],
-    ) -> Result<(), Failure> {
-        let pattern = self.pattern.as_deref();
-        pattern.map_or(Ok(()), |pattern| {
-            glob::keep_fitting(pattern, items, name_of)
-        })
-    }
-
-    fn prefix(&self) -> Bytes {
-        prefix(self.pattern.as_deref().unwrap_or(b"*"))
     }
 }
 
@@ -97,12 +83,13 @@ pub(crate) async fn scan(call: &Call) -> Answered {
     let after = Cursor::read(&call.words.bytes(1))?.after().map(Token);
     let wanted = Wanted::read(call.words.options(2))?;
     let store = &call.store;
-    let listed = store.keys(wanted.prefix(), after, wanted.count + 1).await?;
+    let prefix = prefix(&wanted.pattern);
+    let listed = store.keys(prefix, after, wanted.count + 1).await?;
     let keys = listed.keys.into_iter();
     let places = keys.map(|key| (store.token(&key).map_or(0, |token| token.0), key));
     let mut found: Vec<_> = places.collect();
     let next = end_page(&mut found, listed.next.map(|token| token.0));
-    wanted.keep_fitting(&mut found, |(_, key)| key.as_bytes())?;
+    glob::keep_fitting(&wanted.pattern, &mut found, |(_, key)| key.as_bytes())?;
     found.retain(|(_, key)| store.door.cluster.shows(key));
     let mut keys: Vec<Key> = found.into_iter().map(|(_, key)| key).collect();
     if let Some(name) = &wanted.type_name {
@@ -137,9 +124,7 @@ async fn for_all(
             return Ok(());
         }
         if store.door.clock.now() > until {
-            return Err(Failure::known(
-                "ERR too many keys to read at once: use SCAN",
-            ));
+            return Err(TOO_MANY);
         }
         after = listed.next;
     }
@@ -160,9 +145,7 @@ pub(crate) async fn keys(call: &Call) -> Answered {
         let bytes: usize = bytes.sum();
         taken += bytes;
         if found.len() + keys.len() > MOST || taken > most_bytes {
-            return Err(Failure::known(
-                "ERR too many keys to read at once: use SCAN",
-            ));
+            return Err(TOO_MANY);
         }
         call.store.reserve(bytes)?;
         // A name may keep its whole page in memory.
@@ -232,19 +215,8 @@ pub(crate) async fn flushdb(call: &Call) -> Answered {
     }
 }
 
-pub(crate) async fn sscan(call: &Call) -> Answered {
-    scan_members(call, Kind::Set).await
-}
-
-pub(crate) async fn hscan(call: &Call) -> Answered {
-    scan_members(call, Kind::Map).await
-}
-
-pub(crate) async fn zscan(call: &Call) -> Answered {
-    scan_members(call, Kind::SortedSet).await
-}
-
-async fn scan_members(call: &Call, kind: Kind) -> Answered {
+/// `HSCAN|SSCAN|ZSCAN key cursor [MATCH pattern] [COUNT count]`.
+pub(crate) async fn scan_members(call: &Call, kind: Kind) -> Answered {
     let (key, cursor) = (call.words.key(1)?, Cursor::read(&call.words.bytes(2))?);
     let wanted = Wanted::read(call.words.options(3))?;
     if wanted.type_name.is_some() {
@@ -258,7 +230,7 @@ async fn scan_members(call: &Call, kind: Kind) -> Answered {
     let members = read.members.into_iter();
     let mut members: Vec<(u64, Member)> = members.map(|it| (place(&it.id), it)).collect();
     let next = end_page(&mut members, read.next.map(|id| place(&id)));
-    wanted.keep_fitting(&mut members, |(_, member)| &member.name)?;
+    glob::keep_fitting(&wanted.pattern, &mut members, |(_, member)| &member.name)?;
     let fitting = members.into_iter().map(|(_, member)| member);
     let has_values = kind != Kind::Set;
     let shown = fitting.flat_map(|member| {

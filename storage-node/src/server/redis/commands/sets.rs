@@ -6,10 +6,11 @@ use annulus_proto::model::Key;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{hashes, samples};
+use super::samples;
 use crate::server::redis::arguments::{Arguments, pop_count, read_keys};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
+use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
 use crate::server::redis::shared_pops::{Popped, Which};
 use crate::server::redis::store::{
@@ -29,17 +30,6 @@ pub(crate) async fn sadd(call: &Call) -> Answered {
     let added = call.store.change_members(&key, Kind::Set, puts).await?;
     let new = added.iter().filter(|answer| !answer.existed);
     Ok(Reply::count(new.count()))
-}
-
-pub(crate) async fn srem(call: &Call) -> Answered {
-    let removed = hashes::remove(call, &call.words.key(1)?, Kind::Set).await?;
-    Ok(Reply::count(removed))
-}
-
-pub(crate) async fn scard(call: &Call) -> Answered {
-    let key = call.words.key(1)?;
-    let length = call.store.length_about(&key, Kind::Set).await?;
-    Ok(Reply::count(length))
 }
 
 async fn are_in(call: &Call) -> Result<Vec<Reply>, Failure> {
@@ -75,7 +65,7 @@ pub(crate) async fn smembers(call: &Call) -> Answered {
 
 /// How several sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Combined {
+pub(crate) enum Combined {
     Union,
     Intersection,
     /// The members of the first set that are in none of the others.
@@ -141,57 +131,37 @@ async fn combine_keys(
     Ok(combine(combined, at_once(reads).await?))
 }
 
-pub(crate) async fn sunion(call: &Call) -> Answered {
+/// `SUNION|SINTER|SDIFF key [key ...]`.
+pub(crate) async fn show(call: &Call, combined: Combined) -> Answered {
     let keys = call.words.keys(1)?;
-    Ok(reply(combine_keys(call, Combined::Union, &keys).await?))
+    Ok(reply(combine_keys(call, combined, &keys).await?))
 }
 
-pub(crate) async fn sinter(call: &Call) -> Answered {
-    let keys = call.words.keys(1)?;
-    Ok(reply(
-        combine_keys(call, Combined::Intersection, &keys).await?,
-    ))
-}
-
-pub(crate) async fn sdiff(call: &Call) -> Answered {
-    let keys = call.words.keys(1)?;
-    Ok(reply(
-        combine_keys(call, Combined::Difference, &keys).await?,
-    ))
-}
-
-/// Parses `numkeys key [key ...] [LIMIT limit]`. Returns the keys, and the limit if it is not 0.
-pub(super) fn counted_keys(words: &Arguments) -> Result<(Vec<Key>, Option<usize>), Failure> {
-    let count = words
-        .integer(1)
-        .ok()
-        .and_then(|count| usize::try_from(count).ok());
-    let count = count.filter(|count| *count > 0);
+/// Parses `numkeys key [key ...] [LIMIT limit]`. Returns the keys, and the most members to count.
+pub(super) fn counted_keys(words: &Arguments) -> Result<(Vec<Key>, usize), Failure> {
+    let count = numbers::count(&words.bytes(1)).filter(|count| *count > 0);
     let count = count.ok_or(Failure::known("ERR numkeys should be greater than 0"))?;
     let keys = words.rest(2).get(..count).ok_or(Failure::known(
         "ERR Number of keys can't be greater than number of args",
     ))?;
     let (keys, mut options) = (read_keys(keys)?, words.options(2 + count));
-    let mut limit = None;
-    while !options.is_over() {
-        if !options.take("LIMIT") {
-            return Err(Failure::SYNTAX);
-        }
-        let number = options.value()?;
-        let number = crate::server::redis::numbers::integer(&number);
-        let number = number.and_then(|number| usize::try_from(number).ok());
-        limit = Some(number.ok_or(Failure::known("ERR LIMIT can't be negative"))?);
+    let mut limit = 0;
+    while options.take("LIMIT") {
+        let number = numbers::count(&options.value()?);
+        limit = number.ok_or(Failure::known("ERR LIMIT can't be negative"))?;
     }
-    Ok((keys, limit.filter(|limit| *limit > 0)))
+    options.end()?;
+    Ok((keys, if limit == 0 { usize::MAX } else { limit }))
 }
 
 pub(crate) async fn sintercard(call: &Call) -> Answered {
     let (keys, limit) = counted_keys(&call.words)?;
     let common = combine_keys(call, Combined::Intersection, &keys).await?;
-    Ok(Reply::count(common.len().min(limit.unwrap_or(usize::MAX))))
+    Ok(Reply::count(common.len().min(limit)))
 }
 
-async fn store(call: &Call, combined: Combined) -> Answered {
+/// `SUNIONSTORE|SINTERSTORE|SDIFFSTORE destination key [key ...]`.
+pub(crate) async fn keep(call: &Call, combined: Combined) -> Answered {
     let (key, keys) = (call.words.key(1)?, call.words.keys(2)?);
     let make = || async {
         let names = combine_keys(call, combined, &keys).await?;
@@ -199,18 +169,6 @@ async fn store(call: &Call, combined: Combined) -> Answered {
     };
     let count = call.store.replace((&key, Kind::Set), &keys, make).await?;
     Ok(Reply::count(count))
-}
-
-pub(crate) async fn sunionstore(call: &Call) -> Answered {
-    store(call, Combined::Union).await
-}
-
-pub(crate) async fn sinterstore(call: &Call) -> Answered {
-    store(call, Combined::Intersection).await
-}
-
-pub(crate) async fn sdiffstore(call: &Call) -> Answered {
-    store(call, Combined::Difference).await
 }
 
 /// Both sets change atomically if they are in the same slot; otherwise the member is in both for a moment.
@@ -253,7 +211,7 @@ pub(crate) async fn smove(call: &Call) -> Answered {
 }
 
 pub(crate) async fn srandmember(call: &Call) -> Answered {
-    hashes::random(call, Kind::Set, None, Reply::Bytes).await
+    samples::random(call, Kind::Set, None, Reply::Bytes).await
 }
 
 /// Only the client that removes a member gets it; others get another one.

@@ -28,7 +28,7 @@ fn still(store: &Store, text: &Text, tries: usize) -> Only {
     }
 }
 
-fn set_to(value: Bytes, only: Only) -> Change {
+pub(super) fn set_to(value: Bytes, only: Only) -> Change {
     let value = Scalar::Text(value);
     Change::Set { value, only }
 }
@@ -61,7 +61,7 @@ impl SetOptions {
                 let expiry = if options.take("KEEPTTL") {
                     Some(Expiry::Keep)
                 } else {
-                    take_expiry(call, &mut options, "set")?
+                    take_expiry(call, &mut options)?
                 };
                 if expiry.is_none() || set.expiry.is_some() {
                     return Err(Failure::SYNTAX);
@@ -181,11 +181,9 @@ pub(crate) async fn getex(call: &Call) -> Answered {
     let expiry = if options.take("PERSIST") {
         Some(Expiry::Never)
     } else {
-        take_expiry(call, &mut options, "getex")?
+        take_expiry(call, &mut options)?
     };
-    if !options.is_over() {
-        return Err(Failure::SYNTAX);
-    }
+    options.end()?;
     if let Some(expiry) = expiry.filter(|_| !call.store.is_in_transaction()) {
         let expire = Step::new(key, Change::Expire).with_expiry(expiry);
         return get_and_change(&call.store, expire).await;
@@ -209,16 +207,9 @@ pub(crate) async fn setnx(call: &Call) -> Answered {
     Ok(Reply::flag(answer.is_some()))
 }
 
-pub(crate) async fn setex(call: &Call) -> Answered {
-    set_for(call, Unit::Seconds, "setex").await
-}
-
-pub(crate) async fn psetex(call: &Call) -> Answered {
-    set_for(call, Unit::Milliseconds, "psetex").await
-}
-
-async fn set_for(call: &Call, unit: Unit, command: &str) -> Answered {
-    let expiry = time_to_live(call, unit, call.words.integer(2)?, command)?;
+/// `SETEX|PSETEX key time value`.
+pub(crate) async fn setex(call: &Call, unit: Unit) -> Answered {
+    let expiry = time_to_live(call, unit, call.words.integer(2)?)?;
     let change = set_to(call.words.bytes(3), Only::Always);
     call.store
         .change(&call.words.key(1)?, change, expiry)
@@ -242,12 +233,9 @@ pub(crate) async fn mget(call: &Call) -> Answered {
 }
 
 /// Returns one step per key; if a key is given several times, its last value counts.
-fn set_steps(call: &Call, command: &str, only: Only) -> Result<Vec<Step>, Failure> {
-    let (pairs, []) = call.words.rest(1).as_chunks() else {
-        return Err(Failure::argument_count(command));
-    };
+fn set_steps(call: &Call, only: Only) -> Result<Vec<Step>, Failure> {
     let mut values = BTreeMap::new();
-    for [key, value] in pairs {
+    for [key, value] in call.words.pairs(1)? {
         values.insert(Key::new(key.clone())?, value.clone());
     }
     let steps = values.into_iter().map(|(key, value)| Step {
@@ -260,14 +248,14 @@ fn set_steps(call: &Call, command: &str, only: Only) -> Result<Vec<Step>, Failur
 
 /// Keys of the same slot are set atomically, but different slots at different times.
 pub(crate) async fn mset(call: &Call) -> Answered {
-    let steps = set_steps(call, "mset", Only::Always)?;
+    let steps = set_steps(call, Only::Always)?;
     call.store.change_all(steps).await?;
     Ok(Reply::OK)
 }
 
 /// Sets all keys or none, so they must be in the same slot.
 pub(crate) async fn msetnx(call: &Call) -> Answered {
-    let steps = set_steps(call, "msetnx", Only::Absent)?;
+    let steps = set_steps(call, Only::Absent)?;
     if !call.store.are_together(steps.iter().map(|step| &step.key)) {
         return Err(Failure::CROSS_SLOT);
     }
@@ -359,14 +347,6 @@ pub(crate) async fn getrange(call: &Call) -> Answered {
     Ok(Reply::Bytes(part.unwrap_or_default()))
 }
 
-pub(crate) async fn incr(call: &Call) -> Answered {
-    add(call, 1).await
-}
-
-pub(crate) async fn decr(call: &Call) -> Answered {
-    add(call, -1).await
-}
-
 pub(crate) async fn incrby(call: &Call) -> Answered {
     add(call, call.words.integer(2)?).await
 }
@@ -377,7 +357,8 @@ pub(crate) async fn decrby(call: &Call) -> Answered {
     add(call, number).await
 }
 
-async fn add(call: &Call, number: i64) -> Answered {
+/// Adds to the number at the command's key.
+pub(crate) async fn add(call: &Call, number: i64) -> Answered {
     let (key, add) = (call.words.key(1)?, Change::Add(number));
     let answer = call.store.change(&key, add, Expiry::Keep).await?;
     sum_reply(answer.and_then(|answer| answer.value).as_ref())

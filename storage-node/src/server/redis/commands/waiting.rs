@@ -9,14 +9,14 @@ use annulus_cluster::access::Right;
 use annulus_proto::model::Key;
 use tokio::time::sleep;
 
-use super::lists::{check_together, move_one, read_end};
+use super::lists::Move;
 use super::pops::{Off, Pop};
 use crate::server::redis::arguments::read_keys;
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
 use crate::server::redis::numbers;
 use crate::server::redis::reply::Reply;
-use crate::server::redis::store::{End, Kind};
+use crate::server::redis::store::Kind;
 
 /// Longest wait, also for clients that want to wait forever: some of them have disappeared without closing the
 /// connection.
@@ -32,10 +32,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 enum Wanted {
     Pop(Pop),
     /// A pop whose element is moved to another list.
-    Move {
-        from: (Key, End),
-        to: (Key, End),
-    },
+    Move(Move),
 }
 
 impl Wanted {
@@ -59,12 +56,11 @@ impl Wanted {
                 }
                 Ok(None)
             }
-            Self::Move { from, to } => {
-                if !is_ready(call, (&from.0, Kind::List), waits).await? {
+            Self::Move(wanted) => {
+                if !is_ready(call, (&wanted.from, Kind::List), waits).await? {
                     return Ok(None);
                 }
-                let moved = move_one(store, (&from.0, from.1), (&to.0, to.1)).await?;
-                Ok(moved.map(Reply::Bytes))
+                Ok(wanted.make(store).await?.map(Reply::Bytes))
             }
         }
     }
@@ -106,7 +102,7 @@ async fn wait_for(call: &Call, wanted: Wanted, wait: Duration) -> Answered {
         if call.store.is_in_transaction() {
             return Ok(match wanted {
                 Wanted::Pop(_) => Reply::NullList,
-                Wanted::Move { .. } => Reply::Null,
+                Wanted::Move(_) => Reply::Null,
             });
         }
         waiting.get_or_insert_with(|| call.store.door.clients.wait());
@@ -124,7 +120,7 @@ async fn wait_for(call: &Call, wanted: Wanted, wait: Duration) -> Answered {
 }
 
 /// `BLPOP|BRPOP|BZPOPMIN|BZPOPMAX key [key ...] timeout`.
-async fn pop(call: &Call, off: Off) -> Answered {
+pub(crate) async fn pop(call: &Call, off: Off) -> Answered {
     let words = call.words.rest(1);
     let (wait, keys) = words.split_last().ok_or(Failure::SYNTAX)?;
     let (wait, keys, most) = (read_wait(wait)?, read_keys(keys)?, None);
@@ -132,35 +128,18 @@ async fn pop(call: &Call, off: Off) -> Answered {
 }
 
 /// `BLMPOP|BZMPOP timeout numkeys key [key ...] …`.
-async fn pop_some(call: &Call, kind: Kind) -> Answered {
+pub(crate) async fn pop_some(call: &Call, kind: Kind) -> Answered {
     let wait = read_wait(&call.words.bytes(1))?;
     let pop = Pop::read(&call.words, 2, kind)?;
     wait_for(call, Wanted::Pop(pop), wait).await
 }
 
-async fn move_once_there(
-    call: &Call,
-    (from, to): ((Key, End), (Key, End)),
-    wait: &[u8],
-) -> Answered {
-    let wait = read_wait(wait)?;
-    check_together(&call.store, &from.0, &to.0)?;
-    wait_for(call, Wanted::Move { from, to }, wait).await
-}
-
-/// `BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout`.
+/// `BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout`, and `BRPOPLPUSH source destination timeout`.
 pub(crate) async fn blmove(call: &Call) -> Answered {
-    let (from, to) = (call.words.key(1)?, call.words.key(2)?);
-    let from = (from, read_end(call, 3)?);
-    let to = (to, read_end(call, 4)?);
-    move_once_there(call, (from, to), &call.words.bytes(5)).await
-}
-
-/// `BRPOPLPUSH source destination timeout`.
-pub(crate) async fn brpoplpush(call: &Call) -> Answered {
-    let from = (call.words.key(1)?, End::Right);
-    let to = (call.words.key(2)?, End::Left);
-    move_once_there(call, (from, to), &call.words.bytes(3)).await
+    let wanted = Move::read(&call.words)?;
+    let wait = read_wait(call.words.last().ok_or(Failure::SYNTAX)?)?;
+    wanted.check_together(&call.store)?;
+    wait_for(call, Wanted::Move(wanted), wait).await
 }
 
 /// Parses a timeout in seconds, which may have a fraction; 0 means forever.
@@ -176,30 +155,6 @@ fn read_wait(word: &[u8]) -> Result<Duration, Failure> {
     } else {
         wait.min(LONGEST)
     })
-}
-
-pub(crate) async fn blpop(call: &Call) -> Answered {
-    pop(call, Off::List(End::Left)).await
-}
-
-pub(crate) async fn brpop(call: &Call) -> Answered {
-    pop(call, Off::List(End::Right)).await
-}
-
-pub(crate) async fn blmpop(call: &Call) -> Answered {
-    pop_some(call, Kind::List).await
-}
-
-pub(crate) async fn bzpopmin(call: &Call) -> Answered {
-    pop(call, Off::SortedSet { is_reverse: false }).await
-}
-
-pub(crate) async fn bzpopmax(call: &Call) -> Answered {
-    pop(call, Off::SortedSet { is_reverse: true }).await
-}
-
-pub(crate) async fn bzmpop(call: &Call) -> Answered {
-    pop_some(call, Kind::SortedSet).await
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::ranges::Scored;
 use super::{put_scored, reply, score};
-use crate::server::redis::arguments::{Arguments, read_keys, shorten};
+use crate::server::redis::arguments::{Arguments, read_keys};
 use crate::server::redis::call::Call;
 use crate::server::redis::commands::sets::{Combined, counted_keys};
 use crate::server::redis::failure::{Answered, Failure};
@@ -46,22 +46,27 @@ struct Asked {
 }
 
 impl Asked {
+    /// Describes a command on these keys without options.
+    fn new(keys: Vec<Key>) -> Self {
+        Self {
+            weights: vec![1.0; keys.len()],
+            keys,
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+        }
+    }
+
     fn read(words: &Arguments, at: usize, combined: Combined) -> Result<Self, Failure> {
         let count = words.integer(at)?;
         let count = usize::try_from(count).ok().filter(|count| *count > 0);
         let count = count.ok_or_else(|| {
-            let command = shorten(&words.bytes(0)).to_lowercase();
+            let command = words.name();
             Failure::new(&format!(
                 "at least 1 input key is needed for '{command}' command"
             ))
         })?;
         let keys = words.rest(at + 1).get(..count).ok_or(Failure::SYNTAX)?;
-        let mut asked = Self {
-            keys: read_keys(keys)?,
-            weights: vec![1.0; count],
-            aggregate: Aggregate::Sum,
-            with_scores: false,
-        };
+        let mut asked = Self::new(read_keys(keys)?);
         let mut options = words.options(at + 1 + count);
         while !options.is_over() {
             if options.take("WITHSCORES") {
@@ -145,7 +150,8 @@ async fn combine_keys(call: &Call, combined: Combined, asked: &Asked) -> Result<
     Ok(combine(combined, asked, sets))
 }
 
-async fn show(call: &Call, combined: Combined) -> Answered {
+/// `ZUNION|ZINTER|ZDIFF numkeys key [key ...] …`.
+pub(crate) async fn show(call: &Call, combined: Combined) -> Answered {
     let asked = Asked::read(&call.words, 1, combined)?;
     let found = combine_keys(call, combined, &asked).await?.into_iter();
     let found = found.map(|(name, score)| Scored {
@@ -159,7 +165,8 @@ async fn show(call: &Call, combined: Combined) -> Answered {
     Ok(reply(found, asked.with_scores))
 }
 
-async fn keep(call: &Call, combined: Combined) -> Answered {
+/// `ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE destination numkeys key [key ...] …`.
+pub(crate) async fn keep(call: &Call, combined: Combined) -> Answered {
     let asked = Asked::read(&call.words, 2, combined)?;
     if asked.with_scores {
         return Err(Failure::SYNTAX);
@@ -173,40 +180,11 @@ async fn keep(call: &Call, combined: Combined) -> Answered {
     Ok(Reply::count(count))
 }
 
-pub(crate) async fn zunion(call: &Call) -> Answered {
-    show(call, Combined::Union).await
-}
-
-pub(crate) async fn zinter(call: &Call) -> Answered {
-    show(call, Combined::Intersection).await
-}
-
-pub(crate) async fn zdiff(call: &Call) -> Answered {
-    show(call, Combined::Difference).await
-}
-
-pub(crate) async fn zunionstore(call: &Call) -> Answered {
-    keep(call, Combined::Union).await
-}
-
-pub(crate) async fn zinterstore(call: &Call) -> Answered {
-    keep(call, Combined::Intersection).await
-}
-
-pub(crate) async fn zdiffstore(call: &Call) -> Answered {
-    keep(call, Combined::Difference).await
-}
-
 pub(crate) async fn zintercard(call: &Call) -> Answered {
     let (keys, limit) = counted_keys(&call.words)?;
-    let asked = Asked {
-        weights: vec![1.0; keys.len()],
-        keys,
-        aggregate: Aggregate::Sum,
-        with_scores: false,
-    };
+    let asked = Asked::new(keys);
     let common = combine_keys(call, Combined::Intersection, &asked).await?;
-    Ok(Reply::count(common.len().min(limit.unwrap_or(usize::MAX))))
+    Ok(Reply::count(common.len().min(limit)))
 }
 
 #[cfg(test)]

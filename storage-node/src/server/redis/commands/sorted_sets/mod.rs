@@ -1,7 +1,7 @@
 //! Commands on sorted sets. Members are not stored in the order of their scores, so commands for positions or ranges
 //! read the whole set.
 
-mod combined;
+pub(crate) mod combined;
 mod ranges;
 
 use std::cmp::Ordering;
@@ -10,11 +10,9 @@ use annulus_proto::model::Key;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-pub(crate) use self::combined::{
-    zdiff, zdiffstore, zinter, zintercard, zinterstore, zunion, zunionstore,
-};
+pub(crate) use self::ranges::{Bounds, Order};
 use self::ranges::{By, Range, Scored};
-use super::hashes;
+use super::samples;
 use crate::server::redis::arguments::{Options, pop_count};
 use crate::server::redis::call::Call;
 use crate::server::redis::failure::{Answered, Failure};
@@ -71,38 +69,27 @@ struct AddOptions {
 
 impl AddOptions {
     fn read(options: &mut Options<'_>) -> Result<Self, Failure> {
-        let (mut are_there, mut orders, mut add) = (Vec::new(), Vec::new(), Self::default());
-        loop {
-            if options.take("NX") {
-                are_there.push(false);
-            } else if options.take("XX") {
-                are_there.push(true);
-            } else if options.take("GT") {
-                orders.push(Ordering::Greater);
-            } else if options.take("LT") {
-                orders.push(Ordering::Less);
-            } else if options.take("CH") {
-                add.counts_changed = true;
-            } else if options.take("INCR") {
-                add.adds = true;
-            } else {
-                break;
-            }
-        }
-        are_there.dedup();
-        orders.dedup();
-        if are_there.len() > 1 {
+        let [nx, xx, gt, lt, ch, incr] = options.take_flags(["NX", "XX", "GT", "LT", "CH", "INCR"]);
+        if nx && xx {
             return Err(Failure::known(
                 "ERR XX and NX options at the same time are not compatible",
             ));
         }
-        if orders.len() > 1 || (are_there == [false] && !orders.is_empty()) {
+        if (gt && lt) || (nx && (gt || lt)) {
             return Err(Failure::known(
                 "ERR GT, LT, and/or NX options at the same time are not compatible",
             ));
         }
-        (add.are_there, add.order) = (are_there.pop(), orders.pop());
-        Ok(add)
+        Ok(Self {
+            are_there: (nx || xx).then_some(xx),
+            order: (gt || lt).then_some(if gt {
+                Ordering::Greater
+            } else {
+                Ordering::Less
+            }),
+            counts_changed: ch,
+            adds: incr,
+        })
     }
 
     fn only(self) -> Only {
@@ -224,17 +211,6 @@ pub(crate) async fn zincrby(call: &Call) -> Answered {
     Ok(new.map_or(Reply::Null, Reply::Float))
 }
 
-pub(crate) async fn zrem(call: &Call) -> Answered {
-    let removed = hashes::remove(call, &call.words.key(1)?, Kind::SortedSet).await?;
-    Ok(Reply::count(removed))
-}
-
-pub(crate) async fn zcard(call: &Call) -> Answered {
-    let key = call.words.key(1)?;
-    let length = call.store.length_about(&key, Kind::SortedSet).await?;
-    Ok(Reply::count(length))
-}
-
 async fn scores(call: &Call) -> Result<Vec<Reply>, Failure> {
     let (key, names) = (call.words.key(1)?, call.words.rest(2).to_vec());
     let found = call.store.members(&key, Kind::SortedSet, names).await?;
@@ -253,19 +229,11 @@ pub(crate) async fn zmscore(call: &Call) -> Answered {
     Ok(Reply::List(scores(call).await?))
 }
 
-async fn count(call: &Call, by: By) -> Answered {
+/// `ZCOUNT|ZLEXCOUNT key min max`.
+pub(crate) async fn count(call: &Call, bounds: Bounds) -> Answered {
+    let by = By::read(&call.words, 2, bounds, Order::Ascending)?;
     let set = read(&call.store, &call.words.key(1)?).await?;
     Ok(Reply::count(by.places(&set).len()))
-}
-
-pub(crate) async fn zcount(call: &Call) -> Answered {
-    let by = By::read_scores(&call.words.bytes(2), &call.words.bytes(3))?;
-    count(call, by).await
-}
-
-pub(crate) async fn zlexcount(call: &Call) -> Answered {
-    let by = By::read_names(&call.words.bytes(2), &call.words.bytes(3))?;
-    count(call, by).await
 }
 
 async fn show(call: &Call, range: Range) -> Answered {
@@ -277,49 +245,21 @@ pub(crate) async fn zrange(call: &Call) -> Answered {
     show(call, Range::read(&call.words, 2)?).await
 }
 
-pub(crate) async fn zrevrange(call: &Call) -> Answered {
-    let by = By::read_places(&call.words, 2)?;
-    let range = Range::read_older(by, true, &call.words)?;
-    if range.limit.is_some() {
-        return Err(Failure::SYNTAX);
-    }
-    show(call, range).await
+/// `ZREVRANGE`, `ZRANGEBYSCORE` and the other older commands, whose kind of range is in their name.
+pub(crate) async fn older_range(call: &Call, bounds: Bounds, order: Order) -> Answered {
+    show(call, Range::read_older(&call.words, bounds, order)?).await
 }
 
-pub(crate) async fn zrangebyscore(call: &Call) -> Answered {
-    let by = By::read_scores(&call.words.bytes(2), &call.words.bytes(3))?;
-    show(call, Range::read_older(by, false, &call.words)?).await
-}
-
-pub(crate) async fn zrevrangebyscore(call: &Call) -> Answered {
-    let by = By::read_scores(&call.words.bytes(3), &call.words.bytes(2))?;
-    show(call, Range::read_older(by, true, &call.words)?).await
-}
-
-pub(crate) async fn zrangebylex(call: &Call) -> Answered {
-    let by = By::read_names(&call.words.bytes(2), &call.words.bytes(3))?;
-    show(call, Range::read_older(by, false, &call.words)?).await
-}
-
-pub(crate) async fn zrevrangebylex(call: &Call) -> Answered {
-    let by = By::read_names(&call.words.bytes(3), &call.words.bytes(2))?;
-    show(call, Range::read_older(by, true, &call.words)?).await
-}
-
-async fn rank(call: &Call, is_reverse: bool) -> Answered {
+/// `ZRANK|ZREVRANK key member`.
+pub(crate) async fn rank(call: &Call, order: Order) -> Answered {
     let (key, name) = (call.words.key(1)?, call.words.bytes(2));
     let set = read(&call.store, &key).await?;
     let place = set.iter().position(|member| member.name == name);
-    let place = place.map(|at| if is_reverse { set.len() - 1 - at } else { at });
+    let place = place.map(|at| match order {
+        Order::Ascending => at,
+        Order::Descending => set.len() - 1 - at,
+    });
     Ok(place.map_or(Reply::Null, Reply::count))
-}
-
-pub(crate) async fn zrank(call: &Call) -> Answered {
-    rank(call, false).await
-}
-
-pub(crate) async fn zrevrank(call: &Call) -> Answered {
-    rank(call, true).await
 }
 
 /// Returns the changes that remove members which were read, unless others have changed or removed them.
@@ -335,19 +275,14 @@ fn those_removed(members: Vec<Scored>, answers: Vec<MemberAnswer>) -> Vec<Scored
     removed.map(|(member, _)| member).collect()
 }
 
-/// Pops up to `most` members with the lowest scores, or the highest ones if `is_reverse`.
+/// Pops up to `most` members with the lowest scores, or the highest ones.
 pub(super) async fn take(
     store: &Store,
     key: &Key,
-    is_reverse: bool,
+    which: Which,
     most: usize,
 ) -> Result<Popped, Failure> {
-    let which = if is_reverse {
-        Which::Highest
-    } else {
-        Which::Lowest
-    };
-    let take = |most| -> BoxFuture<'_, _> { Box::pin(take_alone(store, key, is_reverse, most)) };
+    let take = |most| -> BoxFuture<'_, _> { Box::pin(take_alone(store, key, which, most)) };
     store.pop_together(key, which, most, &take).await
 }
 
@@ -355,13 +290,13 @@ pub(super) async fn take(
 async fn take_alone(
     store: &Store,
     key: &Key,
-    is_reverse: bool,
+    which: Which,
     most: usize,
 ) -> Result<Popped, Failure> {
     let until = store.patience();
     loop {
         let mut set = read(store, key).await?;
-        if is_reverse {
+        if which == Which::Highest {
             set.reverse();
         }
         set.truncate(most);
@@ -381,9 +316,9 @@ async fn take_alone(
 }
 
 /// `ZPOPMIN|ZPOPMAX key [count]`.
-async fn pop(call: &Call, is_reverse: bool) -> Answered {
+pub(crate) async fn pop(call: &Call, which: Which) -> Answered {
     let (count, is_list) = pop_count(&call.words)?;
-    let taken = take(&call.store, &call.words.key(1)?, is_reverse, count).await?;
+    let taken = take(&call.store, &call.words.key(1)?, which, count).await?;
     let taken = taken.into_iter();
     let pairs = taken.map(|(name, score)| (Reply::Bytes(name), Reply::Float(score)));
     Ok(if is_list {
@@ -393,15 +328,9 @@ async fn pop(call: &Call, is_reverse: bool) -> Answered {
     })
 }
 
-pub(crate) async fn zpopmin(call: &Call) -> Answered {
-    pop(call, false).await
-}
-
-pub(crate) async fn zpopmax(call: &Call) -> Answered {
-    pop(call, true).await
-}
-
-async fn remove_range(call: &Call, by: By) -> Answered {
+/// `ZREMRANGEBYRANK|ZREMRANGEBYSCORE|ZREMRANGEBYLEX key min max`.
+pub(crate) async fn remove_range(call: &Call, bounds: Bounds) -> Answered {
+    let by = By::read(&call.words, 2, bounds, Order::Ascending)?;
     let key = call.words.key(1)?;
     let (until, mut removed) = (call.store.patience(), 0);
     loop {
@@ -422,23 +351,9 @@ async fn remove_range(call: &Call, by: By) -> Answered {
     }
 }
 
-pub(crate) async fn zremrangebyrank(call: &Call) -> Answered {
-    remove_range(call, By::read_places(&call.words, 2)?).await
-}
-
-pub(crate) async fn zremrangebyscore(call: &Call) -> Answered {
-    let by = By::read_scores(&call.words.bytes(2), &call.words.bytes(3))?;
-    remove_range(call, by).await
-}
-
-pub(crate) async fn zremrangebylex(call: &Call) -> Answered {
-    let by = By::read_names(&call.words.bytes(2), &call.words.bytes(3))?;
-    remove_range(call, by).await
-}
-
 pub(crate) async fn zrandmember(call: &Call) -> Answered {
     let shown = |text: Bytes| Reply::Float(score(&text));
-    hashes::random(call, Kind::SortedSet, Some("WITHSCORES"), shown).await
+    samples::random(call, Kind::SortedSet, Some("WITHSCORES"), shown).await
 }
 
 /// `ZRANGESTORE destination source min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]`.

@@ -18,6 +18,21 @@ pub(super) struct Scored {
     pub(super) version: u64,
 }
 
+/// What the two bounds of a range are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bounds {
+    Places,
+    Scores,
+    Names,
+}
+
+/// Order in which a command goes through a sorted set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Ascending,
+    Descending,
+}
+
 /// First and last member of a range, by position, score or name.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum By {
@@ -29,24 +44,33 @@ pub(super) enum By {
 /// A range of a sorted set, as requested by a command.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Range {
-    pub(super) by: By,
-    /// Whether the order is from the highest to the lowest.
-    pub(super) is_reverse: bool,
+    by: By,
+    order: Order,
     /// Number of members to skip within the range, and the most to return. A negative number skips or returns all.
-    pub(super) limit: Option<(i64, i64)>,
+    limit: Option<(i64, i64)>,
     pub(super) with_scores: bool,
 }
 
 impl By {
-    pub(super) fn read_places(words: &Arguments, at: usize) -> Result<Self, Failure> {
-        Ok(Self::Place(words.integer(at)?, words.integer(at + 1)?))
+    /// Parses the two bounds from position `at` on. In descending order, the highest score or name comes first.
+    pub(super) fn read(
+        words: &Arguments,
+        at: usize,
+        bounds: Bounds,
+        order: Order,
+    ) -> Result<Self, Failure> {
+        let (least, most) = match order {
+            Order::Ascending => (words.bytes(at), words.bytes(at + 1)),
+            Order::Descending => (words.bytes(at + 1), words.bytes(at)),
+        };
+        match bounds {
+            Bounds::Places => Ok(Self::Place(words.integer(at)?, words.integer(at + 1)?)),
+            Bounds::Scores => Ok(Self::Score(score(&least)?, score(&most)?)),
+            Bounds::Names => Self::read_names(&least, &most),
+        }
     }
 
-    pub(super) fn read_scores(least: &[u8], most: &[u8]) -> Result<Self, Failure> {
-        Ok(Self::Score(score(least)?, score(most)?))
-    }
-
-    pub(super) fn read_names(least: &Bytes, most: &Bytes) -> Result<Self, Failure> {
+    fn read_names(least: &Bytes, most: &Bytes) -> Result<Self, Failure> {
         let least = match &least[..] {
             b"-" => Bound::Unbounded,
             b"+" => return Ok(Self::nothing()),
@@ -102,17 +126,11 @@ fn is_below<T: PartialOrd + Copy>(it: T, most: Bound<T>) -> bool {
 
 /// Parses a limit for scores: `5`, or `(5` to exclude 5 itself.
 fn score(text: &[u8]) -> Result<Bound<f64>, Failure> {
-    let (text, is_excluded) = match text {
-        [b'(', text @ ..] => (text, true),
-        _ => (text, false),
-    };
-    let score = numbers::bound(text);
-    let score = score.ok_or(Failure::known("ERR min or max is not a float"))?;
-    Ok(if is_excluded {
-        Bound::Excluded(score)
-    } else {
-        Bound::Included(score)
-    })
+    let parse = |text| numbers::bound(text).ok_or(Failure::known("ERR min or max is not a float"));
+    match text {
+        [b'(', text @ ..] => parse(text).map(Bound::Excluded),
+        _ => parse(text).map(Bound::Included),
+    }
 }
 
 /// Parses a limit for names: `[a`, or `(a` to exclude `a` itself.
@@ -127,13 +145,13 @@ fn name(text: &Bytes) -> Result<Bound<Bytes>, Failure> {
 impl Range {
     /// Returns the range's members from a sorted set.
     pub(super) fn take(&self, mut set: Vec<Scored>) -> Vec<Scored> {
-        if self.is_reverse && matches!(self.by, By::Place(..)) {
+        if self.order == Order::Descending && matches!(self.by, By::Place(..)) {
             // Positions count from the highest score on.
             set.reverse();
         }
         let places = self.by.places(&set);
         let mut found: Vec<Scored> = set.drain(places).collect();
-        if self.is_reverse && !matches!(self.by, By::Place(..)) {
+        if self.order == Order::Descending && !matches!(self.by, By::Place(..)) {
             found.reverse();
         }
         let Some((passed, taken)) = self.limit else {
@@ -147,46 +165,40 @@ impl Range {
 
     /// Parses `ZRANGE … start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, with `start` at `at`.
     pub(super) fn read(words: &Arguments, at: usize) -> Result<Self, Failure> {
-        let (first, last) = (words.bytes(at), words.bytes(at + 1));
         let mut options = words.options(at + 2);
         let (mut by_score, mut by_name) = (false, false);
-        let (mut is_reverse, mut limit, mut with_scores) = (false, None, false);
+        let (mut order, mut limit, mut with_scores) = (Order::Ascending, None, false);
         while !options.is_over() {
             if options.take("BYSCORE") {
                 by_score = true;
             } else if options.take("BYLEX") {
                 by_name = true;
             } else if options.take("REV") {
-                is_reverse = true;
+                order = Order::Descending;
             } else {
                 read_end(&mut options, &mut limit, &mut with_scores)?;
             }
         }
-        let (least, most) = if is_reverse {
-            (&last, &first)
-        } else {
-            (&first, &last)
-        };
-        let by = match (by_score, by_name) {
+        let bounds = match (by_score, by_name) {
             (true, true) => return Err(Failure::SYNTAX),
-            (true, false) => By::read_scores(least, most)?,
+            (true, false) => Bounds::Scores,
             (false, true) if with_scores => {
                 return Err(Failure::known(
                     "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
                 ));
             }
-            (false, true) => By::read_names(least, most)?,
+            (false, true) => Bounds::Names,
             (false, false) if limit.is_some_and(|(_, most)| most != -1) => {
                 return Err(Failure::known(
                     "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
                      or BYLEX",
                 ));
             }
-            (false, false) => By::read_places(words, at)?,
+            (false, false) => Bounds::Places,
         };
         Ok(Self {
-            by,
-            is_reverse,
+            by: By::read(words, at, bounds, order)?,
+            order,
             // With positions, Redis ignores a limit that returns all.
             limit: limit.filter(|_| by_score || by_name),
             with_scores,
@@ -195,14 +207,22 @@ impl Range {
 
     /// Parses the options of older commands, whose kind of range is in their name: `[WITHSCORES] [LIMIT offset count]`
     /// after the key and the two bounds.
-    pub(super) fn read_older(by: By, is_reverse: bool, words: &Arguments) -> Result<Self, Failure> {
+    pub(super) fn read_older(
+        words: &Arguments,
+        bounds: Bounds,
+        order: Order,
+    ) -> Result<Self, Failure> {
+        let by = By::read(words, 2, bounds, order)?;
         let (mut options, mut limit, mut with_scores) = (words.options(4), None, false);
         while !options.is_over() {
             read_end(&mut options, &mut limit, &mut with_scores)?;
         }
+        if bounds == Bounds::Places && limit.is_some() {
+            return Err(Failure::SYNTAX);
+        }
         Ok(Self {
             by,
-            is_reverse,
+            order,
             limit,
             with_scores,
         })
