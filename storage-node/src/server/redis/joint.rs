@@ -26,7 +26,7 @@ use super::failure::{Answered, Failure};
 use super::lines::Subject;
 use super::reply::Reply;
 use super::store::{
-    Answer, Change, Draft, Only, Step, Updated, Written, at_once, refused, wants_absent,
+    Answer, Change, Draft, Only, Step, Tried, Updated, at_once, refused, wants_absent,
     watched_and_read,
 };
 use super::transactions::Queued;
@@ -35,6 +35,7 @@ use super::transactions::Queued;
 type Given = Result<Option<Vec<Answer>>, Failure>;
 
 /// Changes that a command wants to make.
+#[derive(Default)]
 struct Handed {
     steps: Vec<Step>,
     /// Receives the result; `None` if the command only waits until the transaction is done.
@@ -120,8 +121,7 @@ impl Part {
 
     /// Waits until the update is done.
     pub(super) async fn wait(&self) {
-        let (steps, reply) = (Vec::new(), None);
-        let _ = self.line.send(Handed { steps, reply }); // whoever is gone drops this, too
+        let _ = self.line.send(Handed::default()); // whoever is gone drops this, too
         self.joint.done.cancelled().await;
     }
 
@@ -147,12 +147,8 @@ impl Part {
 
     /// Returns whether the transaction has the condition that a key is absent.
     pub(super) fn rests_on_absent(&self, key: &Key) -> bool {
-        self.joint
-            .known
-            .lock()
-            .read
-            .get(key)
-            .is_some_and(wants_absent)
+        let known = self.joint.known.lock();
+        known.read.get(key).is_some_and(wants_absent)
     }
 
     /// Makes this step a condition of the transaction.
@@ -172,13 +168,8 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
     loop {
         let tried = if needs_order {
             if turn.is_none() {
-                turn = Some(
-                    call.store
-                        .door
-                        .scripts
-                        .turn(first_key().as_ref(), until)
-                        .await?,
-                );
+                let scripts = &call.store.door.scripts;
+                turn = Some(scripts.turn(first_key().as_ref(), until).await?);
             }
             in_order(call, queued, watched).await
         } else {
@@ -207,7 +198,7 @@ pub(super) async fn carry_out(call: &Call, queued: &[Queued], watched: &[Step]) 
 }
 
 /// Runs the commands one after the other on a draft of their keys, which is then written.
-async fn in_order(call: &Call, queued: &[Queued], watched: &[Step]) -> Result<Tried, Failure> {
+async fn in_order(call: &Call, queued: &[Queued], watched: &[Step]) -> Attempted {
     let draft = Arc::new(Draft::default());
     let mut replies = Vec::with_capacity(queued.len());
     for one in queued {
@@ -224,21 +215,11 @@ async fn in_order(call: &Call, queued: &[Queued], watched: &[Step]) -> Result<Tr
             answered => replies.push(answered.unwrap_or_else(Reply::from)),
         }
     }
-    Ok(match draft.write(&call.store, watched).await? {
-        Written::Done => Tried::Done(replies),
-        Written::Watched => Tried::Watched,
-        Written::Again => Tried::Again,
-    })
+    draft.write(&call.store, watched, replies).await
 }
 
-/// Result of an attempt. Only `Done` has changed anything.
-enum Tried {
-    Done(Vec<Reply>),
-    /// A watched key has changed.
-    Watched,
-    /// Others have changed what the commands had read, so they must start again.
-    Again,
-}
+/// Result of an attempt, with the answers of the commands if it is done.
+type Attempted = Result<Tried<Vec<Reply>>, Failure>;
 
 /// A command that is ready to run, or whose answer is known.
 enum Ready {
@@ -250,7 +231,7 @@ enum Ready {
     },
 }
 
-async fn attempt(call: &Call, queued: &[Queued], watched: &[Step]) -> Result<Tried, Failure> {
+async fn attempt(call: &Call, queued: &[Queued], watched: &[Step]) -> Attempted {
     let joint = Arc::new(Joint::default());
     let mut all = Vec::with_capacity(queued.len());
     for one in queued {
@@ -360,12 +341,11 @@ impl<'a> Attempt<'a> {
                 Ready::Known(reply) => Place::Answered(reply.clone()),
                 Ready::Data { run, call, line } => {
                     let call: &'a Call = call;
-                    let (steps, reply) = (Vec::new(), None);
                     let waiting = Waiting {
                         run: run(call),
                         call,
                         line,
-                        handed: Handed { steps, reply },
+                        handed: Handed::default(),
                     };
                     waiting.go_on().await?
                 }
@@ -383,7 +363,7 @@ impl<'a> Attempt<'a> {
 
     /// Makes the changes of all commands in one update. Each command may have changes refused, and then continues with
     /// that result.
-    async fn finish(mut self, call: &Call, watched: &[Step]) -> Result<Tried, Failure> {
+    async fn finish(mut self, call: &Call, watched: &[Step]) -> Attempted {
         let until = call.store.patience();
         let mut last_refused = 0;
         for _ in 0..=self.places.len() {
@@ -455,7 +435,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Ends the attempt after the update, with the results of its steps.
-    async fn end(mut self, answers: Vec<Answer>) -> Result<Tried, Failure> {
+    async fn end(mut self, answers: Vec<Answer>) -> Attempted {
         self.joint.done.cancel();
         let mut answers = answers.into_iter();
         for (place, kept) in self.places.iter_mut().zip(&self.kept) {

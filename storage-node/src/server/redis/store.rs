@@ -13,6 +13,7 @@ mod pages;
 mod parts;
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,12 +23,13 @@ use annulus_ring::{Token, slot_of};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use itertools::Itertools as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::conditions::{wants_absent, watched_and_read};
-pub(super) use self::draft::{Draft, Written};
+pub(super) use self::draft::{Draft, Tried};
 pub(super) use self::pages::{MAX_MEMBERS, Pages, Start, check_size};
 use super::Door;
 use super::failure::Failure;
@@ -245,9 +247,7 @@ impl Store {
 
     /// Whether keys can be changed in one request.
     pub(super) fn are_together<'key>(&self, keys: impl IntoIterator<Item = &'key Key>) -> bool {
-        let mut groups = keys.into_iter().map(|key| self.group(key));
-        let first = groups.next();
-        groups.all(|group| Some(group) == first)
+        keys.into_iter().map(|key| self.group(key)).all_equal()
     }
 
     /// Returns a value that is equal for keys that can be changed together: their slot, or the key itself in keyspaces
@@ -298,18 +298,15 @@ impl Store {
     ) -> Result<T, Failure> {
         let (until, mut first) = (self.patience(), None);
         loop {
-            let found = self.members(key, kind, vec![name.clone()]).await?;
+            let found = self.members(key, kind, slice::from_ref(name)).await?;
             let old = found.into_iter().next().flatten();
             let old = old.map(|old| (old.value.to_bytes(), old.version));
             let (new, answer) = make(old.as_ref().map(|(bytes, _)| bytes))?;
             let Some(new) = new else {
                 return Ok(answer);
             };
-            let change = MemberChange {
-                name: name.clone(),
-                to: MemberWrite::Put(Scalar::Text(new)),
-                only: old.map_or(Only::Absent, |(_, version)| Only::Unchanged(version)),
-            };
+            let only = old.map_or(Only::Absent, |(_, version)| Only::Unchanged(version));
+            let change = MemberChange::put(name.clone(), new, only);
             let answers = self.change_members(key, kind, vec![change]).await?;
             if answers.iter().all(|answer| answer.done) {
                 return Ok(answer);
@@ -337,26 +334,18 @@ impl Store {
         &self,
         key: &Key,
         kind: Kind,
-        names: Vec<Bytes>,
+        names: &[Bytes],
     ) -> Result<Vec<Option<Member>>, Failure> {
         let mut found = Vec::with_capacity(names.len());
         for names in names.chunks(MOST_AT_ONCE) {
-            found.extend(self.some_members(key, kind, names.to_vec()).await?);
+            if let Some(draft) = &self.draft {
+                found.extend(draft.members(self, key, kind, names).await?);
+            } else {
+                self.hold(key).await?;
+                found.extend(self.ask_members(key, kind, names).await?);
+            }
         }
         Ok(found)
-    }
-
-    async fn some_members(
-        &self,
-        key: &Key,
-        kind: Kind,
-        names: Vec<Bytes>,
-    ) -> Result<Vec<Option<Member>>, Failure> {
-        if let Some(draft) = &self.draft {
-            return draft.members(self, key, kind, &names).await;
-        }
-        self.hold(key).await?;
-        self.ask_members(key, kind, names).await
     }
 
     /// Returns the type of a key's value and its expiry; `None` if there is no such key.

@@ -49,7 +49,7 @@ pub(crate) async fn hsetnx(call: &Call) -> Answered {
 
 async fn field(call: &Call) -> Result<Option<Bytes>, Failure> {
     let (key, name) = (call.words.key(1)?, call.words.bytes(2));
-    let found = call.store.members(&key, Kind::Map, vec![name]).await?;
+    let found = call.store.members(&key, Kind::Map, &[name]).await?;
     let found = found.into_iter().next().flatten();
     Ok(found.map(|member| member.value.to_bytes()))
 }
@@ -69,7 +69,7 @@ pub(crate) async fn hstrlen(call: &Call) -> Answered {
 }
 
 pub(crate) async fn hmget(call: &Call) -> Answered {
-    let (key, names) = (call.words.key(1)?, call.words.rest(2).to_vec());
+    let (key, names) = (call.words.key(1)?, call.words.rest(2));
     let found = call.store.members(&key, Kind::Map, names).await?;
     let values = found.into_iter().map(|found| {
         let value = found.map(|member| member.value.to_bytes());

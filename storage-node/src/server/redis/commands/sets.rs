@@ -33,7 +33,7 @@ pub(crate) async fn sadd(call: &Call) -> Answered {
 }
 
 async fn are_in(call: &Call) -> Result<Vec<Reply>, Failure> {
-    let (key, names) = (call.words.key(1)?, call.words.rest(2).to_vec());
+    let (key, names) = (call.words.key(1)?, call.words.rest(2));
     let found = call.store.members(&key, Kind::Set, names).await?;
     Ok(found
         .iter()
@@ -122,7 +122,7 @@ async fn combine_keys(
             if let Some(candidates) = candidates
                 && !rest.is_over()
             {
-                let found = store.members(key, Kind::Set, candidates.clone()).await?;
+                let found = store.members(key, Kind::Set, candidates).await?;
                 return Ok(names_of(found.into_iter().flatten()));
             }
             names.extend(names_of(rest.take(usize::MAX).await?));
@@ -174,13 +174,13 @@ pub(crate) async fn keep(call: &Call, combined: Combined) -> Answered {
 /// Both sets change atomically if they are in the same slot; otherwise the member is in both for a moment.
 pub(crate) async fn smove(call: &Call) -> Answered {
     let (from, to, name) = (call.words.key(1)?, call.words.key(2)?, call.words.bytes(3));
-    let store = &call.store;
-    let found = store.members(&from, Kind::Set, vec![name.clone()]).await?;
+    let (store, names) = (&call.store, call.words.rest(3));
+    let found = store.members(&from, Kind::Set, names).await?;
     let is_there = found.iter().any(Option::is_some);
     if !is_there && store.head(&from).await?.is_none() {
         return Ok(Reply::flag(false)); // whatever type the other key has
     }
-    store.members(&to, Kind::Set, vec![name.clone()]).await?; // fails if it has another type
+    store.members(&to, Kind::Set, names).await?; // fails if it has another type
     if !is_there || from == to {
         return Ok(Reply::flag(is_there));
     }

@@ -27,7 +27,7 @@ use super::call::Call;
 use super::failure::{Answered, Failure};
 use super::info;
 use super::reply::Reply;
-use super::store::{Draft, Store, Written};
+use super::store::{Draft, Store, Tried};
 use super::table::{self, Command, Run};
 
 /// Most scripts that a node remembers; the least used one goes first.
@@ -241,8 +241,7 @@ pub(super) async fn run(call: &Call, text: Bytes) -> Answered {
             // It changes nothing, but may have failed because of others' changes.
             draft.undo().await;
         }
-        if draft.write(&call.store, &[]).await? == Written::Done {
-            let (Ok(reply) | Err(reply)) = ended;
+        if let Tried::Done(Ok(reply) | Err(reply)) = draft.write(&call.store, &[], ended).await? {
             return Ok(reply);
         }
         call.store.begin_again(until)?;

@@ -159,7 +159,7 @@ impl Store {
         &self,
         key: &Key,
         kind: Kind,
-        names: Vec<Bytes>,
+        names: &[Bytes],
     ) -> Result<Vec<Option<Member>>, Failure> {
         let nothing = vec![None; names.len()];
         if self.is_held_absent(key) {
@@ -171,7 +171,7 @@ impl Store {
             let read = ReadMembers {
                 keyspace: self.keyspace.name.clone(),
                 key: key.clone(),
-                names: names.clone(),
+                names: names.to_vec(),
                 read: level,
                 deadline,
             };

@@ -42,10 +42,9 @@ impl Default for Draft {
     }
 }
 
-/// What became of a draft. Only `Done` has changed anything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::server::redis) enum Written {
-    Done,
+/// What became of an attempt at a transaction or script. Only `Done` has changed anything.
+pub(in crate::server::redis) enum Tried<T> {
+    Done(T),
     /// A watched key has changed.
     Watched,
     /// Others have changed what was read, so that it must be done again.
@@ -134,16 +133,13 @@ async fn page(
     // Those that the script has removed are still stored.
     let most = limit.saturating_add(draft.removed()).min(MOST_AT_ONCE);
     loop {
-        let (after, backwards) = (from.after.clone(), from.backwards);
-        let stored = if draft.has_stored(kind) {
-            let asked = Start { after, backwards };
-            store.ask_value(key, asked, most).await?
+        let stored = if draft.has_stored(kind)
+            && let Some((_, Content::Members { members, next })) =
+                store.ask_value(key, from.clone(), most).await?
+        {
+            (members, next)
         } else {
-            None
-        };
-        let stored = match stored {
-            Some((_, Content::Members { members, next })) => (members, next),
-            _ => (Vec::new(), None),
+            (Vec::new(), None)
         };
         let (members, next) = draft.page(stored, &from, limit);
         if !members.is_empty() || next.is_none() {
@@ -316,12 +312,14 @@ impl Draft {
         state.conditions.extend(new);
     }
 
-    /// Writes all changes in one update, unless one of the `watched` conditions is not met any more.
-    pub(in crate::server::redis) async fn write(
+    /// Writes all changes in one update, unless one of the `watched` conditions is not met any more. The client gets
+    /// `answer` if that is done.
+    pub(in crate::server::redis) async fn write<T>(
         &self,
         store: &Store,
         watched: &[Step],
-    ) -> Result<Written, Failure> {
+        answer: T,
+    ) -> Result<Tried<T>, Failure> {
         let state = mem::take(&mut *self.state.lock().await);
         let (mut read, mut changes) = (state.conditions, Vec::new());
         for key in state.keys.into_values() {
@@ -355,10 +353,10 @@ impl Draft {
                     why: Refusal::TooLarge,
                 } if step < conditions => return Err(Failure::TOO_LARGE),
                 Updated::Refused { step, .. } if step < watched.len() => {
-                    return Ok(Written::Watched);
+                    return Ok(Tried::Watched);
                 }
-                Updated::Refused { step, .. } if step < conditions => return Ok(Written::Again),
-                Updated::Refused { why, .. } => return refused(why).map(|_| Written::Again),
+                Updated::Refused { step, .. } if step < conditions => return Ok(Tried::Again),
+                Updated::Refused { why, .. } => return refused(why).map(|_| Tried::Again),
             }
         }
         let messages = state.messages.into_iter().filter(|_| !state.is_undone);
@@ -366,7 +364,7 @@ impl Draft {
             // The changes are made, and messages may get lost.
             let _ = store.say(channel, message).await;
         }
-        Ok(Written::Done)
+        Ok(Tried::Done(answer))
     }
 }
 
@@ -398,16 +396,11 @@ async fn named(
     let unknown = ids.iter().zip(names);
     let unknown = unknown.filter(|(id, _)| draft.has_stored(kind) && !draft.has_edited(id));
     let unknown: Vec<Bytes> = unknown.map(|(_, name)| name.clone()).collect();
-    let stored = if unknown.is_empty() {
-        Vec::new()
-    } else {
-        store.ask_members(key, kind, unknown).await?
-    };
-    let stored: BTreeMap<Bytes, Member> = stored
-        .into_iter()
-        .flatten()
-        .map(|member| (member.id.clone(), member))
-        .collect();
+    let mut stored = BTreeMap::new();
+    if !unknown.is_empty() {
+        let found = store.ask_members(key, kind, &unknown).await?;
+        stored.extend(found.into_iter().flatten().map(|it| (it.id.clone(), it)));
+    }
     let named = ids.into_iter().map(|id| {
         let stored = stored.get(&id).cloned();
         (id, stored)

@@ -19,7 +19,7 @@ pub(in crate::server::redis) struct Page {
 }
 
 /// Position and direction of a page.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(in crate::server::redis) struct Start {
     pub(in crate::server::redis) after: Option<Bytes>,
     /// Whether to read from the right end to the left; only for lists.

@@ -82,11 +82,9 @@ impl AddOptions {
         }
         Ok(Self {
             are_there: (nx || xx).then_some(xx),
-            order: (gt || lt).then_some(if gt {
-                Ordering::Greater
-            } else {
-                Ordering::Less
-            }),
+            order: gt
+                .then_some(Ordering::Greater)
+                .or(lt.then_some(Ordering::Less)),
             counts_changed: ch,
             adds: incr,
         })
@@ -212,7 +210,7 @@ pub(crate) async fn zincrby(call: &Call) -> Answered {
 }
 
 async fn scores(call: &Call) -> Result<Vec<Reply>, Failure> {
-    let (key, names) = (call.words.key(1)?, call.words.rest(2).to_vec());
+    let (key, names) = (call.words.key(1)?, call.words.rest(2));
     let found = call.store.members(&key, Kind::SortedSet, names).await?;
     let found = found.into_iter().map(|found| {
         let score = found.map(|member| score(&member.value.to_bytes()));

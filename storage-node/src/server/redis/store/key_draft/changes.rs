@@ -21,63 +21,44 @@ impl KeyDraft {
         now_ms: u64,
     ) -> Result<Answer, Refusal> {
         self.changes += 1;
-        let answer = Answer {
+        let mut answer = Answer {
             existed: self.now.is_some(),
             value: self.scalar().cloned(),
             members: Vec::new(),
         };
-        let members = match &step.change {
-            Change::Set { value, only } => {
-                if !allows(*only, self.now.as_ref().map(|now| now.version)) {
-                    return Err(Refusal::NotMet);
-                }
-                self.set(value.clone(), Edited::Set);
-                Vec::new()
+        let version = self.now.as_ref().map(|now| now.version);
+        match &step.change {
+            Change::Set { only, .. } | Change::Look { only, .. } if !allows(*only, version) => {
+                return Err(Refusal::NotMet);
             }
-            Change::Add(by) => {
-                let sum = self.add(*by)?;
-                self.expire(step.expiry, now_ms);
-                let value = Some(Scalar::Number(sum));
-                return Ok(Answer { value, ..answer });
-            }
+            Change::Look { .. } => return Ok(answer),
+            Change::Set { value, .. } => self.set(value.clone(), Edited::Set),
+            Change::Add(by) => answer.value = Some(Scalar::Number(self.add(*by)?)),
             Change::Members { kind, changes } => {
                 self.become_collection(*kind)?;
-                let changes = changes.iter().zip(known.named);
-                let changed = changes.map(|(change, named)| self.change(*kind, change, named));
-                changed.collect::<Result<_, _>>()?
+                for (change, named) in changes.iter().zip(known.named) {
+                    answer.members.push(self.change(*kind, change, named)?);
+                }
             }
-            Change::Push { end, values } => {
-                self.push(*end, values)?;
-                Vec::new()
-            }
-            Change::PushPopped { end } => {
-                self.push(*end, known.popped.as_slice())?;
-                Vec::new()
-            }
+            Change::Push { end, values } => self.push(*end, values)?,
+            Change::PushPopped { end } => self.push(*end, known.popped.as_slice())?,
             Change::Pop { .. } => {
                 self.become_collection(Kind::List)?;
-                let taken = known.taken.into_iter().map(|element| {
+                for element in known.taken {
                     let remove = MemberChange::remove(element.id.clone(), Only::Always);
-                    self.change(Kind::List, &remove, (element.id.clone(), Some(element)))
-                });
-                taken.collect::<Result<_, _>>()?
+                    let named = (element.id.clone(), Some(element));
+                    answer
+                        .members
+                        .push(self.change(Kind::List, &remove, named)?);
+                }
             }
-            Change::Look { only, .. } => {
-                let version = self.now.as_ref().map(|now| now.version);
-                return allows(*only, version)
-                    .then_some(answer)
-                    .ok_or(Refusal::NotMet);
-            }
-            Change::Delete => {
-                self.delete();
-                Vec::new()
-            }
+            Change::Delete => self.delete(),
             // Only commands that know that they run on no draft make these.
             Change::Insert { .. } | Change::PutRemoved { .. } => return Err(Refusal::NotMet),
-            Change::Expire => Vec::new(),
-        };
+            Change::Expire => {}
+        }
         self.expire(step.expiry, now_ms);
-        Ok(Answer { members, ..answer })
+        Ok(answer)
     }
 
     /// Deletes a collection without members. Called after all steps of an update, because a later one may add some.
@@ -105,10 +86,7 @@ impl KeyDraft {
         now.expires_at_ms = match expiry {
             Expiry::Keep => return,
             Expiry::Never => None,
-            Expiry::In(left) => {
-                let left_ms = milliseconds(left);
-                Some(now_ms.saturating_add(left_ms))
-            }
+            Expiry::In(left) => Some(now_ms.saturating_add(milliseconds(left))),
             Expiry::At(at_ms) => Some(at_ms),
         };
         now.expiry = expiry;
