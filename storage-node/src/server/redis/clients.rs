@@ -107,7 +107,7 @@ impl Client {
             (now - self.since).as_secs(),
             self.database,
             text(&self.user),
-            self.protocol.number(),
+            self.protocol as u8,
             text(&self.library),
             text(&self.library_version),
         )

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use annulus_cluster::access::Login;
 use annulus_cluster::net::Connection;
+use annulus_proto::model::KeyspaceName;
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -16,12 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Door;
+use super::call::OnData;
 use super::decode::{Decoder, MAX_COMMAND_BYTES, Refusal};
 use super::failure::{Answered, Failure, forbid_repeating};
 use super::next::Next;
 use super::output::{Output, UNTAKEN_BYTES};
 use super::reply::Reply;
-use super::running::{Answer, Done, Get, Gets, carry_out, read_together};
+use super::running::{Answer, Begun, Done, Gets, carry_out, read_together};
 use super::session::Session;
 use super::table::Run;
 use super::transactions;
@@ -338,32 +340,24 @@ impl Talk {
 
     /// Starts a command that may run now.
     fn begin(&mut self, next: Next) {
-        let Next {
-            command,
-            words,
-            keys,
-            bytes,
-        } = next;
-        let run = match command.run {
-            _ if self.session.queue.is_open() && !transactions::comes_at_once(command) => {
-                self.turns.end(&keys);
-                let answered = transactions::enqueue(&mut self.session, command, words);
-                return self.answer_at_once(answered);
+        let answered = match next.command.run {
+            _ if self.session.queue.is_open() && !transactions::comes_at_once(next.command) => {
+                transactions::enqueue(&mut self.session, next.command, next.words)
             }
-            Run::Data(run) => run,
-            Run::Here(run) => {
-                let answered = run(&mut self.session, &words);
-                self.turns.end(&keys);
-                return self.answer_at_once(answered);
-            }
+            Run::Here(run) => run(&mut self.session, &next.words),
+            Run::Data(run) => match self.session.keyspace().cloned() {
+                Ok(keyspace) => return self.begin_on_data(next, run, keyspace),
+                Err(failure) => Err(failure),
+            },
         };
-        let keyspace = match self.session.keyspace() {
-            Ok(keyspace) => (keyspace.clone(), command.right()),
-            Err(failure) => {
-                self.turns.end(&keys);
-                return self.answer_at_once(Err(failure));
-            }
-        };
+        self.turns.end(&next.keys);
+        self.answer_at_once(answered);
+    }
+
+    /// Starts a command on data, which is answered later.
+    fn begin_on_data(&mut self, next: Next, run: OnData, keyspace: KeyspaceName) {
+        let (command, words) = (next.command, next.words);
+        let keyspace = (keyspace, command.right());
         let (door, edge) = (self.session.door.clone(), self.session.edge.clone());
         let (is_left, queue) = (self.is_left.clone(), self.session.queue.clone());
         if command.name == "exec" && queue.is_open() {
@@ -371,36 +365,28 @@ impl Talk {
             // fail.
             self.session.queue = Arc::default();
         }
-        let number = self.first + self.answers.len();
-        // EXEC also holds the bytes of the queued commands.
-        let bytes = bytes + queue.bytes();
+        let begun = Begun {
+            number: self.first + self.answers.len(),
+            keys: next.keys,
+            // EXEC also holds the bytes of the queued commands.
+            bytes: next.bytes + queue.bytes(),
+        };
         self.answers.push_back(None);
-        self.held += bytes;
+        self.held += begun.bytes;
         self.pipeline.commands += 1;
         self.pipeline.has_write |= !command.flags.contains("readonly");
         if command.flags.contains("blocking") {
-            self.blocking.insert(number);
+            self.blocking.insert(begun.number);
         }
         if command.name == "get"
             && !queue.watches()
             && let Ok(key) = words.key(1)
         {
-            let get = Get {
-                number,
-                keys,
-                bytes,
-                key,
-            };
-            return self.gets.push(get);
+            return self.gets.push(begun, key);
         }
         self.running.push(Box::pin(async move {
             let answer = carry_out((door, edge), keyspace, (words, is_left, queue), run).await;
-            vec![Done {
-                number,
-                keys,
-                bytes,
-                answer,
-            }]
+            vec![(begun, answer)]
         }));
     }
 
@@ -444,15 +430,15 @@ impl Talk {
 
     /// Stores the answers to commands that have ended.
     fn finish(&mut self, done: Vec<Done>) {
-        for mut done in done {
+        for (begun, mut answer) in done {
             if self.shares_pipeline() {
-                forbid_repeating(&mut done.answer.reply);
+                forbid_repeating(&mut answer.reply);
             }
-            self.turns.end(&done.keys);
-            self.held -= done.bytes;
+            self.turns.end(&begun.keys);
+            self.held -= begun.bytes;
             // What a client has sent behind a blocking command is dropped if it has left.
-            self.session.is_over |= self.blocking.remove(&done.number) && self.has_ended;
-            self.answers[done.number - self.first] = Some(done.answer);
+            self.session.is_over |= self.blocking.remove(&begun.number) && self.has_ended;
+            self.answers[begun.number - self.first] = Some(answer);
         }
         self.write_answers();
     }

@@ -117,9 +117,7 @@ pub(super) fn command(_: &mut Session, words: &Arguments) -> Answered {
             let message = format!("ask about {MOST_NAMES} commands at most");
             Err(Failure::new(&message))
         }
-        [_, ..] if words.is(1, "INFO") && names.is_empty() => {
-            Ok(Reply::List(table::all().map(describe).collect()))
-        }
+        [_] if words.is(1, "INFO") => Ok(Reply::List(table::all().map(describe).collect())),
         [_, ..] if words.is(1, "INFO") => {
             let found = names.iter().map(|name| table::find(name));
             let found = found.map(|found| found.map_or(Reply::NullList, describe));

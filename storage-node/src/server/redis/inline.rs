@@ -2,6 +2,7 @@
 //! optionally in quotes. No I/O.
 
 use bytes::Bytes;
+use hex::FromHex as _;
 
 /// Splits a line into words; `None` if its quotes are not balanced.
 pub(super) fn split(mut line: &[u8]) -> Option<Vec<Bytes>> {
@@ -42,8 +43,10 @@ fn take_quoted<'line>(quote: u8, mut line: &'line [u8], word: &mut Vec<u8>) -> O
                 let ends = rest.first().is_none_or(u8::is_ascii_whitespace);
                 return ends.then_some(rest);
             }
-            [b'\\', b'x', high, low, rest @ ..] if masks && are_hex(*high, *low) => {
-                (hex(*high) << 4 | hex(*low), rest)
+            [b'\\', b'x', high, low, rest @ ..]
+                if masks && let Ok([byte]) = <[u8; 1]>::from_hex([*high, *low]) =>
+            {
+                (byte, rest)
             }
             [b'\\', byte, rest @ ..] if masks => (unmasked(*byte), rest),
             [b'\\', b'\'', rest @ ..] => (b'\'', rest),
@@ -51,18 +54,6 @@ fn take_quoted<'line>(quote: u8, mut line: &'line [u8], word: &mut Vec<u8>) -> O
         };
         word.push(byte);
         line = rest;
-    }
-}
-
-fn are_hex(high: u8, low: u8) -> bool {
-    high.is_ascii_hexdigit() && low.is_ascii_hexdigit()
-}
-
-/// The value of a hexadecimal digit.
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        _ => digit.to_ascii_lowercase() - b'a' + 10,
     }
 }
 

@@ -40,14 +40,10 @@ pub(super) fn bound(text: &[u8]) -> Option<f64> {
 /// Writes a number with as few digits as identify it, and very large and very small ones with an exponent.
 pub(super) fn write_float(number: f64) -> String {
     let size = number.abs();
-    if number.is_infinite() {
-        let sign = if number > 0.0 { "" } else { "-" };
-        return format!("{sign}inf");
-    }
     if size == 0.0 || (SMALL..LARGE).contains(&size) {
         return write_plain(number);
     }
-    let text = format!("{number:e}");
+    let text = format!("{number:e}"); // `inf` or `-inf` if it is infinite
     // Redis writes a positive exponent with its sign.
     match text.split_once('e') {
         Some((digits, power)) if !power.starts_with('-') => format!("{digits}e+{power}"),

@@ -7,12 +7,12 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::numbers::write_float;
 
-/// Version of the protocol that a client speaks.
+/// Version of the protocol that a client speaks, with its number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
     #[default]
-    Resp2,
-    Resp3,
+    Resp2 = 2,
+    Resp3 = 3,
 }
 
 /// An answer to a command.
@@ -45,14 +45,6 @@ pub(super) enum Reply {
 }
 
 impl Protocol {
-    /// Returns the version's number.
-    pub(super) fn number(self) -> u8 {
-        match self {
-            Self::Resp2 => 2,
-            Self::Resp3 => 3,
-        }
-    }
-
     fn sign_of_push(self) -> char {
         match self {
             Self::Resp2 => '*',

@@ -18,21 +18,21 @@ use super::transactions::Queue;
 use crate::server::answer_bytes::AnswerRoom;
 use crate::server::client_edge::ClientEdge;
 
-/// A `GET` that is about to be carried out.
-pub(super) struct Get {
+/// A command on data that has begun, and what it holds of its connection until it is done.
+pub(super) struct Begun {
+    /// Number of the command among all of the connection.
     pub(super) number: usize,
     pub(super) keys: Vec<Bytes>,
     pub(super) bytes: usize,
-    pub(super) key: Key,
 }
 
-/// The `GET`s that have arrived together.
+/// The `GET`s that have arrived together, each with its key.
 #[derive(Default)]
-pub(super) struct Gets(Vec<Get>);
+pub(super) struct Gets(Vec<(Begun, Key)>);
 
 impl Gets {
-    pub(super) fn push(&mut self, get: Get) {
-        self.0.push(get);
+    pub(super) fn push(&mut self, get: Begun, key: Key) {
+        self.0.push((get, key));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -41,15 +41,15 @@ impl Gets {
 
     /// Whether one of them has these keys.
     pub(super) fn has(&self, keys: &[Bytes]) -> bool {
-        self.0.iter().any(|get| get.keys == keys)
+        self.0.iter().any(|(get, _)| get.keys == keys)
     }
 
     /// Returns the different keys, and for each `GET` the place of its key among them.
     fn distinct(&self) -> (Vec<Key>, Vec<usize>) {
         let (mut keys, mut known) = (Vec::new(), HashMap::with_capacity(self.0.len()));
-        let places = self.0.iter().map(|get| {
-            *known.entry(&get.key).or_insert_with(|| {
-                keys.push(get.key.clone());
+        let places = self.0.iter().map(|(_, key)| {
+            *known.entry(key).or_insert_with(|| {
+                keys.push(key.clone());
                 keys.len() - 1
             })
         });
@@ -59,18 +59,19 @@ impl Gets {
 }
 
 /// A command that has been carried out.
-pub(super) struct Done {
-    /// Number of the command among all of the connection.
-    pub(super) number: usize,
-    pub(super) keys: Vec<Bytes>,
-    pub(super) bytes: usize,
-    pub(super) answer: Answer,
-}
+pub(super) type Done = (Begun, Answer);
 
 pub(super) struct Answer {
     pub(super) reply: Reply,
     /// Memory reserved for the answer's values, held until the client has the answer.
     pub(super) rooms: Vec<AnswerRoom>,
+}
+
+impl From<Reply> for Answer {
+    fn from(reply: Reply) -> Self {
+        let rooms = Vec::new();
+        Self { reply, rooms }
+    }
 }
 
 /// Runs a data command in the keyspace with this name.
@@ -82,10 +83,7 @@ pub(super) async fn carry_out(
 ) -> Answer {
     let mut store = match Store::open(door, edge, (&keyspace, right)).await {
         Ok(store) => store,
-        Err(failure) => {
-            let (reply, rooms) = (failure.into(), Vec::new());
-            return Answer { reply, rooms };
-        }
+        Err(failure) => return Reply::from(failure).into(),
     };
     if queue.watches() {
         store.read_for(queue.clone());
@@ -118,22 +116,11 @@ pub(super) async fn read_together(
             }
             Err(failure) => (vec![Reply::from(failure); keys.len()], Vec::new()),
         };
-    let mut done: Vec<_> = gets
-        .0
-        .into_iter()
-        .zip(places)
-        .map(|(get, place)| Done {
-            number: get.number,
-            keys: get.keys,
-            bytes: get.bytes,
-            answer: Answer {
-                reply: replies[place].clone(),
-                rooms: Vec::new(),
-            },
-        })
-        .collect();
-    if let Some(last) = done.last_mut() {
-        last.answer.rooms = rooms;
+    let answers = places.into_iter().map(|at| replies[at].clone().into());
+    let gets = gets.0.into_iter().map(|(get, _)| get);
+    let mut done: Vec<Done> = gets.zip(answers).collect();
+    if let Some((_, last)) = done.last_mut() {
+        last.rooms = rooms;
     }
     done
 }

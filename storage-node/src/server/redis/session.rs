@@ -207,12 +207,23 @@ pub(super) fn hello(session: &mut Session, words: &Arguments) -> Answered {
         Some(b"3") => Protocol::Resp3,
         Some(_) => return Err(Failure::known("NOPROTO unsupported protocol version")),
     };
-    let greeting = read_greeting(&mut words.options(2))?;
-    match greeting.login {
+    let (mut options, mut login, mut name) = (words.options(2), None, None);
+    while !options.is_over() {
+        if options.take("AUTH") {
+            login = Some((options.value()?, options.value()?));
+        } else if options.take("SETNAME") {
+            name = Some(options.value()?);
+        } else {
+            let option = shorten(&options.value()?);
+            let message = format!("Syntax error in HELLO option '{option}'");
+            return Err(Failure::new(&message));
+        }
+    }
+    match login {
         Some((user, password)) => session.log_in(&user, &password).map(drop)?,
         None => session.edge.know()?,
     }
-    if let Some(name) = greeting.name {
+    if let Some(name) = name {
         session.set_name(&name)?;
     }
     session.change(|client| client.protocol = protocol);
@@ -221,40 +232,12 @@ pub(super) fn hello(session: &mut Session, words: &Arguments) -> Answered {
     Ok(Reply::Map(vec![
         (Reply::word("server"), Reply::word("redis")),
         (Reply::word("version"), Reply::word(VERSION)),
-        (
-            Reply::word("proto"),
-            Reply::Integer(protocol.number().into()),
-        ),
+        (Reply::word("proto"), Reply::Integer(protocol as i64)),
         (Reply::word("id"), id(session)),
         (Reply::word("mode"), Reply::word(mode)),
         (Reply::word("role"), Reply::word("master")),
         (Reply::word("modules"), Reply::List(Vec::new())),
     ]))
-}
-
-/// Optional parts of `HELLO`.
-#[derive(Default)]
-struct Greeting {
-    /// User and password.
-    login: Option<(Bytes, Bytes)>,
-    name: Option<Bytes>,
-}
-
-/// Parses the options after the version in `HELLO`.
-fn read_greeting(options: &mut Options<'_>) -> Result<Greeting, Failure> {
-    let mut greeting = Greeting::default();
-    while !options.is_over() {
-        if options.take("AUTH") {
-            greeting.login = Some((options.value()?, options.value()?));
-        } else if options.take("SETNAME") {
-            greeting.name = Some(options.value()?);
-        } else {
-            let option = shorten(&options.value()?);
-            let message = format!("Syntax error in HELLO option '{option}'");
-            return Err(Failure::new(&message));
-        }
-    }
-    Ok(greeting)
 }
 
 fn id(session: &Session) -> Reply {

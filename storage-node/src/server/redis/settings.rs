@@ -91,10 +91,8 @@ impl Settings {
     fn set(&self, pairs: &[Bytes]) -> Answered {
         let mut changes = Vec::new();
         for pair in pairs.chunks(2) {
-            let known = KNOWN.iter().find(|(known, _)| {
-                let name = pair.first();
-                name.is_some_and(|name| name.eq_ignore_ascii_case(known.as_bytes()))
-            });
+            let mut all = KNOWN.iter();
+            let known = all.find(|(known, _)| pair[0].eq_ignore_ascii_case(known.as_bytes()));
             match (known, pair) {
                 (Some((name, _)), [_, value]) if *name == NOTIFICATIONS && !value.is_empty() => {
                     return Err(Failure::known(
@@ -105,8 +103,7 @@ impl Settings {
                     changes.push((*name, value.clone()));
                 }
                 _ => {
-                    let name = pair.first().map(|name| shorten(name));
-                    let name = name.unwrap_or_default();
+                    let name = shorten(&pair[0]);
                     return Err(Failure::new(&format!(
                         "Unknown option or number of arguments for CONFIG SET - '{name}'"
                     )));

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::BufMut as _;
 use mlua::{Lua, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
@@ -87,43 +88,120 @@ impl<'de> Visitor<'de> for InLua<'_> {
 
 /// Returns a value as JSON. Bytes that are no UTF-8 stay as they are. `is_over` says when to give up.
 pub(super) fn encode(value: &Value, is_over: &dyn Fn() -> bool) -> Result<Vec<u8>, String> {
-    let mut text = Vec::new();
-    write(value, DEEPEST, is_over, &mut text)?;
-    Ok(text)
+    let text = Vec::new();
+    let mut writer = Writer { text, is_over };
+    writer.write(value, DEEPEST)?;
+    Ok(writer.text)
 }
 
-fn write(
-    value: &Value,
-    deepest: usize,
-    is_over: &dyn Fn() -> bool,
-    text: &mut Vec<u8>,
-) -> Result<(), String> {
-    if text.len() > LONGEST {
-        return Err("the JSON text would be too long".to_owned());
-    }
-    match value {
-        Value::Nil => text.extend_from_slice(b"null"),
-        value if *value == Value::NULL => text.extend_from_slice(b"null"),
-        Value::Boolean(is_so) => text.extend_from_slice(is_so.to_string().as_bytes()),
-        Value::Integer(_) | Value::Number(_) => text.extend_from_slice(number(value)?.as_bytes()),
-        Value::String(written) if written.as_bytes().len() > LONGEST => {
+/// Writes a JSON text.
+struct Writer<'a> {
+    text: Vec<u8>,
+    is_over: &'a dyn Fn() -> bool,
+}
+
+impl Writer<'_> {
+    fn write(&mut self, value: &Value, deepest: usize) -> Result<(), String> {
+        if self.text.len() > LONGEST {
             return Err("the JSON text would be too long".to_owned());
         }
-        Value::String(written) => write_string(&written.as_bytes(), text),
-        // Walking a table takes as long as it has room, even if it is empty.
-        Value::Table(_) if is_over() => return Err("the script took too long".to_owned()),
-        Value::Table(table) => {
-            let deepest = deepest
-                .checked_sub(1)
-                .ok_or("Cannot serialise, excessive depth")?;
-            write_table(table, deepest, is_over, text)?;
+        match value {
+            Value::Nil => self.text.put_slice(b"null"),
+            value if *value == Value::NULL => self.text.put_slice(b"null"),
+            Value::Boolean(is_so) => self.text.put_slice(is_so.to_string().as_bytes()),
+            Value::Integer(_) | Value::Number(_) => self.text.put_slice(number(value)?.as_bytes()),
+            Value::String(written) if written.as_bytes().len() > LONGEST => {
+                return Err("the JSON text would be too long".to_owned());
+            }
+            Value::String(written) => self.write_string(&written.as_bytes()),
+            // Walking a table takes as long as it has room, even if it is empty.
+            Value::Table(_) if (self.is_over)() => {
+                return Err("the script took too long".to_owned());
+            }
+            Value::Table(table) => {
+                let deepest = deepest
+                    .checked_sub(1)
+                    .ok_or("Cannot serialise, excessive depth")?;
+                self.write_table(table, deepest)?;
+            }
+            other => {
+                let kind = other.type_name();
+                return Err(format!("Cannot serialise {kind}: type not supported"));
+            }
         }
-        other => {
-            let kind = other.type_name();
-            return Err(format!("Cannot serialise {kind}: type not supported"));
-        }
+        Ok(())
     }
-    Ok(())
+
+    fn write_string(&mut self, written: &[u8]) {
+        self.text.push(b'"');
+        for byte in written {
+            match byte {
+                b'"' | b'\\' | b'/' => self.text.put_slice(&[b'\\', *byte]),
+                b'\n' => self.text.put_slice(b"\\n"),
+                b'\r' => self.text.put_slice(b"\\r"),
+                b'\t' => self.text.put_slice(b"\\t"),
+                0x08 => self.text.put_slice(b"\\b"),
+                0x0c => self.text.put_slice(b"\\f"),
+                0..0x20 | 0x7f => self.text.put_slice(format!("\\u{byte:04x}").as_bytes()),
+                _ => self.text.push(*byte),
+            }
+        }
+        self.text.push(b'"');
+    }
+
+    /// Writes a table as an array if all of its keys are positions, else as an object.
+    fn write_table(&mut self, table: &mlua::Table, deepest: usize) -> Result<(), String> {
+        let position = |key: &Value| match key {
+            Value::Integer(at) => usize::try_from(*at).ok().filter(|at| *at > 0),
+            Value::Number(at) if at.fract() == 0.0 => {
+                format!("{at}").parse().ok().filter(|at| *at > 0)
+            }
+            _ => None,
+        };
+        let (mut items, mut last) = (0, Some(0));
+        for pair in table.pairs::<Value, Value>() {
+            let (key, _) = pair.map_err(|error| error.to_string())?;
+            items += 1;
+            last = last.zip(position(&key)).map(|(last, at)| last.max(at));
+        }
+        match last.filter(|last| *last > 0) {
+            Some(last) if last > SHORT && last > 2 * items => {
+                return Err("Cannot serialise table: excessively sparse array".to_owned());
+            }
+            Some(last) => {
+                for at in 1..=last {
+                    self.text.push(if at == 1 { b'[' } else { b',' });
+                    let item = table.raw_get::<Value>(at);
+                    self.write(&item.map_err(|error| error.to_string())?, deepest)?;
+                }
+                self.text.push(b']');
+            }
+            None => {
+                self.text.push(b'{');
+                for (at, pair) in table.pairs::<Value, Value>().enumerate() {
+                    let (key, item) = pair.map_err(|error| error.to_string())?;
+                    if at > 0 {
+                        self.text.push(b',');
+                    }
+                    match &key {
+                        Value::String(name) => self.write_string(&name.as_bytes()),
+                        Value::Integer(_) | Value::Number(_) => {
+                            self.write_string(number(&key)?.as_bytes());
+                        }
+                        _ => {
+                            let message =
+                                "Cannot serialise table: table key must be a number or string";
+                            return Err(message.to_owned());
+                        }
+                    }
+                    self.text.push(b':');
+                    self.write(&item, deepest)?;
+                }
+                self.text.push(b'}');
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Returns a number with 14 digits at most.
@@ -136,85 +214,6 @@ fn number(value: &Value) -> Result<String, String> {
         }
         _ => Err("Cannot serialise number: must not be NaN or Infinity".to_owned()),
     }
-}
-
-fn write_string(written: &[u8], text: &mut Vec<u8>) {
-    text.push(b'"');
-    for byte in written {
-        match byte {
-            b'"' | b'\\' | b'/' => text.extend_from_slice(&[b'\\', *byte]),
-            b'\n' => text.extend_from_slice(b"\\n"),
-            b'\r' => text.extend_from_slice(b"\\r"),
-            b'\t' => text.extend_from_slice(b"\\t"),
-            0x08 => text.extend_from_slice(b"\\b"),
-            0x0c => text.extend_from_slice(b"\\f"),
-            0..0x20 | 0x7f => text.extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
-            _ => text.push(*byte),
-        }
-    }
-    text.push(b'"');
-}
-
-/// Writes a table as an array if all of its keys are positions, else as an object.
-fn write_table(
-    table: &mlua::Table,
-    deepest: usize,
-    is_over: &dyn Fn() -> bool,
-    text: &mut Vec<u8>,
-) -> Result<(), String> {
-    let position = |key: &Value| match key {
-        Value::Integer(at) => usize::try_from(*at).ok().filter(|at| *at > 0),
-        Value::Number(at) if at.fract() == 0.0 => format!("{at}").parse().ok().filter(|at| *at > 0),
-        _ => None,
-    };
-    let (mut items, mut last) = (0, Some(0));
-    for pair in table.pairs::<Value, Value>() {
-        let (key, _) = pair.map_err(|error| error.to_string())?;
-        items += 1;
-        last = last.zip(position(&key)).map(|(last, at)| last.max(at));
-    }
-    match last.filter(|last| *last > 0) {
-        Some(last) if last > SHORT && last > 2 * items => {
-            return Err("Cannot serialise table: excessively sparse array".to_owned());
-        }
-        Some(last) => {
-            for at in 1..=last {
-                text.push(if at == 1 { b'[' } else { b',' });
-                let item = table.raw_get::<Value>(at);
-                write(
-                    &item.map_err(|error| error.to_string())?,
-                    deepest,
-                    is_over,
-                    text,
-                )?;
-            }
-            text.push(b']');
-        }
-        None => {
-            text.push(b'{');
-            for (at, pair) in table.pairs::<Value, Value>().enumerate() {
-                let (key, item) = pair.map_err(|error| error.to_string())?;
-                if at > 0 {
-                    text.push(b',');
-                }
-                match &key {
-                    Value::String(name) => write_string(&name.as_bytes(), text),
-                    Value::Integer(_) | Value::Number(_) => {
-                        write_string(number(&key)?.as_bytes(), text);
-                    }
-                    _ => {
-                        let message =
-                            "Cannot serialise table: table key must be a number or string";
-                        return Err(message.to_owned());
-                    }
-                }
-                text.push(b':');
-                write(&item, deepest, is_over, text)?;
-            }
-            text.push(b'}');
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

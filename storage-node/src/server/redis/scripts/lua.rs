@@ -213,12 +213,9 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         Reply::List(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
             sequence(items)
         }
-        Reply::Map(pairs) | Reply::Pairs(pairs) => sequence(
-            pairs
-                .into_iter()
-                .flat_map(|(one, other)| [one, other])
-                .collect(),
-        ),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            sequence(pairs.into_iter().flat_map(<[Reply; 2]>::from).collect())
+        }
     }
 }
 
