@@ -16,15 +16,11 @@ use crate::server::overview::{News, Overview};
 /// The service that reports the state of the cluster. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct ClusterService {
-    edge: ClientEdge,
-    overview: Overview,
+    pub(super) edge: ClientEdge,
+    pub(super) overview: Overview,
 }
 
 impl ClusterService {
-    pub(super) fn new(edge: ClientEdge, overview: Overview) -> Self {
-        Self { edge, overview }
-    }
-
     /// Returns the client edge for the caller of this call. Where clients must log in, only known users get it.
     fn edge<T>(&self, call: &Request<T>) -> Result<ClientEdge, Status> {
         let edge = edge_for(&self.edge, call);

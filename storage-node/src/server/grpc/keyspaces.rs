@@ -47,32 +47,8 @@ impl KeyspacesService {
     }
 
     /// Returns the client edge for the caller of this call; `None` if rights are not checked.
-    fn edge(&self, call: &Request<()>) -> Option<ClientEdge> {
+    fn edge<T>(&self, call: &Request<T>) -> Option<ClientEdge> {
         self.edge.as_ref().map(|edge| edge_for(edge, call))
-    }
-
-    async fn list(
-        &self,
-        call: Request<pb::ListKeyspacesRequest>,
-    ) -> Result<pb::ListKeyspacesResponse, RequestError> {
-        let (call, message) = apart(call);
-        let edge = self.edge(&call);
-        edge.as_ref().map_or(Ok(()), ClientEdge::know)?;
-        if message.up_to_date {
-            let _admitted = edge.as_ref().map(ClientEdge::admit).transpose()?;
-            let deadline = self.agreement.deadline(timeout(call.metadata())?);
-            self.agreement.catch_up(deadline).await?;
-        }
-        let may_read = |listed: &Listed| {
-            let edge = edge.as_ref();
-            edge.is_none_or(|edge| edge.could(&listed.name, Right::Read))
-        };
-        let (keyspaces, version) = self.agreement.list()?;
-        let keyspaces = keyspaces.into_iter().filter(may_read);
-        Ok(pb::ListKeyspacesResponse {
-            keyspaces: keyspaces.map(write).collect(),
-            version,
-        })
     }
 
     /// Changes the keyspace with this name, if the caller may.
@@ -80,7 +56,7 @@ impl KeyspacesService {
         &self,
         name: &KeyspaceName,
         change: &Change,
-        call: &Request<()>,
+        call: &Request<impl Sync>,
     ) -> Result<(), RequestError> {
         let edge = self.edge(call);
         if let Some(edge) = &edge {
@@ -98,7 +74,7 @@ impl KeyspacesService {
     async fn write(
         &self,
         keyspace: Option<pb::Keyspace>,
-        call: &Request<()>,
+        call: &Request<impl Sync>,
         wanted: Wanted,
     ) -> Result<Option<pb::Keyspace>, RequestError> {
         let keyspace = keyspace.ok_or_else(|| FieldRefused::invalid("keyspace", "is missing"))?;
@@ -108,22 +84,6 @@ impl KeyspacesService {
         self.change(&name, &change, call).await?;
         Ok(Some(write(self.agreement.changed(&name)?)))
     }
-
-    async fn delete(&self, call: Request<pb::DeleteKeyspaceRequest>) -> Result<(), RequestError> {
-        let (call, message) = apart(call);
-        let name = KeyspaceName::new(&message.name)?;
-        let change = Change::Delete {
-            name: name.clone(),
-            manager: message.managed_by,
-        };
-        self.change(&name, &change, &call).await
-    }
-}
-
-/// Takes the message out of a call.
-fn apart<T>(call: Request<T>) -> (Request<()>, T) {
-    let (metadata, extensions, message) = call.into_parts();
-    (Request::from_parts(metadata, extensions, ()), message)
 }
 
 /// Refuses a client's change in the name of a KVKeyspace. Otherwise clients could change what a manifest describes, or
@@ -148,36 +108,52 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::ListKeyspacesRequest>,
     ) -> Result<Response<pb::ListKeyspacesResponse>, Status> {
-        let listed = self.list(call).await?;
+        let edge = self.edge(&call);
+        edge.as_ref().map_or(Ok(()), ClientEdge::know)?;
+        if call.get_ref().up_to_date {
+            let _admitted = edge.as_ref().map(ClientEdge::admit).transpose()?;
+            let deadline = self.agreement.deadline(timeout(call.metadata())?);
+            self.agreement.catch_up(deadline).await?;
+        }
+        let may_read = |listed: &Listed| {
+            let edge = edge.as_ref();
+            edge.is_none_or(|edge| edge.could(&listed.name, Right::Read))
+        };
+        let (keyspaces, version) = self.agreement.list()?;
+        let keyspaces = keyspaces.into_iter().filter(may_read);
+        let listed = pb::ListKeyspacesResponse {
+            keyspaces: keyspaces.map(write).collect(),
+            version,
+        };
         let room = self.edge.as_ref().map(|it| it.room(listed.encoded_len()));
         Ok(held(listed, room.transpose()?))
     }
 
     async fn create_keyspace(
         &self,
-        call: Request<pb::CreateKeyspaceRequest>,
+        mut call: Request<pb::CreateKeyspaceRequest>,
     ) -> Result<Response<pb::CreateKeyspaceResponse>, Status> {
-        let (call, message) = apart(call);
+        let keyspace = call.get_mut().keyspace.take();
         let wanted: Wanted = |name, rules, manager| Change::Create {
             name,
             rules,
             manager,
         };
-        let keyspace = self.write(message.keyspace, &call, wanted).await?;
+        let keyspace = self.write(keyspace, &call, wanted).await?;
         Ok(Response::new(pb::CreateKeyspaceResponse { keyspace }))
     }
 
     async fn change_keyspace(
         &self,
-        call: Request<pb::ChangeKeyspaceRequest>,
+        mut call: Request<pb::ChangeKeyspaceRequest>,
     ) -> Result<Response<pb::ChangeKeyspaceResponse>, Status> {
-        let (call, message) = apart(call);
+        let keyspace = call.get_mut().keyspace.take();
         let wanted: Wanted = |name, rules, manager| Change::Set {
             name,
             rules,
             manager,
         };
-        let keyspace = self.write(message.keyspace, &call, wanted).await?;
+        let keyspace = self.write(keyspace, &call, wanted).await?;
         Ok(Response::new(pb::ChangeKeyspaceResponse { keyspace }))
     }
 
@@ -185,7 +161,12 @@ impl Keyspaces for KeyspacesService {
         &self,
         call: Request<pb::DeleteKeyspaceRequest>,
     ) -> Result<Response<pb::DeleteKeyspaceResponse>, Status> {
-        self.delete(call).await?;
+        let name = KeyspaceName::new(&call.get_ref().name)?;
+        let change = Change::Delete {
+            name: name.clone(),
+            manager: call.get_ref().managed_by.clone(),
+        };
+        self.change(&name, &change, &call).await?;
         Ok(Response::new(pb::DeleteKeyspaceResponse {}))
     }
 }
@@ -237,11 +218,8 @@ fn read_choice<T: DeserializeOwned>(
 }
 
 fn write_choice(choice: impl Serialize) -> String {
-    let name = serde_json::to_value(choice).ok();
-    name.as_ref()
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-        .to_owned()
+    let name = serde_json::to_value(choice).unwrap_or_default();
+    name.as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

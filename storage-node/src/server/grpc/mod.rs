@@ -97,12 +97,19 @@ pub(crate) fn router(
     health: HealthService,
     drain: CancellationToken,
 ) -> (Router, KeyValueCalls) {
-    let types = TypesServer::new(TypesService::new(edge.clone()))
+    let types = TypesServer::new(TypesService(edge.clone()))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(usize::MAX);
     let keyspaces = KeyspacesServer::new(KeyspacesService::for_clients(edge.clone()));
-    let cluster = ClusterServer::new(ClusterService::new(edge.clone(), overview));
-    let ring = RingService::new(edge.clone(), coordinator, brought);
+    let cluster = ClusterServer::new(ClusterService {
+        edge: edge.clone(),
+        overview,
+    });
+    let ring = RingService {
+        edge: edge.clone(),
+        coordinator,
+        brought,
+    };
     let health = UntilDrain(health, drain.clone());
     let batches = KeyValueService::new(edge, drain.clone());
     let single = KeyValueServer::new(batches.clone())

@@ -15,21 +15,11 @@ use crate::server::client_edge::ClientEdge;
 /// The service that gives clients the placement. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct RingService {
-    edge: ClientEdge,
-    coordinator: Coordinator,
+    pub(super) edge: ClientEdge,
+    pub(super) coordinator: Coordinator,
     /// Epoch of the last placement that came with the disk from another cluster. It is not given to clients, because it
     /// would send them there.
-    brought: RingEpoch,
-}
-
-impl RingService {
-    pub(super) fn new(edge: ClientEdge, coordinator: Coordinator, brought: RingEpoch) -> Self {
-        Self {
-            edge,
-            coordinator,
-            brought,
-        }
-    }
+    pub(super) brought: RingEpoch,
 }
 
 #[tonic::async_trait]

@@ -22,15 +22,7 @@ use crate::server::client_edge::{
 
 /// The service for reads and updates of typed values. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct TypesService {
-    edge: ClientEdge,
-}
-
-impl TypesService {
-    pub(super) fn new(edge: ClientEdge) -> Self {
-        Self { edge }
-    }
-}
+pub(super) struct TypesService(pub(super) ClientEdge);
 
 #[tonic::async_trait]
 impl Types for TypesService {
@@ -39,7 +31,7 @@ impl Types for TypesService {
         call: Request<pb::UpdateRequest>,
     ) -> Result<Response<pb::UpdateResponse>, Status> {
         let timeout = timeout(call.metadata())?;
-        let edge = edge_for(&self.edge, &call);
+        let edge = edge_for(&self.0, &call);
         let (answer, room) = update(&edge, call.into_inner(), timeout).await?;
         Ok(held(answer, room))
     }
@@ -49,7 +41,7 @@ impl Types for TypesService {
         call: Request<pb::ReadRequest>,
     ) -> Result<Response<pb::ReadResponse>, Status> {
         let timeout = timeout(call.metadata())?;
-        let edge = edge_for(&self.edge, &call);
+        let edge = edge_for(&self.0, &call);
         let (answer, room) = read(&edge, call.into_inner(), timeout).await?;
         Ok(held(answer, room))
     }
