@@ -9,6 +9,9 @@ use crate::server::redis::commands::strings::part;
 use crate::server::redis::failure::Failure;
 use crate::server::redis::numbers;
 
+const SCORES_BY_NAME: Failure =
+    Failure::known("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+
 /// A member with its score.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Scored {
@@ -71,17 +74,13 @@ impl By {
     }
 
     fn read_names(least: &Bytes, most: &Bytes) -> Result<Self, Failure> {
-        let least = match &least[..] {
-            b"-" => Bound::Unbounded,
-            b"+" => return Ok(Self::nothing()),
-            _ => name(least)?,
+        let bound = |text: &Bytes| match &text[..] {
+            b"-" | b"+" => Ok(Bound::Unbounded),
+            _ => name(text),
         };
-        let most = match &most[..] {
-            b"+" => Bound::Unbounded,
-            b"-" => return Ok(Self::nothing()),
-            _ => name(most)?,
-        };
-        Ok(Self::Name(least, most))
+        let range = Self::Name(bound(least)?, bound(most)?);
+        let is_empty = least == "+" || most == "-";
+        Ok(if is_empty { Self::nothing() } else { range })
     }
 
     fn nothing() -> Self {
@@ -182,11 +181,7 @@ impl Range {
         let bounds = match (by_score, by_name) {
             (true, true) => return Err(Failure::SYNTAX),
             (true, false) => Bounds::Scores,
-            (false, true) if with_scores => {
-                return Err(Failure::known(
-                    "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
-                ));
-            }
+            (false, true) if with_scores => return Err(SCORES_BY_NAME),
             (false, true) => Bounds::Names,
             (false, false) if limit.is_some_and(|(_, most)| most != -1) => {
                 return Err(Failure::known(
@@ -219,6 +214,9 @@ impl Range {
         }
         if bounds == Bounds::Places && limit.is_some() {
             return Err(Failure::SYNTAX);
+        }
+        if bounds == Bounds::Names && with_scores {
+            return Err(SCORES_BY_NAME);
         }
         Ok(Self {
             by,
@@ -295,10 +293,18 @@ mod tests {
     }
 
     #[test]
+    fn an_older_command_by_names_gives_no_scores() {
+        let words = "zrangebylex k - + withscores".split(' ').map(Bytes::from);
+        let words = Arguments::new(words.collect());
+        assert!(Range::read_older(&words, Bounds::Names, Order::Ascending).is_err());
+    }
+
+    #[test]
     fn options_that_do_not_go_together_are_refused() {
         for words in [
             "0 1 limit 0 1",
             "a b bylex",
+            "+ b bylex",
             "x 1 byscore",
             "- + bylex withscores",
             "0 1 byscore bylex",
