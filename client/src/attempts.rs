@@ -16,8 +16,8 @@ use crate::batch::{Ticket, Unanswered};
 use crate::budget::Budget;
 use crate::clock;
 use crate::error::ClientError;
-use crate::login::Login;
 use crate::operation::Operation;
+use crate::options::ClientOptions;
 use crate::pool::{Connection, Pool};
 use crate::retry::{AttemptState, Failure, Node, RetryPolicy, Verdict, decide, last_start};
 use crate::ring_view::epoch_in;
@@ -26,14 +26,11 @@ use crate::route::Address;
 /// Longest time that a request is given: a year. Longer times don't fit into a deadline, or into gRPC's header.
 const LONGEST_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
-/// State that all requests of a client share: connections, retry policy, credentials and retry budget.
+/// State that all requests of a client share: options, connections and retry budget.
 pub(crate) struct Attempts {
+    pub(crate) options: ClientOptions,
     pub(crate) pool: Pool,
-    pub(crate) policy: RetryPolicy,
-    pub(crate) attempt_timeout: Duration,
-    pub(crate) batching: bool,
-    pub(crate) login: Option<Login>,
-    pub(crate) budget: Mutex<Budget>,
+    budget: Mutex<Budget>,
 }
 
 /// The answer of a node.
@@ -74,16 +71,24 @@ impl Failed {
 }
 
 impl Attempts {
+    pub(crate) fn new(options: ClientOptions) -> Self {
+        Self {
+            pool: Pool::new(&options),
+            budget: Mutex::default(),
+            options,
+        }
+    }
+
     /// Sends a caller's request to the nodes of `route` (not empty) until one answers, no attempt is left, or
-    /// `whole_time` is over.
+    /// `timeout` is over. `None`: the client's timeout.
     pub(crate) async fn run<O: Operation>(
         &self,
         route: &[Address],
         operation: &O,
-        whole_time: Duration,
+        timeout: Option<Duration>,
     ) -> Result<Answered<O::Answer>, ClientError> {
-        self.run_by(&self.policy, route, operation, whole_time)
-            .await
+        let policy = &self.options.retry;
+        self.run_by(policy, route, operation, timeout).await
     }
 
     /// Does the same as `run`, but with the given retry policy: for requests that the client makes for itself.
@@ -92,10 +97,10 @@ impl Attempts {
         policy: &RetryPolicy,
         route: &[Address],
         operation: &O,
-        whole_time: Duration,
+        timeout: Option<Duration>,
     ) -> Result<Answered<O::Answer>, ClientError> {
         let began = clock::now();
-        let deadline = began + whole_time.min(LONGEST_TIMEOUT);
+        let deadline = began + timeout.unwrap_or(self.options.timeout).min(LONGEST_TIMEOUT);
         let last_start = last_start(began, deadline, operation.may_repeat());
         self.budget.lock().pay_in();
         let (mut at, mut attempts) = (0, 0);
@@ -174,7 +179,7 @@ impl Attempts {
         let connection = self.pool.connection(address, now)?;
         let left = deadline.saturating_duration_since(now);
         let time = if message.may_repeat() {
-            self.attempt_timeout.min(left)
+            self.options.attempt_timeout.min(left)
         } else {
             left // no other attempt could follow a silent one
         };
@@ -209,8 +214,8 @@ impl Attempts {
         deadline: Instant,
     ) -> Result<Answered<O::Answer>, Failed> {
         let (channel, batching) = (&connection.channel, &connection.batching);
-        let (login, now) = (self.login.as_ref(), clock::now());
-        let may_batch = self.batching && O::FITS_BATCHES;
+        let (login, now) = (self.options.login.as_ref(), clock::now());
+        let may_batch = self.options.batching && O::FITS_BATCHES;
         let _under_way = may_batch.then(|| batching.begin(channel, login, now));
         let time = deadline.saturating_duration_since(now);
         if may_batch

@@ -10,30 +10,26 @@ use std::time::Duration;
 
 use annulus_proto::cluster::v1::{GetStateRequest, State};
 use annulus_proto::kv::v1::{
-    DeleteRequest, GetRequest, GetRingRequest, GetRingResponse, ListKeysRequest, PutRequest,
-    RequestId,
+    DeleteRequest, GetRequest, GetRingRequest, ListKeysRequest, PutRequest, RequestId,
 };
 use annulus_proto::model::{Consistency, ErrorCode, Key, KeyspaceName};
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::stream::{self, Stream};
-use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::answer::{Cursor, KeyPage, Reading, Removal, Writing};
 use crate::attempts::Attempts;
-use crate::budget::Budget;
 use crate::clock;
 use crate::context::Context;
 use crate::error::ClientError;
 use crate::operation::Operation;
 use crate::options::{ClientOptions, DeleteOptions, GetOptions, ListOptions, PutOptions, Routing};
-use crate::pool::Pool;
 use crate::retry::RetryPolicy;
 use crate::ring_view::RingView;
-use crate::route::{Address, Candidates, order};
+use crate::route::{Address, order};
 use crate::session::Session;
 
 /// Shortest time between two refreshes of the placement.
@@ -47,7 +43,6 @@ pub struct Client {
 }
 
 struct Shared {
-    options: ClientOptions,
     attempts: Attempts,
     ring: RingView,
     /// Random id of this client; with `sequence` it identifies each write.
@@ -83,28 +78,19 @@ impl Client {
                 "no endpoint given; give one HOST:PORT at least",
             ));
         }
-        let attempts = Attempts {
-            pool: Pool::new(&options),
-            policy: options.retry.clone(),
-            attempt_timeout: options.attempt_timeout,
-            batching: options.batching,
-            login: options.login.clone(),
-            budget: Mutex::new(Budget::default()),
-        };
         let shared = Shared {
-            attempts,
+            attempts: Attempts::new(options),
             ring: RingView::new(endpoints),
             id: clock::random_id(),
             sequence: AtomicU64::new(0),
             turn: AtomicUsize::new(0),
             refreshing: AtomicBool::new(false),
             stop: CancellationToken::new(),
-            options,
         };
         let client = Self {
             shared: Arc::new(shared),
         };
-        if client.shared.options.routing == Routing::Owner {
+        if client.shared.routing() == Routing::Owner {
             client.ring().await?;
         }
         Ok(client)
@@ -199,11 +185,7 @@ impl Client {
             limit: options.limit.unwrap_or_default(),
             read_consistency: to_wire(options.consistency),
         };
-        let shared = &self.shared;
-        let route = shared.route(&[], &shared.coordinators(), false);
-        let time = options.timeout.unwrap_or(shared.options.timeout);
-        let response = shared.attempts.run(&route, &request, time).await?;
-        Ok(response.answer.try_into()?)
+        Ok(self.ask_any(&request, options.timeout).await?.try_into()?)
     }
 
     /// Streams all pages of a listing in order; the first error ends the stream.
@@ -235,13 +217,13 @@ impl Client {
 
     /// Returns the cluster's state as one of its nodes sees it. Works without a quorum, too.
     pub async fn state(&self) -> Result<State, ClientError> {
-        let answer = self.ask_any(&GetStateRequest {}).await?;
+        let answer = self.ask_any(&GetStateRequest {}, None).await?;
         Ok(answer.state.unwrap_or_default())
     }
 
     /// Returns the timeout of requests that set none.
     pub(crate) fn timeout(&self) -> Duration {
-        self.shared.options.timeout
+        self.shared.attempts.options.timeout
     }
 
     pub(crate) async fn send<O: Operation>(
@@ -252,21 +234,29 @@ impl Client {
         time: Option<Duration>,
     ) -> Result<O::Answer, ClientError> {
         let shared = &self.shared;
-        let (owners, others) = match shared.options.routing {
-            Routing::Owner => shared.ring.candidates(keyspace.as_str(), key.as_bytes()),
-            Routing::Endpoint => (Vec::new(), shared.ring.endpoints().to_vec()),
-        };
+        let (owners, others) = shared.candidates(keyspace.as_str(), key.as_bytes());
         let route = shared.route(&owners, &others, O::IS_WRITE);
-        let time = time.unwrap_or(shared.options.timeout);
         let result = shared.attempts.run(&route, operation, time).await;
         self.notice(result.as_ref().ok().and_then(|it| it.epoch), &route);
         result.map(|it| it.answer)
     }
 
+    /// Sends a request that any node can answer.
+    async fn ask_any<O: Operation>(
+        &self,
+        request: &O,
+        time: Option<Duration>,
+    ) -> Result<O::Answer, ClientError> {
+        let shared = &self.shared;
+        let (_, coordinators) = shared.candidates("", b""); // it concerns no single key
+        let route = shared.route(&[], &coordinators, false);
+        Ok(shared.attempts.run(&route, request, time).await?.answer)
+    }
+
     /// Refreshes the placement in the background if an answer has another epoch, or the first owner seems gone.
     fn notice(&self, epoch: Option<u64>, route: &[Address]) {
         let shared = &self.shared;
-        if shared.options.routing == Routing::Endpoint {
+        if shared.routing() == Routing::Endpoint {
             return;
         }
         if let Some(epoch) = epoch {
@@ -314,19 +304,23 @@ impl Client {
 }
 
 impl Shared {
+    fn routing(&self) -> Routing {
+        self.attempts.options.routing
+    }
+
     fn route(&self, owners: &[Address], others: &[Address], is_write: bool) -> Vec<Address> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let now = clock::now();
-        order(&Candidates { owners, others }, is_write, turn, |address| {
+        order(owners, others, is_write, turn, |address| {
             self.attempts.pool.is_avoided(address, now)
         })
     }
 
-    /// Returns nodes that can serve requests that concern no single key.
-    fn coordinators(&self) -> Vec<Address> {
-        match self.options.routing {
-            Routing::Owner => self.ring.candidates("", b"").1,
-            Routing::Endpoint => self.ring.endpoints().to_vec(),
+    /// Returns the key's owners, if requests are to go there, and other nodes that can coordinate.
+    fn candidates(&self, keyspace: &str, key: &[u8]) -> (Vec<Address>, Vec<Address>) {
+        match self.routing() {
+            Routing::Owner => self.ring.candidates(keyspace, key),
+            Routing::Endpoint => (Vec::new(), self.ring.endpoints().to_vec()),
         }
     }
 
@@ -356,30 +350,20 @@ impl Shared {
         };
         // Uses the default retry policy: even for a caller who wants each request sent only once, one node that is
         // down must not prevent fetching the placement.
+        let policy = RetryPolicy::default();
         let response = self
             .attempts
-            .run_by(
-                &RetryPolicy::default(),
-                &route,
-                &request,
-                self.options.timeout,
-            )
+            .run_by(&policy, &route, &request, None)
             .await?;
-        let GetRingResponse {
-            epoch, placement, ..
-        } = response.answer;
-        if let Some(placement) = placement {
-            let placement = Placement::try_from(placement).map_err(|refused| {
-                ClientError::invalid(format!("the node's placement is refused: {refused}"))
-            })?;
-            debug!(
-                epoch,
-                nodes = placement.nodes().len(),
-                "a node has sent its placement"
-            );
-            return Ok(Some(placement));
-        }
-        Ok(None)
+        let Some(placement) = response.answer.placement else {
+            return Ok(None);
+        };
+        let placement = Placement::try_from(placement).map_err(|refused| {
+            ClientError::invalid(format!("the node's placement is refused: {refused}"))
+        })?;
+        let (epoch, nodes) = (response.answer.epoch, placement.nodes().len());
+        debug!(epoch, nodes, "a node has sent its placement");
+        Ok(Some(placement))
     }
 }
 

@@ -1,12 +1,11 @@
 //! Causal context: what a client has seen of a key.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 /// Opaque causal context of a key: an answer carries it, and the next request for the same key passes it back. Cheap
 /// to clone.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash, derive_more::Debug)]
+#[debug("Context({} bytes)", _0.len())]
 pub struct Context(Bytes);
 
 impl Context {
@@ -22,11 +21,5 @@ impl Context {
 
     pub(crate) fn to_wire(context: Option<&Self>) -> Bytes {
         context.map_or_default(|context| context.0.clone())
-    }
-}
-
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Context({} bytes)", self.0.len())
     }
 }

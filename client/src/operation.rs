@@ -1,7 +1,5 @@
 //! The requests of the client, with what retrying them requires.
 
-use std::future::Future;
-
 use annulus_proto::cluster::v1::cluster_client::ClusterClient;
 use annulus_proto::cluster::v1::{GetStateRequest, GetStateResponse};
 use annulus_proto::kv::v1::batch_request::Request as Asked;

@@ -8,25 +8,21 @@ pub(crate) const MAX_CANDIDATES: usize = 8;
 /// A node's client gRPC address, `host:port`. Cheap to clone.
 pub(crate) type Address = Arc<str>;
 
-/// Nodes that a request may be sent to.
-pub(crate) struct Candidates<'a> {
-    /// The key's owners in preference order; empty when the placement is not known or not used.
-    pub(crate) owners: &'a [Address],
-    /// Other nodes that can coordinate: the given endpoints, and some nodes of the placement.
-    pub(crate) others: &'a [Address],
-}
-
 /// Returns the nodes in the order in which to try them: owners first, then others, each at most once. Nodes to avoid
 /// come last, as they may be back. `turn` spreads requests: reads start at any owner; writes start at the first
 /// owner, so that one node mints a key's dots, and only their fallbacks are spread.
+///
+/// `owners`: the key's owners in preference order; empty when the placement is not known or not used. `others`: nodes
+/// that can coordinate, too: the given endpoints, and some nodes of the placement.
 pub(crate) fn order(
-    candidates: &Candidates<'_>,
+    owners: &[Address],
+    others: &[Address],
     is_write: bool,
     turn: usize,
     avoid: impl Fn(&Address) -> bool,
 ) -> Vec<Address> {
     let owners_turn = if is_write { 0 } else { turn };
-    let all = rotated(candidates.owners, owners_turn).chain(rotated(candidates.others, turn));
+    let all = rotated(owners, owners_turn).chain(rotated(others, turn));
     let mut order: Vec<Address> = Vec::with_capacity(MAX_CANDIDATES);
     let mut avoided: Vec<Address> = Vec::new();
     for address in all {
@@ -67,12 +63,8 @@ mod tests {
 
     fn order_of(is_write: bool, turn: usize, avoid: &[&str]) -> Vec<String> {
         let (owners, others) = (addresses(&["a", "b", "c"]), addresses(&["c", "d"]));
-        let candidates = Candidates {
-            owners: &owners,
-            others: &others,
-        };
         let avoid = |address: &Address| avoid.contains(&&**address);
-        order(&candidates, is_write, turn, avoid)
+        order(&owners, &others, is_write, turn, avoid)
             .iter()
             .map(ToString::to_string)
             .collect()
@@ -106,7 +98,7 @@ mod tests {
         ) {
             let strings = |list: &[String]| list.iter().map(|s| Address::from(s.as_str())).collect::<Vec<_>>();
             let (owners, others) = (strings(&owners), strings(&others));
-            let order = order(&Candidates { owners: &owners, others: &others }, is_write, turn, |_| false);
+            let order = order(&owners, &others, is_write, turn, |_| false);
             let distinct: std::collections::BTreeSet<_> = owners.iter().chain(&others).collect();
             prop_assert_eq!(order.len(), distinct.len().min(MAX_CANDIDATES));
             prop_assert_eq!(order.iter().collect::<std::collections::BTreeSet<_>>().len(), order.len());

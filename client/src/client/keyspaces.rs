@@ -8,12 +8,11 @@ use annulus_proto::model::KeyspaceName;
 
 use super::Client;
 use crate::error::ClientError;
-use crate::operation::Operation;
 
 impl Client {
     /// Returns all keyspaces, sorted by name.
     pub async fn keyspaces(&self) -> Result<Vec<Keyspace>, ClientError> {
-        let listed = self.ask_any(&ListKeyspacesRequest::default()).await?;
+        let listed = self.ask_any(&ListKeyspacesRequest::default(), None).await?;
         Ok(listed.keyspaces)
     }
 
@@ -21,7 +20,7 @@ impl Client {
     /// Unlike [`Self::keyspaces`], it fails with `unavailable` unless half of the nodes answer that node.
     pub async fn newest_keyspaces(&self) -> Result<Vec<Keyspace>, ClientError> {
         let request = ListKeyspacesRequest { up_to_date: true };
-        Ok(self.ask_any(&request).await?.keyspaces)
+        Ok(self.ask_any(&request, None).await?.keyspaces)
     }
 
     /// Creates a keyspace; rules that are not given get their defaults. If it exists with the same rules, this
@@ -32,7 +31,8 @@ impl Client {
         rules: KeyspaceRules,
     ) -> Result<Keyspace, ClientError> {
         let keyspace = Some(wanted(name, rules));
-        let created = self.ask_any(&CreateKeyspaceRequest { keyspace }).await?;
+        let request = CreateKeyspaceRequest { keyspace };
+        let created = self.ask_any(&request, None).await?;
         Ok(created.keyspace.unwrap_or_default())
     }
 
@@ -44,7 +44,8 @@ impl Client {
         rules: KeyspaceRules,
     ) -> Result<Keyspace, ClientError> {
         let keyspace = Some(wanted(name, rules));
-        let changed = self.ask_any(&ChangeKeyspaceRequest { keyspace }).await?;
+        let request = ChangeKeyspaceRequest { keyspace };
+        let changed = self.ask_any(&request, None).await?;
         Ok(changed.keyspace.unwrap_or_default())
     }
 
@@ -55,19 +56,7 @@ impl Client {
             name: name.to_string(),
             managed_by: String::new(),
         };
-        self.ask_any(&request).await.map(drop)
-    }
-
-    /// Sends a request that any node can answer.
-    pub(super) async fn ask_any<O: Operation>(
-        &self,
-        request: &O,
-    ) -> Result<O::Answer, ClientError> {
-        let shared = &self.shared;
-        let route = shared.route(&[], &shared.coordinators(), false);
-        let time = shared.options.timeout;
-        let response = shared.attempts.run(&route, request, time).await?;
-        Ok(response.answer)
+        self.ask_any(&request, None).await.map(drop)
     }
 }
 

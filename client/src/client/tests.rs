@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use annulus_proto::kv::v1::GetRingResponse;
 use annulus_proto::kv::v1::ring_server::{Ring, RingServer};
 use annulus_ring::PlacementDocument;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
