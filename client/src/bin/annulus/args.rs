@@ -72,6 +72,7 @@ pub(crate) enum Command {
     Completion(completion::Completion),
     Dev(dev::Dev),
     Drain(dev::Drain),
+    #[command(subcommand)]
     Move(dev::Move),
 }
 

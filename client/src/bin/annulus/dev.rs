@@ -22,11 +22,11 @@ use std::path::{Path, PathBuf};
 use annulus_ring::{PartitionCount, Placement};
 use anyhow::{Context, bail};
 use clap::ValueHint;
+use itertools::Itertools as _;
 
 use crate::admin::natural;
 use crate::dev::directory::{DirectoryError, readdressed};
 use crate::dev::driver::Driver;
-pub(crate) use crate::dev::files::replace_by;
 use crate::dev::layout::{Layout, NodeOrdinal};
 use crate::dev::local_ring::{PARTITIONS, Shape};
 pub(crate) use crate::dev::security::LocalUser;
@@ -144,15 +144,9 @@ pub(crate) struct Drain {
 ///
 /// Example:
 ///   annulus move cancel
-#[derive(Debug, clap::Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Move {
-    #[command(subcommand)]
-    command: MoveCommand,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum MoveCommand {
+#[command(verbatim_doc_comment)]
+pub(crate) enum Move {
     /// Calls off what changes a local ring: it goes back to the nodes that it had before.
     ///
     /// Example:
@@ -175,7 +169,7 @@ pub(crate) async fn drain(command: Drain) -> anyhow::Result<Exit> {
 }
 
 pub(crate) async fn change_moves(command: Move) -> anyhow::Result<Exit> {
-    let MoveCommand::Cancel { data_dir } = command.command;
+    let Move::Cancel { data_dir } = command;
     request::ask(data_dir, &Request::Cancel).await
 }
 
@@ -196,8 +190,7 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     let dir = dir
         .canonicalize()
         .with_context(|| format!("find {}", dir.display()))?;
-    // Used only for the names of the ring's files; one of these files says which ports the ring has.
-    let unnumbered = Layout::new(&dir, layout::DEFAULT_BASE_PORT, 1).map_err(UsageError)?;
+    let unnumbered = Layout::of_files(&dir);
     let lock = lock::Lock::take(&unnumbered.lock_file())?;
     let ring = files::read_ring(&unnumbered.ring_file())?;
     let nodes = first_nodes(ring.as_ref(), &unnumbered, command.nodes)?;
@@ -209,10 +202,8 @@ pub(crate) async fn run(command: Dev) -> anyhow::Result<Exit> {
     let settings = files::read_settings(command.settings.as_deref())?;
     let layout = Layout::new(&dir, base_port, most).and_then(|layout| layout.with(settings));
     let layout = layout.map_err(UsageError)?;
-    let now = match &ring {
-        Some(ring) => Some(readdressed(ring.clone(), &layout)?),
-        None => None,
-    };
+    let now = ring.clone().map(|ring| readdressed(ring, &layout));
+    let now = now.transpose()?;
     leftover::stop_leftovers(&layout, 0..layout::MAX_NODES).await?;
     let instead = had.filter(|had| *had != base_port).map_or_else(
         || "give another --base-port".to_owned(),
@@ -278,13 +269,7 @@ fn first_nodes(
     if let Some(asked) = asked.filter(|asked| usize::from(*asked) != existing) {
         return Err(DirectoryError::WrongSize { existing, asked }.into());
     }
-    let mut nodes = Wanted::of(ring).nodes;
-    nodes.extend(
-        wanted::read(&layout.wanted_file())?
-            .unwrap_or_default()
-            .nodes,
-    );
-    Ok(nodes)
+    wanted::members_and_joining(ring, layout)
 }
 
 /// Returns the ring's directory, which may not exist yet.
@@ -313,7 +298,7 @@ pub(crate) fn user_at(endpoint: &str) -> anyhow::Result<Option<LocalUser>> {
     let Ok(dir) = data_dir(None) else {
         return Ok(None);
     };
-    let layout = Layout::new(&dir, layout::DEFAULT_BASE_PORT, 1).map_err(UsageError)?;
+    let layout = Layout::of_files(&dir);
     let endpoint = endpoint.replacen("localhost:", "127.0.0.1:", 1);
     if !layout.client_file().exists() || !nodes_in(&dir).contains(&endpoint) {
         return Ok(None);
@@ -324,15 +309,11 @@ pub(crate) fn user_at(endpoint: &str) -> anyhow::Result<Option<LocalUser>> {
 /// Returns the client addresses of the nodes in a directory. Problems with the directory are ignored here;
 /// `annulus dev` reports them.
 fn nodes_in(dir: &Path) -> Vec<String> {
-    let layout = Layout::new(dir, layout::DEFAULT_BASE_PORT, 1);
-    let ring = layout.map(|layout| files::read_ring(&layout.ring_file()));
-    let Ok(Ok(Some(ring))) = ring else {
+    let Ok(Some(ring)) = files::read_ring(&Layout::of_files(dir).ring_file()) else {
         return Vec::new();
     };
-    let mut nodes: Vec<_> = ring.nodes().iter().collect();
-    nodes.sort_by(|one, other| natural(&one.name).cmp(&natural(&other.name)));
-    let addresses = nodes.into_iter().map(|node| node.addresses.grpc.clone());
-    addresses.collect()
+    let nodes = ring.nodes().iter().sorted_by_key(|it| natural(&it.name));
+    nodes.map(|node| node.addresses.grpc.clone()).collect()
 }
 
 /// Fails if no node of the ring has its data any more: such a ring can't be repaired.

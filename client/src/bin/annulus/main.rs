@@ -17,6 +17,7 @@ mod clock;
 mod completion;
 mod delete;
 mod dev;
+mod disk;
 mod endpoint;
 mod exit;
 mod get;

@@ -1,7 +1,7 @@
 //! Backups in a folder of this machine or of a shared disk.
 
 use std::fs::{self, DirEntry, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use rand::Rng as _;
 use tokio::time::timeout;
 
 use crate::clock;
-use crate::dev::replace_by;
+use crate::disk::{self, unless_missing};
 
 /// Time without an answer after which a disk is given up. A shared one whose server is gone would never fail.
 const LONGEST_SILENCE: Duration = Duration::from_mins(15);
@@ -27,29 +27,19 @@ pub(super) struct Folder(pub(super) PathBuf);
 
 impl Files for Folder {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> LocalBoxFuture<'a, anyhow::Result<()>> {
-        Box::pin(async move {
-            let (root, path) = (self.0.clone(), self.0.join(name));
-            off_runtime(move || {
-                let folder = path.parent().unwrap_or(Path::new("."));
-                make(&root, folder).with_context(|| format!("make {}", folder.display()))?;
-                // A random name, because two backups may write the same object at the same time.
-                let half = format!("{:016x}{UNFINISHED}", clock::random().next_u64());
-                replace_by(&folder.join(half), &path, &content)
-            })
-            .await
-        })
+        let (root, path) = (self.0.clone(), self.0.join(name));
+        Box::pin(off_runtime(move || {
+            let folder = path.parent().unwrap_or(Path::new("."));
+            make(&root, folder).with_context(|| format!("make {}", folder.display()))?;
+            // A random name, because two backups may write the same object at the same time.
+            let half = format!("{:016x}{UNFINISHED}", clock::random().next_u64());
+            disk::replace_by(&folder.join(half), &path, &content)
+        }))
     }
 
     fn get<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Option<Bytes>>> {
-        Box::pin(async move {
-            let path = self.0.join(name);
-            off_runtime(move || match fs::read(&path) {
-                Ok(content) => Ok(Some(content.into())),
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
-            })
-            .await
-        })
+        let path = self.0.join(name);
+        Box::pin(off_runtime(move || Ok(disk::read(&path)?.map(Bytes::from))))
     }
 
     fn files<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<Found>>> {
@@ -60,28 +50,21 @@ impl Files for Folder {
     }
 
     fn folders<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, anyhow::Result<Vec<String>>> {
-        Box::pin(async move { self.look(folder, name_of_folder).await })
+        Box::pin(self.look(folder, name_of_folder))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
-        Box::pin(async move {
-            let (root, path) = (self.0.clone(), self.0.join(name));
-            off_runtime(move || {
-                if let Err(error) = fs::remove_file(&path)
-                    && error.kind() != ErrorKind::NotFound
-                {
-                    return Err(error).with_context(|| format!("remove {}", path.display()));
+        let (root, path) = (self.0.clone(), self.0.join(name));
+        Box::pin(off_runtime(move || {
+            disk::remove(&path)?;
+            let folders = path.ancestors().skip(1);
+            for folder in folders.take_while(|folder| *folder != root) {
+                if fs::remove_dir(folder).is_err() {
+                    break; // something is in it
                 }
-                let folders = path.ancestors().skip(1);
-                for folder in folders.take_while(|folder| *folder != root) {
-                    if fs::remove_dir(folder).is_err() {
-                        break; // something is in it
-                    }
-                }
-                Ok(())
-            })
-            .await
-        })
+            }
+            Ok(())
+        }))
     }
 
     fn check_exists(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
@@ -135,16 +118,12 @@ fn entries<T>(
     path: &Path,
     found: impl Fn(&DirEntry) -> io::Result<Option<T>>,
 ) -> io::Result<Vec<T>> {
-    let entries = match fs::read_dir(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
+    let Some(entries) = unless_missing(fs::read_dir(path))? else {
+        return Ok(Vec::new());
     };
     let mut all = Vec::new();
     for entry in entries {
-        match found(&entry?) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {} // it went away meanwhile
-            one => all.extend(one?),
-        }
+        all.extend(unless_missing(found(&entry?))?.flatten()); // it may have gone away meanwhile
     }
     Ok(all)
 }

@@ -2,7 +2,7 @@
 
 use annulus_ring::{NodeId, Placement, PlacementDocument, PlanError};
 
-use super::layout::{Layout, node_name, ordinal_of};
+use super::layout::{Layout, member, ordinal_of};
 use super::local_ring::Reports;
 
 /// Reason why the ring can't be started. Nothing was changed.
@@ -36,13 +36,11 @@ pub(crate) enum DirectoryError {
 pub(crate) fn check_identities(ring: &Placement, reports: &Reports) -> Result<(), DirectoryError> {
     for (node, report) in reports {
         let Some(report) = report else { continue };
-        let name = node_name(*node);
-        let member = ring.nodes().iter().find(|node| node.name == name);
-        if let Some(member) = member.filter(|member| member.id != report.node.id) {
+        if let Some(member) = member(ring, *node).filter(|it| it.id != report.node.id) {
             return Err(DirectoryError::WrongNode {
                 expected: member.id.to_string(),
                 actual: report.node.id,
-                name,
+                name: member.name.clone(),
             });
         }
     }

@@ -25,10 +25,10 @@ use super::process::Process;
 use super::security::Security;
 use super::supervisor::{Action, Event, Supervisor};
 use super::wanted::{self, Wanted};
-use crate::clock;
 use crate::exit::Exit;
 use crate::output::{self, say};
 use crate::signals::Signals;
+use crate::{clock, disk};
 
 /// Pause between two status checks of the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -191,27 +191,22 @@ impl Driver {
     fn say_ready(&self) {
         // Errors are ignored: a reader that has closed stdout does not wait for this line.
         let _ = output::write(b"ready\n");
-        let nodes: Vec<NodeOrdinal> = self.processes.keys().copied().collect();
-        let endpoint = |node: Option<&NodeOrdinal>| {
-            let node = node.copied().unwrap_or_default();
-            self.layout.addresses(node).grpc
-        };
-        let first_node = nodes.first().copied().unwrap_or_default();
-        let [_, http, _, _, redis, _] = self.layout.ports(first_node);
+        let nodes = self.processes.keys().copied();
+        let ends = [nodes.clone().min(), nodes.max()].map(Option::unwrap_or_default);
+        let [first, last] = ends.map(|node| self.layout.addresses(node).grpc);
+        let [_, http, _, _, redis, _] = self.layout.ports(ends[0]);
         let annulus = own_command();
-        let serving = match nodes.len() {
+        let serving = match self.processes.len() {
             1 => "1 node serves; its".to_owned(),
             count => format!("{count} nodes serve; their"),
         };
         say(format_args!(
             "{serving} data is in {}. Try in another terminal:\n  \
              {annulus} --endpoint {first} put greeting hello\n  \
-             {annulus} --endpoint {} get greeting\n  \
+             {annulus} --endpoint {last} get greeting\n  \
              {annulus} --endpoint {first} status\n\
              On 127.0.0.1 the first node has HTTP and the console at port {http}, and Redis at {redis}.",
             self.layout.dir().display(),
-            endpoint(nodes.last()),
-            first = endpoint(nodes.first()),
         ));
         if self.security.is_some() {
             say(format_args!(
@@ -244,7 +239,7 @@ impl Driver {
     /// Returns whether a node has the current access rules, or needs none.
     fn knows_users(&self, report: &Report) -> bool {
         let security = self.security.as_ref();
-        security.is_none_or(|it| it.access().issue == report.access)
+        security.is_none_or(|it| it.access.issue == report.access)
     }
 
     /// Returns the reports of all nodes, with their moves if `of_moves`.
@@ -306,14 +301,12 @@ impl Driver {
                 if is_apart {
                     return Event::Tick;
                 }
-                let serves = |(node, report): (&NodeOrdinal, &Option<Report>)| {
-                    report
-                        .as_ref()
-                        .is_some_and(|report| report.serving && self.knows_users(report))
-                        .then_some(*node)
-                };
+                let serves = |report: &Report| report.serving && self.knows_users(report);
+                let serving = supervisor
+                    .nodes()
+                    .filter(|node| reports[node].as_ref().is_some_and(serves));
                 Event::Seen {
-                    serving: reports.iter().filter_map(serves).collect(),
+                    serving: serving.collect(),
                 }
             }
             Err(error) => {
@@ -371,33 +364,28 @@ impl Driver {
 
     /// Stores a placement on disk, then sends it to its nodes. No node has it before it is on disk.
     async fn record(&mut self, ring: Placement) -> anyhow::Result<()> {
-        self.store(&ring)?;
-        let members = ring.nodes().iter().map(|node| node.name.clone());
-        let members: Vec<String> = members.collect();
-        self.ring = Some(ring);
+        let members: Vec<_> = ring.nodes().iter().map(|it| it.name.clone()).collect();
+        self.store(ring)?;
         self.install(&members).await;
         Ok(())
     }
 
-    /// Writes a placement to disk, and for clients of an encrypted ring the address of one of its nodes.
-    fn store(&self, ring: &Placement) -> anyhow::Result<()> {
-        files::write_ring(&self.layout.ring_file(), ring)?;
+    /// Writes a placement to disk, and for clients of an encrypted ring the address of one of its nodes. Then takes it.
+    fn store(&mut self, ring: Placement) -> anyhow::Result<()> {
+        files::write_ring(&self.layout.ring_file(), &ring)?;
         if let Some(security) = &self.security {
-            security.tell_clients(&self.layout, Some(ring))?;
+            security.tell_clients(&self.layout, Some(&ring))?;
         }
+        self.ring = Some(ring);
         Ok(())
     }
 
     /// Recovers the placement from a node, if the directory has lost it or has an old one.
     async fn recover(&mut self, node: &str) -> anyhow::Result<()> {
-        let address = ordinal_of(node).map(|node| self.layout.addresses(node).admin);
-        let Some(address) = address else {
-            return Ok(());
-        };
-        if let Some(ring) = fetch_placement(&address).await {
-            let ring = readdressed(ring, &self.layout)?;
-            self.store(&ring)?;
-            self.ring = Some(ring);
+        if let Some(node) = ordinal_of(node)
+            && let Some(ring) = fetch_placement(&self.layout.addresses(node).admin).await
+        {
+            self.store(readdressed(ring, &self.layout)?)?;
         }
         Ok(())
     }
@@ -416,7 +404,7 @@ impl Driver {
             }
             _ if !self.told.is_empty() => {
                 self.told.clear(); // the next look goes on
-                files::remove(&refused)?;
+                disk::remove(&refused)?;
             }
             Rest::Waits => {}
             Rest::Reached if self.reached.as_ref() == Some(&wanted) => {}
@@ -436,11 +424,8 @@ impl Driver {
                 ..Wanted::default()
             });
         };
-        Ok(self.wanted()?.unwrap_or_else(|| Wanted::of(ring)))
-    }
-
-    fn wanted(&self) -> anyhow::Result<Option<Wanted>> {
-        wanted::read(&self.layout.wanted_file())
+        let wanted = wanted::read(&self.layout.wanted_file())?;
+        Ok(wanted.unwrap_or_else(|| Wanted::of(ring)))
     }
 
     /// Returns the nodes that should run: members of the ring, and nodes that will join it.
@@ -448,8 +433,7 @@ impl Driver {
         let Some(ring) = &self.ring else {
             return Ok(self.first.clone());
         };
-        let mut nodes = Wanted::of(ring).nodes;
-        nodes.extend(self.wanted()?.unwrap_or_default().nodes);
+        let mut nodes = wanted::members_and_joining(ring, &self.layout)?;
         nodes.retain(|node| self.layout.has_ports(*node));
         Ok(nodes)
     }
@@ -460,17 +444,14 @@ impl Driver {
         let placement = annulus_proto::ring::v1::Placement::from(ring);
         let nodes = nodes.iter().filter_map(|name| ordinal_of(name));
         let nodes = nodes.filter(|node| !self.ended.contains(node));
-        join_all(nodes.map(|node| {
+        let operator = self.security.as_ref().map(|it| &it.operator);
+        join_all(nodes.map(async |node| {
             let address = self.layout.addresses(node).admin;
-            let placement = placement.clone();
-            async move {
-                let operator = self.security.as_ref().map(Security::operator);
-                if let Err(error) = install(&address, placement, operator).await {
-                    let name = node_name(node);
-                    say(format_args!(
-                        "{name} does not take the placement yet: {error:#}"
-                    ));
-                }
+            if let Err(error) = install(&address, placement.clone(), operator).await {
+                let name = node_name(node);
+                say(format_args!(
+                    "{name} does not take the placement yet: {error:#}"
+                ));
             }
         }))
         .await;

@@ -4,19 +4,17 @@
 //! If the directory of a member is gone, the member gets its identity back. Its node then notices that its database is
 //! lost, and fills its copies from the other nodes before it answers for them.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::Path;
 
-use annulus_ring::{Node, NodeId, Placement, PlacementDocument};
+use annulus_ring::{NodeId, Placement, PlacementDocument};
 use anyhow::Context;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use super::layout::{Layout, NodeOrdinal, node_name};
-use crate::{clock, output};
+use super::layout::{Layout, NodeOrdinal, member};
+use crate::{clock, disk, output};
 
 /// Creates the secret (once), the node's directory and its configuration. Returns whether the node is a member that had
 /// lost its data.
@@ -63,11 +61,6 @@ pub(super) fn is_lost(layout: &Layout, node: NodeOrdinal) -> bool {
     !dir.join(IDENTITY).exists() && !dir.join("rocksdb").exists()
 }
 
-fn member(ring: &Placement, node: NodeOrdinal) -> Option<&Node> {
-    let name = node_name(node);
-    ring.nodes().iter().find(|member| member.name == name)
-}
-
 const CONFIG_HEAD: &str =
     "# Written by `annulus dev` whenever it starts this node: changes get lost.\n";
 
@@ -88,10 +81,8 @@ pub(super) fn read_settings(path: Option<&Path>) -> anyhow::Result<Map<String, V
 
 /// Reads the placement of the ring in this directory; `None` if the ring has not been founded.
 pub(super) fn read_ring(path: &Path) -> anyhow::Result<Option<Placement>> {
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("read {}", path.display())),
+    let Some(text) = disk::read(path)? else {
+        return Ok(None);
     };
     let document: PlacementDocument = serde_json::from_slice(&text).with_context(|| {
         let path = path.display();
@@ -105,60 +96,16 @@ pub(super) fn read_ring(path: &Path) -> anyhow::Result<Option<Placement>> {
     Ok(Some(placement))
 }
 
-/// Reads a small text file; `None` if it does not exist.
-pub(super) fn read_text(path: &Path) -> anyhow::Result<Option<String>> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
-    }
-}
-
-/// Removes a file if it exists.
-pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("remove {}", path.display()))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Stores the placement on disk. Nodes must get it only after that.
 pub(super) fn write_ring(path: &Path, placement: &Placement) -> anyhow::Result<()> {
-    let document = PlacementDocument::from(placement);
-    replace(
-        path,
-        &serde_json::to_vec_pretty(&document).context("write the placement")?,
-    )
+    let document = serde_json::to_vec_pretty(&PlacementDocument::from(placement));
+    replace(path, &document.context("write the placement")?)
 }
 
 /// Replaces a file's content atomically: after a crash it is the old or the new content. Only the file's owner may read
 /// it, as one of the files is a secret.
 pub(super) fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    replace_by(&path.with_extension("new"), path, content)
-}
-
-/// Replaces a file's content atomically, by writing `temporary` first and renaming it. Nothing else may write
-/// `temporary` meanwhile; on failure it is removed.
-pub(crate) fn replace_by(temporary: &Path, path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let write = || {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(temporary, path)?;
-        File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
-    };
-    let written = write();
-    if written.is_err() {
-        let _ = fs::remove_file(temporary); // what is left of it takes room, if nothing worse
-    }
-    written.with_context(|| format!("write {}", path.display()))
+    disk::replace_by(&path.with_extension("new"), path, content)
 }
 
 #[cfg(test)]

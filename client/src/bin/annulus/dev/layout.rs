@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use annulus_ring::{NodeAddresses, Placement, Zone};
+use annulus_ring::{Node, NodeAddresses, Placement, Zone};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -66,11 +66,19 @@ impl Layout {
             ));
         }
         Ok(Self {
-            dir: dir.to_owned(),
             base_port,
+            ..Self::of_files(dir)
+        })
+    }
+
+    /// Creates a layout for the names of a ring's files; one of these files says which ports the ring has.
+    pub(crate) fn of_files(dir: &Path) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            base_port: DEFAULT_BASE_PORT,
             is_encrypted: false,
             settings: Map::new(),
-        })
+        }
     }
 
     /// Returns the layout with certificates for its nodes.
@@ -262,6 +270,12 @@ pub(crate) fn node_name(node: NodeOrdinal) -> String {
 pub(crate) fn ordinal_of(name: &str) -> Option<NodeOrdinal> {
     let number: u16 = name.strip_prefix("node-")?.parse().ok()?;
     (1..=MAX_NODES).contains(&number).then(|| number - 1)
+}
+
+/// Returns a node's entry in the placement, if it is a member.
+pub(crate) fn member(ring: &Placement, node: NodeOrdinal) -> Option<&Node> {
+    let name = node_name(node);
+    ring.nodes().iter().find(|member| member.name == name)
 }
 
 /// Returns a node's zone; nodes are distributed round-robin over `zones` zones.

@@ -45,29 +45,21 @@ pub(super) async fn stop_leftovers(
 }
 
 async fn stop(pid: Pid, layout: &Layout, node: NodeOrdinal) -> anyhow::Result<()> {
+    let name = node_name(node);
     for (signal, time) in [(Signal::SIGTERM, DRAIN_TIME), (Signal::SIGKILL, KILL_TIME)] {
         match kill(pid, signal) {
             Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => bail!(
-                "{} (process {pid}) can't be stopped: {error}",
-                node_name(node)
-            ),
+            Err(error) => bail!("{name} (process {pid}) can't be stopped: {error}"),
         }
         let give_up = clock::now() + time;
-        while leftover(layout, node).is_some() {
-            if clock::now() >= give_up {
-                break;
-            }
+        while leftover(layout, node).is_some() && clock::now() < give_up {
             sleep(LOOK_EVERY).await;
         }
         if leftover(layout, node).is_none() {
             return Ok(());
         }
     }
-    bail!(
-        "{} (process {pid}) does not end; stop it by hand",
-        node_name(node)
-    )
+    bail!("{name} (process {pid}) does not end; stop it by hand")
 }
 
 /// Waits until a port on loopback is free, for at most [`KILL_TIME`]. A killed node has no command line any more, but
@@ -85,11 +77,8 @@ pub(super) async fn until_free(port: u16) -> io::Result<()> {
 
 /// Returns the process in the node's pid file, if it exists and is this node.
 fn leftover(layout: &Layout, node: NodeOrdinal) -> Option<Pid> {
-    let pid: i32 = fs::read_to_string(layout.pid_file(node))
-        .ok()?
-        .trim()
-        .parse()
-        .ok()?;
+    let text = fs::read_to_string(layout.pid_file(node)).ok()?;
+    let pid: i32 = text.trim().parse().ok()?;
     if pid <= 1 {
         return None; // signalling 0 or less would mean whole groups
     }

@@ -10,7 +10,7 @@ use annulus_ring_control::{
 };
 use uuid::Uuid;
 
-use super::layout::{Layout, NodeOrdinal, node_name, ordinal_of, zone};
+use super::layout::{Layout, NodeOrdinal, member, node_name, ordinal_of, zone};
 use super::wanted::Wanted;
 
 /// Number of partitions of a local ring, unless another is given; clusters have the same by default.
@@ -149,13 +149,8 @@ impl LocalRing<'_> {
 
     /// Returns a node's zone; a member stays in its current zone.
     fn zone_of(&self, node: NodeOrdinal) -> Zone {
-        let name = node_name(node);
-        let mut members = self.placement.into_iter().flat_map(Placement::nodes);
-        let member = members.find(|member| member.name == name);
-        member.map_or_else(
-            || zone(node, self.shape.zones),
-            |member| member.zone.clone(),
-        )
+        let member = self.placement.and_then(|ring| member(ring, node));
+        member.map_or_else(|| zone(node, self.shape.zones), |it| it.zone.clone())
     }
 
     /// Returns the nodes that are given up. A node that has ended is waited for, as people may start it again, unless

@@ -97,9 +97,9 @@ pub(super) async fn install(
 /// Sends the access rules (users and their rights) to a node of an encrypted ring.
 pub(super) async fn install_access(address: &str, security: &Security) -> anyhow::Result<()> {
     let request = InstallAccessRequest {
-        access: Some(security.access().clone()),
+        access: Some(security.access.clone()),
     };
-    let mut client = admin::client_by(security.operator(), address)?;
+    let mut client = admin::client_by(&security.operator, address)?;
     let answer = admin::answer_to(client.install_access(request), INSTALL_TIMEOUT).await;
     answer.map(drop).map_err(anyhow::Error::msg)
 }

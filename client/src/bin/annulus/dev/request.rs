@@ -10,13 +10,13 @@ use anyhow::{Context, bail};
 use nix::sys::statvfs::statvfs;
 use tokio::time::sleep;
 
-use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal, node_name};
+use super::layout::{self, ENOUGH_SPACE_PERCENT, Layout, NodeOrdinal};
 use super::node_calls::report;
 use super::wanted::{self, Request, Wanted};
 use super::{check_ports, data_dir, files, lock};
-use crate::clock;
 use crate::exit::{Exit, UsageError};
 use crate::output::say;
+use crate::{clock, disk};
 
 /// Time within which a running ring must have begun the change; a joining node has to start first.
 const BEGINS_WITHIN: Duration = Duration::from_secs(30);
@@ -26,8 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Passes a request to the ring in the directory: to the one that runs there, or to the one that is started there next.
 pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Result<Exit> {
-    // The base port does not matter here; the running ring knows its ports.
-    let layout = Layout::new(&data_dir(dir)?, 1, layout::MAX_NODES).map_err(UsageError)?;
+    let layout = Layout::of_files(&data_dir(dir)?);
     let ring = ring_of(&layout)?;
     let turn = lock::take_turn(layout.dir())?;
     let now = wanted::read(&layout.wanted_file())?.unwrap_or_else(|| Wanted::of(&ring));
@@ -51,7 +50,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
         check_space(layout.dir())?;
         check_added(&layout, &ring, &next.nodes - &now.nodes).await?;
     }
-    files::remove(&layout.refused_file())?;
+    disk::remove(&layout.refused_file())?;
     wanted::write(&layout.wanted_file(), &next)?;
     drop(turn);
     if !lock::is_held(&layout.lock_file()) {
@@ -70,7 +69,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
             ));
             return Ok(Exit::Done);
         }
-        if let Some(why) = files::read_text(&layout.refused_file())? {
+        if let Some(why) = disk::read_text(&layout.refused_file())? {
             bail!("the ring can't be changed so: {why}; `annulus move cancel` takes it back");
         }
         sleep(LOOK_EVERY).await;
@@ -85,9 +84,8 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
 
 /// Names the members that moves may wait for: those of `ended` that nobody has started by hand.
 async fn warn_of_ended(ring: &Placement, ended: impl Iterator<Item = &NodeOrdinal>) {
-    for name in ended.map(|node| node_name(*node)) {
-        let member = ring.nodes().iter().find(|member| member.name == name);
-        let Some(member) = member else { continue };
+    for member in ended.filter_map(|node| layout::member(ring, *node)) {
+        let name = &member.name;
         // Any program may have taken its port.
         let answer = report(&member.addresses.admin, false).await;
         if answer.is_none_or(|answer| answer.node.id != member.id) {

@@ -22,7 +22,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::files;
 use super::layout::{Layout, NodeOrdinal, node_name};
 use super::wanted::Wanted;
-use crate::clock;
+use crate::{clock, disk};
 
 /// Name of the certificate authority.
 const AUTHORITY: &str = "annulus dev";
@@ -47,8 +47,10 @@ pub(super) struct Security {
     authority: Authority,
     /// Certificate of the authority, as PEM.
     believed: String,
-    operator: Dialer,
-    access: Access,
+    /// TLS configuration that connects to nodes as the operator.
+    pub(super) operator: Dialer,
+    /// Access rules: users and their rights.
+    pub(super) access: Access,
     password: String,
 }
 
@@ -111,7 +113,7 @@ impl Security {
         let first = ring.and_then(|ring| Wanted::of(ring).nodes.first().copied());
         let text = environment(layout, first.unwrap_or_default(), &self.password);
         let path = layout.client_file();
-        if files::read_text(&path)?.is_some_and(|had| had == text) {
+        if disk::read_text(&path)?.is_some_and(|had| had == text) {
             return Ok(());
         }
         files::replace(&path, text.as_bytes())
@@ -137,16 +139,6 @@ impl Security {
         }
         Ok(())
     }
-
-    /// Returns the TLS configuration that connects to nodes as the operator.
-    pub(super) fn operator(&self) -> &Dialer {
-        &self.operator
-    }
-
-    /// Returns the access rules: users and their rights.
-    pub(super) fn access(&self) -> &Access {
-        &self.access
-    }
 }
 
 /// Returns the user of the ring in this directory; `None` if the ring needs no credentials.
@@ -163,7 +155,7 @@ pub(super) fn user_of(layout: &Layout) -> anyhow::Result<Option<LocalUser>> {
 
 fn password(layout: &Layout) -> anyhow::Result<Option<String>> {
     let path = layout.client_file();
-    let Some(text) = files::read_text(&path)? else {
+    let Some(text) = disk::read_text(&path)? else {
         return Ok(None);
     };
     let password = text.lines().find_map(|line| line.strip_prefix(PASSWORD));
@@ -240,7 +232,7 @@ mod tests {
         let first = Security::open(&layout, true).unwrap().unwrap();
         let elsewhere = Layout::new(dir.path(), 20_000, 3).unwrap();
         let again = Security::open(&elsewhere, false).unwrap().unwrap();
-        assert_eq!(again.access(), first.access());
+        assert_eq!(again.access, first.access);
         assert_eq!(again.believed, first.believed);
         assert!(user_of(&layout).unwrap().is_some());
         let client = fs::read_to_string(layout.client_file()).unwrap();

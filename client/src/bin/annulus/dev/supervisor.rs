@@ -196,13 +196,7 @@ impl Supervisor {
     }
 
     fn on_tick(&mut self, now: Duration) -> Vec<Action> {
-        if let Phase::Stopping {
-            since,
-            killed: false,
-            ..
-        } = self.phase
-            && now >= since + DRAIN_LIMIT
-        {
+        if self.has_drained_for(DRAIN_LIMIT, now) {
             return self.kill_all();
         }
         let mut actions = Vec::new();
@@ -216,15 +210,12 @@ impl Supervisor {
     }
 
     fn stop(&mut self, now: Duration, clean: bool) -> Vec<Action> {
-        match self.phase {
-            // A second request to stop means that the user is in a hurry.
-            Phase::Stopping {
-                since,
-                killed: false,
-                ..
-            } if now >= since + SAME_REQUEST => return self.kill_all(),
-            Phase::Stopping { .. } | Phase::Finished => return Vec::new(),
-            Phase::Starting | Phase::Running => {}
+        // A second request to stop means that the user is in a hurry.
+        if self.has_drained_for(SAME_REQUEST, now) {
+            return self.kill_all();
+        }
+        if self.is_stopping() {
+            return Vec::new();
         }
         self.phase = Phase::Stopping {
             since: now,
@@ -241,6 +232,11 @@ impl Supervisor {
         let mut actions: Vec<Action> = self.running().map(Action::Terminate).collect();
         actions.extend(self.finish_when_all_ended());
         actions
+    }
+
+    /// Returns whether the nodes were asked to end at least this long ago, and have not been killed yet.
+    fn has_drained_for(&self, time: Duration, now: Duration) -> bool {
+        matches!(self.phase, Phase::Stopping { since, killed: false, .. } if now >= since + time)
     }
 
     fn kill_all(&mut self) -> Vec<Action> {

@@ -7,10 +7,12 @@ use std::path::Path;
 
 use annulus_ring::{NodeState, Placement};
 use anyhow::Context;
+use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
 use super::files;
-use super::layout::{MAX_NODES, NodeOrdinal, node_name, ordinal_of};
+use super::layout::{Layout, MAX_NODES, NodeOrdinal, node_name, ordinal_of};
+use crate::disk;
 use crate::exit::UsageError;
 
 /// The nodes that the ring should have.
@@ -82,7 +84,7 @@ impl Wanted {
             }
             Request::Cancel => {
                 self = reached.unwrap_or(self);
-                let names: Vec<String> = self.nodes.iter().map(|node| node_name(*node)).collect();
+                let mut names = self.nodes.iter().copied().map(node_name);
                 format!("back to {}", names.join(", "))
             }
         };
@@ -104,15 +106,18 @@ impl Wanted {
 
 /// Reads a wanted or reached state from its file; `None` if there is none yet.
 pub(super) fn read(path: &Path) -> anyhow::Result<Option<Wanted>> {
-    let text = match std::fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("read {}", path.display())),
-    };
-    let wanted = serde_json::from_slice(&text);
-    Ok(Some(wanted.with_context(|| {
-        format!("{} is damaged; delete it", path.display())
-    })?))
+    let wanted = disk::read(path)?.map(|text| serde_json::from_slice(&text));
+    let damaged = || format!("{} is damaged; delete it", path.display());
+    wanted.transpose().with_context(damaged)
+}
+
+/// Returns the members of a ring, and the nodes that will join it.
+pub(super) fn members_and_joining(
+    ring: &Placement,
+    layout: &Layout,
+) -> anyhow::Result<BTreeSet<NodeOrdinal>> {
+    let wanted = read(&layout.wanted_file())?.unwrap_or_default();
+    Ok(&Wanted::of(ring).nodes | &wanted.nodes)
 }
 
 /// Replaces the file's content.
