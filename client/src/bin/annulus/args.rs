@@ -127,42 +127,45 @@ impl Connection {
     /// A client that sends its requests to the endpoint: for a single request nothing is won by
     /// looking for an owner first, and only the endpoint may be reachable.
     pub(crate) async fn client(&self) -> anyhow::Result<Client> {
-        let endpoint = self.endpoint().await?;
-        Ok(Client::connect([endpoint], self.options(Routing::Endpoint)?).await?)
+        self.client_with(Routing::Endpoint, |_| {}).await
     }
 
     /// A client for what goes on while nodes come and go: it asks the keys' owners, and others where those fail. Where only the
     /// endpoint can be reached, that.
     pub(crate) async fn lasting_client(&self) -> anyhow::Result<Client> {
-        let options = self.lasting_options().await?;
-        Ok(Client::connect([self.endpoint().await?], options).await?)
+        self.client_with(self.best_routing().await?, |_| {}).await
     }
 
     /// A client like [`Self::lasting_client`] for small requests that must not be late. Its attempts are short even if
     /// only the endpoint can be reached: a new connection may lead to another node.
     pub(crate) async fn punctual_client(&self) -> anyhow::Result<Client> {
-        let options = ClientOptions {
-            attempt_timeout: ClientOptions::default().attempt_timeout,
-            ..self.lasting_options().await?
-        };
-        Ok(Client::connect([self.endpoint().await?], options).await?)
+        let short = ClientOptions::default().attempt_timeout;
+        let routing = self.best_routing().await?;
+        self.client_with(routing, |it| it.attempt_timeout = short)
+            .await
     }
 
-    async fn lasting_options(&self) -> anyhow::Result<ClientOptions> {
-        let routing = if self.reaches_nodes().await? {
-            Routing::Owner
-        } else {
-            Routing::Endpoint
-        };
-        Ok(self.options(routing)?)
+    /// A client with the options of the command line, as `adjust` changes them.
+    pub(crate) async fn client_with(
+        &self,
+        routing: Routing,
+        adjust: impl FnOnce(&mut ClientOptions),
+    ) -> anyhow::Result<Client> {
+        let endpoint = self.endpoint().await?;
+        let mut options = self.options(routing)?;
+        adjust(&mut options);
+        Ok(Client::connect([endpoint], options).await?)
     }
 
-    /// Whether any node can be reached by the address that the ring has of it, unlike through a forwarded port.
-    pub(crate) async fn reaches_nodes(&self) -> anyhow::Result<bool> {
+    /// To the owners, if any node can be reached by the address that the ring has of it, unlike through a forwarded port.
+    pub(crate) async fn best_routing(&self) -> anyhow::Result<Routing> {
         let ring = self.client().await?.ring().await?;
         let nodes = ring.nodes().iter();
         let tried = nodes.map(|node| endpoint::is_listening(&node.addresses.grpc));
-        Ok(join_all(tried).await.contains(&true))
+        if join_all(tried).await.contains(&true) {
+            return Ok(Routing::Owner);
+        }
+        Ok(Routing::Endpoint)
     }
 
     /// Where requests go. To be asked before [`Self::options`] and [`Self::caller`]: who asks a local ring depends on it.
@@ -192,7 +195,7 @@ impl Connection {
     }
 
     /// The client's options.
-    pub(crate) fn options(&self, routing: Routing) -> Result<ClientOptions, UsageError> {
+    fn options(&self, routing: Routing) -> Result<ClientOptions, UsageError> {
         let defaults = ClientOptions::default();
         let timeout = self.timeout.unwrap_or(defaults.timeout);
         let attempt_timeout = match routing {

@@ -9,20 +9,16 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_client::{
-    Client, Consistency, DeleteOptions, KeyspaceName, RetryPolicy, Routing, TypesOptions,
-};
+use annulus_client::{Client, Consistency, DeleteOptions, KeyspaceName, Routing};
 use anyhow::{Context, anyhow};
 use clap::ValueEnum;
-use futures::StreamExt;
-use futures::stream;
+use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::args::Connection;
-use crate::bench::keys::Keys;
 use crate::bench::report::{Report, Run};
 use crate::bench::server_cpu::ServerCpu;
 use crate::bench::worker::{Job, Schedule, Tally, Worker};
@@ -199,18 +195,11 @@ impl Bench {
     fn reads(&self) -> bool {
         self.mix.iter().any(|mix| *mix != Mix::Put)
     }
-
-    fn types(&self) -> TypesOptions {
-        TypesOptions {
-            keyspace: self.keyspace.clone(),
-            write_consistency: self.write_consistency,
-            ..TypesOptions::default()
-        }
-    }
 }
 
 /// What is measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub(crate) enum Mix {
     /// Writes only.
     Put,
@@ -222,11 +211,9 @@ pub(crate) enum Mix {
 
 /// The requests of one run.
 #[derive(Clone, Copy)]
-struct Load {
+pub(crate) struct Load {
     mix: Mix,
     concurrency: u16,
-    /// Requests a second; `None`: as many as are answered.
-    rate: Option<u32>,
 }
 
 /// Where requests go.
@@ -247,14 +234,13 @@ pub(crate) async fn run(
     let client = connect(connection, &command).await?;
     let ring = client.ring().await?;
     let cpu = ServerCpu::new(&ring)?;
-    let keys = Keys::new(command.key_count(), clock::random());
-    let job = Arc::new(Job::new(&command, client, keys));
+    let job = Arc::new(Job::new(command, client));
     let mut signals = Signals::new().context("listen to signals")?;
     let report = tokio::select! {
-        report = measure_all(connection, &command, &job, &cpu) => report,
+        report = measure_all(connection, &job, &cpu) => report,
         _ = signals.recv() => {
             if job.keys.may_any_exist() {
-                say(format_args!("stopped; to delete the keys that were written: {}", delete_by_hand(&command, &job.keys)));
+                say(format_args!("stopped; to delete the keys that were written: {}", delete_by_hand(&job)));
             } else {
                 say("stopped");
             }
@@ -264,7 +250,7 @@ pub(crate) async fn run(
     let printed = report.as_ref().map_or(Ok(true), |report| {
         output::print(format, report, Report::table)
     });
-    clean_up(connection, &command, &job.keys, &mut signals).await;
+    clean_up(connection, &job, &mut signals).await;
     printed?;
     report?.check()?;
     Ok(Exit::Done)
@@ -272,30 +258,24 @@ pub(crate) async fn run(
 
 async fn measure_all(
     connection: &Connection,
-    command: &Bench,
     job: &Arc<Job>,
     cpu: &ServerCpu,
 ) -> anyhow::Result<Report> {
+    let command = &job.command;
     if command.reads() {
-        prepare(connection, command, job).await?;
+        prepare(connection, job).await?;
     }
     let mut report = Report::new(command);
     let limit = command
         .operations
-        .map(|most| format!(", or {most} requests"));
-    let limit = limit.unwrap_or_default();
+        .map_or_default(|most| format!(", or {most} requests"));
     for &mix in &command.mix {
         for &concurrency in &command.concurrency {
             say(format_args!(
                 "measuring with {concurrency} at once for {:?}{limit}",
                 command.duration
             ));
-            let load = Load {
-                mix,
-                concurrency,
-                rate: command.rate,
-            };
-            report.record(measure(command, job, cpu, load).await);
+            report.record(measure(job, cpu, Load { mix, concurrency }).await);
         }
     }
     Ok(report)
@@ -303,49 +283,37 @@ async fn measure_all(
 
 /// A client that does not repeat what fails, so that failures are counted.
 async fn connect(connection: &Connection, command: &Bench) -> anyhow::Result<Client> {
-    let via = match command.via {
-        Some(via) => via,
-        None => reachable(connection).await?,
+    let routing = match command.via {
+        Some(Via::Owner) => Routing::Owner,
+        Some(Via::Endpoint) => Routing::Endpoint,
+        None => connection.best_routing().await?,
     };
-    let routing = match via {
-        Via::Owner => Routing::Owner,
-        Via::Endpoint => Routing::Endpoint,
-    };
-    let endpoint = connection.endpoint().await?;
-    let mut options = connection.options(routing)?;
-    options.retry = RetryPolicy {
-        max_attempts: 1,
-        ..RetryPolicy::default()
-    };
-    options.attempt_timeout = options.timeout;
-    options.connections_per_node = usize::from(command.connections);
-    options.batching = !command.no_batching;
-    Ok(Client::connect([endpoint], options).await?)
-}
-
-/// The owners, unless none can be reached, as through a forwarded port.
-async fn reachable(connection: &Connection) -> anyhow::Result<Via> {
-    if connection.reaches_nodes().await? {
-        return Ok(Via::Owner);
+    if command.via.is_none() && routing == Routing::Endpoint {
+        say(
+            "the nodes can't be reached from here: all requests go through the endpoint (--via endpoint)",
+        );
     }
-    say(
-        "the nodes can't be reached from here: all requests go through the endpoint (--via endpoint)",
-    );
-    Ok(Via::Endpoint)
+    let client = connection.client_with(routing, |options| {
+        options.retry.max_attempts = 1;
+        options.attempt_timeout = options.timeout;
+        options.connections_per_node = usize::from(command.connections);
+        options.batching = !command.no_batching;
+    });
+    client.await
 }
 
 /// Writes every key once, so that there is something to read. Unlike what is measured, it tries again what fails.
-async fn prepare(connection: &Connection, command: &Bench, job: &Job) -> anyhow::Result<()> {
+async fn prepare(connection: &Connection, job: &Job) -> anyhow::Result<()> {
     let all = job.keys.len();
     say(format_args!("writing {all} keys"));
-    let patient = match command.via {
+    let patient = match job.command.via {
         Some(Via::Endpoint) => connection.client().await?,
         _ => connection.lasting_client().await?,
     };
     let mut written = 0;
     // The first key goes alone: if it is refused, no other write is under way that may have taken effect.
     for keys in [0..1, 1..all] {
-        let writes = keys.map(|key| job.put_by(&patient, key, key as usize));
+        let writes = keys.map(|key| job.put(&patient, key, key as usize));
         let mut writes = stream::iter(writes).buffer_unordered(PREPARE_AT_ONCE);
         while let Some(result) = writes.next().await {
             result.context("write the keys to be read")?;
@@ -359,12 +327,12 @@ async fn prepare(connection: &Connection, command: &Bench, job: &Job) -> anyhow:
 }
 
 /// Deletes the keys, or says how to. What was measured counts in any case.
-async fn clean_up(connection: &Connection, command: &Bench, keys: &Keys, signals: &mut Signals) {
-    if !keys.may_any_exist() {
+async fn clean_up(connection: &Connection, job: &Job, signals: &mut Signals) {
+    if !job.keys.may_any_exist() {
         return;
     }
-    let (prefix, delete) = (keys.prefix(), delete_by_hand(command, keys));
-    if !command.cleanup {
+    let (prefix, delete) = (job.keys.prefix(), delete_by_hand(job));
+    if !job.command.cleanup {
         say(format_args!("the keys stay; to delete them: {delete}"));
         return;
     }
@@ -372,7 +340,7 @@ async fn clean_up(connection: &Connection, command: &Bench, keys: &Keys, signals
         "deleting the keys that were written, {prefix}…"
     ));
     let deleted = tokio::select! {
-        deleted = delete_keys(connection, command, keys) => deleted,
+        deleted = delete_keys(connection, job) => deleted,
         _ = signals.recv() => Err(anyhow!("stopped")),
     };
     match deleted {
@@ -383,20 +351,18 @@ async fn clean_up(connection: &Connection, command: &Bench, keys: &Keys, signals
     }
 }
 
-fn delete_by_hand(command: &Bench, keys: &Keys) -> String {
-    let (prefix, keyspace) = (keys.prefix(), &command.keyspace);
+fn delete_by_hand(job: &Job) -> String {
+    let (prefix, keyspace) = (job.keys.prefix(), &job.command.keyspace);
     format!("annulus delete --prefix {prefix} --keyspace {keyspace}")
 }
 
-async fn delete_keys(connection: &Connection, command: &Bench, keys: &Keys) -> anyhow::Result<u64> {
+async fn delete_keys(connection: &Connection, job: &Job) -> anyhow::Result<u64> {
     // Unlike the one that measures, this client tries again what fails.
     let client = connection.client().await?;
-    if command.add {
-        let types = client.types(command.types());
-        let deletes = keys.left_behind().map(|key| {
-            let types = &types;
-            async move { types.delete(&key).await }
-        });
+    let keys = job.keys.left_behind();
+    if let Some(options) = &job.add {
+        let types = client.types(options.clone());
+        let deletes = keys.map(async |key| types.delete(&key).await);
         let mut deletes = stream::iter(deletes).buffer_unordered(PREPARE_AT_ONCE);
         let mut deleted = 0;
         while let Some(existed) = deletes.next().await {
@@ -404,12 +370,13 @@ async fn delete_keys(connection: &Connection, command: &Bench, keys: &Keys) -> a
         }
         return Ok(deleted);
     }
-    let options = DeleteOptions::of(command.keyspace.clone());
-    delete_many(&client, &options, stream::iter(keys.left_behind().map(Ok))).await
+    let options = DeleteOptions::of(job.command.keyspace.clone());
+    delete_many(&client, &options, stream::iter(keys.map(Ok))).await
 }
 
 /// One run: warms up, then measures.
-async fn measure(command: &Bench, job: &Arc<Job>, cpu: &ServerCpu, load: Load) -> Vec<Run> {
+async fn measure(job: &Arc<Job>, cpu: &ServerCpu, load: Load) -> Vec<Run> {
+    let command = &job.command;
     run_workers(job, load, command.warmup, None).await;
     let (cpu_before, began) = (cpu.seconds().await, clock::now());
     let tally = run_workers(job, load, command.duration, command.operations).await;
@@ -425,16 +392,13 @@ async fn run_workers(job: &Arc<Job>, load: Load, time: Duration, operations: Opt
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
     job.allow(operations);
-    let schedule = load.rate.map(|rate| Arc::new(Schedule::new(rate)));
-    let tallies: Vec<_> = (0..TALLIES)
-        .map(|_| Arc::new(Mutex::new(Tally::new())))
-        .collect();
+    let schedule = job.command.rate.map(Schedule::new).map(Arc::new);
+    let tallies: [Arc<Mutex<Tally>>; TALLIES] = Default::default();
     for number in 0..load.concurrency {
         let worker = Worker {
             job: Arc::clone(job),
             number: number.into(),
-            workers: load.concurrency.into(),
-            mix: load.mix,
+            load,
             random: clock::random(),
             schedule: schedule.clone(),
             tally: Arc::clone(&tallies[usize::from(number) % TALLIES]),
@@ -450,7 +414,7 @@ async fn run_workers(job: &Arc<Job>, load: Load, time: Duration, operations: Opt
     let unsent = overdue.min(job.allowed());
     stop.cancel();
     tasks.wait().await;
-    let mut sum = Tally::new();
+    let mut sum = Tally::default();
     for tally in &tallies {
         sum.add(&tally.lock());
     }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use annulus_client::ClientError;
 use anyhow::{Context as _, ensure};
+use itertools::Itertools as _;
 use serde::Serialize;
 
+use super::Bench;
 use super::worker::{Latencies, Tally};
-use super::{Bench, Mix};
 use crate::output;
 
 /// Results of all runs.
@@ -99,13 +100,8 @@ fn run(
 impl Report {
     /// Creates a report without runs.
     pub(crate) fn new(command: &Bench) -> Self {
-        let mixes = command.mix.iter().map(|mix| match mix {
-            Mix::Put => "put",
-            Mix::Get => "get",
-            Mix::Mixed => "mixed",
-        });
         Self {
-            mix: mixes.collect::<Vec<_>>().join(","),
+            mix: command.mix.iter().join(","),
             value_bytes: if command.add { 0 } else { command.value_size },
             keys: command.key_count(),
             duration_seconds: 0.0,
@@ -164,11 +160,8 @@ impl Report {
 
 impl Run {
     fn row(&self) -> [String; 9] {
-        let errors: Vec<String> = self
-            .errors
-            .iter()
-            .map(|(code, count)| format!("{count} {code}"))
-            .collect();
+        let errors = self.errors.iter();
+        let mut errors = errors.map(|(code, count)| format!("{count} {code}"));
         let millis = |ms: Option<f64>| ms.map_or_else(|| "n/a".to_owned(), |ms| format!("{ms:.2}"));
         [
             self.concurrency.to_string(),
@@ -180,7 +173,7 @@ impl Run {
             millis(self.max_ms),
             self.server_cpu_us_per_operation
                 .map_or_else(|| "n/a".to_owned(), |micros| format!("{micros:.0}")),
-            if errors.is_empty() {
+            if self.errors.is_empty() {
                 "0".to_owned()
             } else {
                 errors.join(", ")
@@ -195,7 +188,7 @@ mod tests {
 
     #[test]
     fn figures_are_per_second_and_per_operation() {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         for micros in 1..=1000 {
             tally.puts.micros.record(micros * 10).unwrap();
         }
@@ -217,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_run_without_cpu_figures_says_so() {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         tally.gets.micros.record(1).unwrap();
         assert_eq!(
             runs(1, &tally, Duration::from_secs(1), None)[0].row()[7],

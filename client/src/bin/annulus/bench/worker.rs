@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::keys::{Keys, own_key};
-use super::{Bench, MAX_DURATION, Mix};
+use super::{Bench, Load, MAX_DURATION, Mix};
 use crate::clock;
 
 /// Range of the latency histograms: up to this many microseconds, with this many significant digits.
@@ -29,19 +29,15 @@ const VALUE_PLACES: usize = 4096;
 
 /// State that all workers share.
 pub(crate) struct Job {
+    pub(crate) command: Bench,
     client: Client,
     pub(crate) keys: Keys,
-    /// Percentage of reads that go to the first key.
-    hot: u32,
-    /// Percentage of writes that go to the first key.
-    hot_writes: u32,
-    value_size: usize,
     /// Random bytes that values are cut from; random, so that nothing on the way can compress them.
     values: Bytes,
     read: GetOptions,
     write: PutOptions,
     /// Options for incrementing numbers; `None`: writes put values.
-    add: Option<TypesOptions>,
+    pub(crate) add: Option<TypesOptions>,
     /// Number of requests that may still be sent.
     allowed: AtomicU64,
 }
@@ -56,21 +52,19 @@ pub(crate) struct Latencies {
 }
 
 /// Results of one or more workers.
+#[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) gets: Latencies,
     pub(crate) puts: Latencies,
 }
 
 impl Job {
-    pub(crate) fn new(command: &Bench, client: Client, keys: Keys) -> Self {
+    pub(crate) fn new(command: Bench, client: Client) -> Self {
         let mut values = vec![0; command.value_size + VALUE_PLACES];
         clock::random().fill_bytes(&mut values);
         Self {
             client,
-            keys,
-            hot: command.hot,
-            hot_writes: command.hot_writes,
-            value_size: command.value_size,
+            keys: Keys::new(command.key_count(), clock::random()),
             values: values.into(),
             read: GetOptions {
                 consistency: command.read_consistency,
@@ -80,8 +74,13 @@ impl Job {
                 consistency: command.write_consistency,
                 ..PutOptions::of(command.keyspace.clone())
             },
-            add: command.add.then(|| command.types()),
+            add: command.add.then(|| TypesOptions {
+                keyspace: command.keyspace.clone(),
+                write_consistency: command.write_consistency,
+                ..TypesOptions::default()
+            }),
             allowed: AtomicU64::new(u64::MAX),
+            command,
         }
     }
 
@@ -97,12 +96,7 @@ impl Job {
     }
 
     /// Writes one key, replacing what was last seen of it; `place` selects the value.
-    pub(crate) async fn put(&self, number: u32, place: usize) -> Result<(), ClientError> {
-        self.put_by(&self.client, number, place).await
-    }
-
-    /// Writes one key like `put`, with another client.
-    pub(crate) async fn put_by(
+    pub(crate) async fn put(
         &self,
         client: &Client,
         number: u32,
@@ -128,7 +122,7 @@ impl Job {
             return types.add(&self.keys.key(number), 1).await.map(drop);
         }
         let at = place % VALUE_PLACES;
-        let value = self.values.slice(at..at + self.value_size);
+        let value = self.values.slice(at..at + self.command.value_size);
         let mut options = self.write.clone();
         options.context = self.keys.begin_write(number);
         let writing = client.put(&self.keys.key(number), value, &options).await?;
@@ -137,10 +131,8 @@ impl Job {
     }
 
     async fn get(&self, number: u32) -> Result<(), ClientError> {
-        self.client
-            .get(&self.keys.key(number), &self.read)
-            .await
-            .map(drop)
+        let key = self.keys.key(number);
+        self.client.get(&key, &self.read).await.map(drop)
     }
 
     fn take_one(&self) -> bool {
@@ -151,8 +143,8 @@ impl Job {
     }
 }
 
-impl Latencies {
-    fn new() -> Self {
+impl Default for Latencies {
+    fn default() -> Self {
         let micros = Histogram::new_with_bounds(1, LONGEST_MICROS, DIGITS)
             .expect("the bounds are in order and the digits in range");
         Self {
@@ -161,7 +153,9 @@ impl Latencies {
             failure: None,
         }
     }
+}
 
+impl Latencies {
     fn record(&mut self, result: Result<(), ClientError>, took: Duration) {
         match result {
             Ok(()) => {
@@ -189,13 +183,6 @@ impl Latencies {
 }
 
 impl Tally {
-    pub(crate) fn new() -> Self {
-        Self {
-            gets: Latencies::new(),
-            puts: Latencies::new(),
-        }
-    }
-
     pub(crate) fn add(&mut self, other: &Self) {
         self.gets.add(&other.gets);
         self.puts.add(&other.puts);
@@ -263,10 +250,9 @@ impl Schedule {
 /// A benchmark worker.
 pub(crate) struct Worker {
     pub(crate) job: Arc<Job>,
-    /// Index of this worker among `workers` workers.
+    /// Index of this worker among those of the run.
     pub(crate) number: u32,
-    pub(crate) workers: u32,
-    pub(crate) mix: Mix,
+    pub(crate) load: Load,
     pub(crate) random: StdRng,
     /// Schedule of requests; `None`: the next request is sent as soon as the last one is answered.
     pub(crate) schedule: Option<Arc<Schedule>>,
@@ -277,9 +263,10 @@ pub(crate) struct Worker {
 impl Worker {
     /// Sends requests until it is stopped or all are sent. A request in progress is completed.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let keys = self.job.keys.len();
-        while !stop.is_cancelled() && self.job.take_one() {
-            let is_get = match self.mix {
+        let job = &self.job;
+        let (keys, workers) = (job.keys.len(), self.load.concurrency.into());
+        while !stop.is_cancelled() && job.take_one() {
+            let is_get = match self.load.mix {
                 Mix::Get => true,
                 Mix::Put => false,
                 Mix::Mixed => self.random.random(),
@@ -292,15 +279,15 @@ impl Worker {
                 },
             };
             let result = if is_get {
-                let is_hot = self.random.random_range(0..100) < self.job.hot;
+                let is_hot = self.random.random_range(0..100) < job.command.hot;
                 let key = self.random.random_range(0..keys);
-                self.job.get(if is_hot { 0 } else { key }).await
+                job.get(if is_hot { 0 } else { key }).await
             } else {
-                let is_hot = self.random.random_range(0..100) < self.job.hot_writes;
-                let key = own_key(keys, self.number, self.workers, &mut self.random);
+                let is_hot = self.random.random_range(0..100) < job.command.hot_writes;
+                let key = own_key(keys, self.number, workers, &mut self.random);
                 let key = if is_hot { 0 } else { key };
                 let place = self.random.random_range(0..VALUE_PLACES);
-                self.job.put(key, place).await
+                job.put(&job.client, key, place).await
             };
             let advice = result.as_ref().err().and_then(|error| error.retry_after);
             self.record(is_get, result, began.elapsed());
@@ -338,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_request_that_is_late_by_a_whole_run_counts_in_full() {
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         latencies.record(Ok(()), Duration::from_secs(3600));
         assert!(latencies.micros.max() >= 3_600_000_000);
     }
