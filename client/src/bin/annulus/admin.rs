@@ -153,11 +153,11 @@ pub(crate) async fn unsound(address: &str, within: Duration) -> Option<BTreeSet<
     Some(ids.map(PartitionId).collect())
 }
 
+/// A node of the placement with its status, or with the reason why there is none.
+pub(crate) type Asked = (Node, Result<GetStatusResponse, String>);
+
 /// Returns every node of the placement with its status, sorted by name.
-pub(crate) async fn statuses(
-    placement: &Placement,
-    within: Duration,
-) -> Vec<(Node, Result<GetStatusResponse, String>)> {
+pub(crate) async fn statuses(placement: &Placement, within: Duration) -> Vec<Asked> {
     ask_all(placement, |address| status(address, within)).await
 }
 

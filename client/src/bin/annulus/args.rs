@@ -62,11 +62,13 @@ pub(crate) enum Command {
     Delete(delete::Delete),
     List(list::List),
     Lock(lock::LockArgs),
+    #[command(subcommand)]
     Keyspace(keyspace::Keyspace),
     Status(status::StatusArgs),
     Hot(hot::Hot),
     Ring(ring::Ring),
     Node(node::NodeArgs),
+    #[command(subcommand)]
     Backup(backup::Backup),
     Bench(bench::Bench),
     Completion(completion::Completion),

@@ -46,15 +46,9 @@ use crate::text;
 ///   annulus backup list /mnt/backups
 ///   annulus backup verify /mnt/backups
 ///   annulus backup restore /mnt/backups --endpoint new-cluster:9600
-#[derive(Debug, clap::Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Backup {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Debug, Subcommand)]
-enum Action {
+#[command(verbatim_doc_comment)]
+pub(crate) enum Backup {
     Create(create::Create),
     List(list::List),
     Verify(verify::Verify),
@@ -66,11 +60,11 @@ pub(crate) async fn run(
     format: Format,
     command: Backup,
 ) -> anyhow::Result<Exit> {
-    match command.action {
-        Action::Create(command) => create::run(connection, format, command).await,
-        Action::List(command) => list::run(format, command).await,
-        Action::Verify(command) => verify::run(format, command).await,
-        Action::Restore(command) => restore::run(connection, format, command).await,
+    match command {
+        Backup::Create(command) => create::run(connection, format, command).await,
+        Backup::List(command) => list::run(format, command).await,
+        Backup::Verify(command) => verify::run(format, command).await,
+        Backup::Restore(command) => restore::run(connection, format, command).await,
     }
 }
 

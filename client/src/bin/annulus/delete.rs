@@ -107,14 +107,12 @@ pub(crate) async fn run(
         context: removal.context.as_ref().map(text::show_context),
         sloppy: removal.sloppy,
     };
+    if removal.deleted {
+        output::confirm(format, &answer, "deleted");
+        return Ok(Exit::Done);
+    }
     if format != Format::Table {
         output::print_done(format, &answer, |_| String::new());
-    }
-    if removal.deleted {
-        if format == Format::Table {
-            say("deleted");
-        }
-        return Ok(Exit::Done);
     }
     say_not_found(&key, &command.keyspace);
     Ok(Exit::NotFound)

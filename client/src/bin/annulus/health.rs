@@ -9,6 +9,7 @@ use annulus_client::{Client, ClusterState, Consistency, ErrorCode, GetOptions, K
 use annulus_ring::{NodeId, NodeIndex, PartitionId, Placement, partitions_below};
 use annulus_ring_control::Cuts;
 use futures::{StreamExt, stream};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::exit::Exit;
@@ -24,8 +25,9 @@ const READS_AT_ONCE: usize = 16;
 const CUTS_NAMED: usize = 3;
 
 /// Health state of a cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum State {
     /// All nodes are healthy.
     Well,
@@ -79,7 +81,7 @@ impl Health {
     pub(crate) fn of(placement: &Placement, nodes: &[NodeHealth<'_>]) -> Self {
         let names = |those: fn(&NodeHealth<'_>) -> bool| {
             let named = nodes.iter().filter(|node| those(node));
-            named.map(|node| node.name).collect::<Vec<_>>().join(", ")
+            named.map(|node| node.name).join(", ")
         };
         let (away, unwell) = (names(|node| !node.serves), names(|node| !node.is_well));
         let reads = needed(nodes, |node| node.default_read);
@@ -94,8 +96,7 @@ impl Health {
         );
         let both = |owners: usize| reads(owners).max(writes(owners));
         let unreached = cuts.below_quorum(&serving.map(|node| node.id).collect(), both);
-        let cuts: Vec<_> = cuts.in_words().into_iter().take(CUTS_NAMED).collect();
-        let cuts = cuts.join(", ");
+        let cuts = cuts.in_words().into_iter().take(CUTS_NAMED).join(", ");
         let (state, summary) = if below > 0 {
             let summary = format!(
                 "{below} of {all} partitions can't be read or written: too few of their copies answer for a quorum, \
@@ -229,12 +230,7 @@ impl Health {
 
     /// Returns one line for people: the state in one word, then the reason.
     pub(crate) fn line(&self) -> String {
-        let word = match self.state {
-            State::Well => "well",
-            State::Degraded => "degraded",
-            State::Unavailable => "unavailable",
-        };
-        format!("{word}: {}", self.summary)
+        format!("{}: {}", self.state, self.summary)
     }
 }
 
@@ -272,15 +268,11 @@ fn unwritable(
     writes: impl Fn(usize) -> usize,
 ) -> BTreeSet<PartitionId> {
     let without_room = ids(nodes, |node| !node.serves || node.writes == Writes::Refuses);
+    let stamps = |node: &NodeHealth<'_>| node.writes == Writes::Stamps;
     let below = partitions_below(placement, &without_room, writes);
-    let mut unwritable: BTreeSet<_> = below.collect();
-    unwritable.extend(short_of(
-        placement,
-        nodes,
-        |_| 1,
-        |node| node.writes == Writes::Stamps,
-    ));
-    unwritable
+    below
+        .chain(short_of(placement, nodes, |_| 1, stamps))
+        .collect()
 }
 
 fn ids(nodes: &[NodeHealth<'_>], those: fn(&NodeHealth<'_>) -> bool) -> Vec<NodeId> {
@@ -312,21 +304,13 @@ fn short_of(
 
 /// Returns one key for each group of nodes that own partitions together; in a large ring, for some of the groups only.
 fn one_of_each_group(placement: &Placement) -> Vec<Key> {
-    let mut groups: BTreeSet<Vec<NodeIndex>> = BTreeSet::new();
-    let mut keys = Vec::new();
-    for number in 0..MAX_KEYS {
-        let key = Key::new(format!("annulus-status-{number}")).expect("a short key");
+    let key = |number| Key::new(format!("annulus-status-{number}")).expect("a short key");
+    let group = |key: &Key| -> BTreeSet<NodeIndex> {
         let (_, owners) = placement.locate(KeyspaceName::kv().as_str(), key.as_bytes());
-        let mut group = owners.to_vec();
-        group.sort_unstable();
-        if groups.insert(group) {
-            keys.push(key);
-        }
-        if keys.len() == MAX_GROUPS {
-            break;
-        }
-    }
-    keys
+        owners.iter().copied().collect()
+    };
+    let keys = (0..MAX_KEYS).map(key).unique_by(group);
+    keys.take(MAX_GROUPS).collect()
 }
 
 #[cfg(test)]

@@ -24,15 +24,9 @@ use crate::{question, text};
 ///   annulus keyspace list
 ///   annulus keyspace set sessions --default-ttl 2h
 ///   annulus keyspace delete sessions
-#[derive(Debug, clap::Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Keyspace {
-    #[command(subcommand)]
-    command: KeyspaceCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum KeyspaceCommand {
+#[command(verbatim_doc_comment)]
+pub(crate) enum Keyspace {
     /// Makes a keyspace; what is left out is the default.
     Create(Create),
     /// Lists all keyspaces with their rules.
@@ -44,7 +38,7 @@ enum KeyspaceCommand {
 }
 
 #[derive(Debug, clap::Args)]
-struct Create {
+pub(crate) struct Create {
     /// Its name: 1 to 63 lower-case letters, digits and hyphens.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
@@ -60,7 +54,7 @@ struct Create {
 }
 
 #[derive(Debug, clap::Args)]
-struct Set {
+pub(crate) struct Set {
     /// Its name.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
@@ -74,7 +68,7 @@ struct Set {
 }
 
 #[derive(Debug, clap::Args)]
-struct Delete {
+pub(crate) struct Delete {
     /// Its name.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
@@ -148,13 +142,10 @@ pub(crate) async fn run(
     format: Format,
     command: Keyspace,
 ) -> anyhow::Result<Exit> {
-    match command.command {
-        KeyspaceCommand::List => list(connection, format).await,
-        KeyspaceCommand::Create(create) => {
-            let rules = KeyspaceRules {
-                conflict: create.conflict,
-                ..create.rules.into()
-            };
+    match command {
+        Keyspace::List => list(connection, format).await,
+        Keyspace::Create(create) => {
+            let rules = create.rules.with(create.conflict);
             let client = connection.client().await?;
             // A node's answer is the same whether or not the keyspace is new. Only the wording depends on this list.
             let before = client.keyspaces().await.unwrap_or_default();
@@ -165,24 +156,21 @@ pub(crate) async fn run(
             } else {
                 "created"
             };
-            done(format, created, what);
+            output::confirm(format, &Shown::from(created), what);
             Ok(Exit::Done)
         }
-        KeyspaceCommand::Set(set) => {
-            let rules = KeyspaceRules {
-                conflict: set.conflict,
-                ..set.rules.into()
-            };
+        Keyspace::Set(set) => {
+            let rules = set.rules.with(set.conflict);
             if rules == KeyspaceRules::default() {
                 let why = "no rule is given, so nothing would change; `annulus keyspace set --help` lists them";
                 return Err(UsageError(why.to_owned()).into());
             }
             let client = connection.client().await?;
             let changed = client.change_keyspace(&set.name, rules).await;
-            done(format, changed.map_err(refusal)?, "changed");
+            output::confirm(format, &Shown::from(changed.map_err(refusal)?), "changed");
             Ok(Exit::Done)
         }
-        KeyspaceCommand::Delete(command) => delete(connection, format, command).await,
+        Keyspace::Delete(command) => delete(connection, format, command).await,
     }
 }
 
@@ -209,18 +197,8 @@ async fn delete(connection: &Connection, format: Format, command: Delete) -> any
         name: name.to_string(),
         deleted: true,
     };
-    match format {
-        Format::Table => say("deleted"),
-        format => output::print_done(format, &answer, |_| String::new()),
-    }
+    output::confirm(format, &answer, "deleted");
     Ok(Exit::Done)
-}
-
-fn done(format: Format, keyspace: Found, what: &str) {
-    match format {
-        Format::Table => say(what),
-        format => output::print_done(format, &Shown::from(keyspace), |_| String::new()),
-    }
 }
 
 /// Rewords a conflict about a keyspace: the usual advice for conflicts speaks of values. If an earlier attempt may
@@ -287,19 +265,20 @@ fn default_ttl(text: &str) -> Result<i64, String> {
     i64::try_from(seconds).map_err(|_| "is too long".to_owned())
 }
 
-impl From<Rules> for KeyspaceRules {
-    fn from(rules: Rules) -> Self {
+impl Rules {
+    /// Returns these rules as nodes take them, with a conflict policy.
+    fn with(self, conflict: Option<String>) -> KeyspaceRules {
         let level = |level: Consistency| level.to_string();
-        Self {
-            conflict: None,
-            read: rules.read_consistency.map(level),
-            write: rules.write_consistency.map(level),
-            default_ttl: rules.default_ttl,
-            durability: rules.durability,
-            max_value_bytes: rules.max_value_bytes.map(|bytes| bytes as u64),
-            allow_sloppy: rules.allow_sloppy,
-            evict: rules.evict,
-            max_bytes: rules.max_bytes.map(|bytes| bytes as u64),
+        KeyspaceRules {
+            conflict,
+            read: self.read_consistency.map(level),
+            write: self.write_consistency.map(level),
+            default_ttl: self.default_ttl,
+            durability: self.durability,
+            max_value_bytes: self.max_value_bytes.map(|bytes| bytes as u64),
+            allow_sloppy: self.allow_sloppy,
+            evict: self.evict,
+            max_bytes: self.max_bytes.map(|bytes| bytes as u64),
         }
     }
 }

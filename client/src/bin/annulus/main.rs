@@ -48,7 +48,9 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::{CommandFactory, FromArgMatches};
+use tokio::runtime::Runtime;
 use tracing_subscriber::EnvFilter;
 
 use crate::args::{Args, Command};
@@ -62,22 +64,12 @@ fn main() -> ExitCode {
         Err(error) => unless_glued(error, std::env::args_os()).exit(),
     };
     start_logging();
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            output::say(format_args!("error: can't start: {error}"));
-            return Exit::Failed.into();
-        }
-    };
-    let result = runtime.block_on(run(args));
-    runtime.shutdown_background();
-    match result {
-        Ok(exit) => exit.into(),
-        Err(error) => exit::report(&error).into(),
-    }
+    let result = Runtime::new().context("can't start").and_then(|runtime| {
+        let result = runtime.block_on(run(args));
+        runtime.shutdown_background();
+        result
+    });
+    result.unwrap_or_else(|error| exit::report(&error)).into()
 }
 
 /// Turns help into a usage error if a word like `-hello` has led to it: a script would take the help for a success.
@@ -114,12 +106,8 @@ fn start_logging() {
 }
 
 async fn run(args: Args) -> anyhow::Result<Exit> {
-    let Args {
-        connection,
-        output,
-        command,
-    } = args;
-    let ended = match command {
+    let (connection, output) = (args.connection, args.output);
+    let ended = match args.command {
         Command::Get(command) => get::run(&connection, output, command).await,
         Command::Put(command) => put::run(&connection, output, command).await,
         Command::Delete(command) => delete::run(&connection, output, command).await,

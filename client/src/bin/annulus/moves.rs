@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_proto::admin::v1::GetMovesResponse;
 use annulus_ring::{Node, NodeId, Placement, Stage, plan};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::admin;
@@ -122,11 +123,10 @@ impl Moves {
     /// Returns one line with the number of moves at each stage.
     pub(crate) fn line(&self) -> String {
         let count: usize = self.stages.values().sum();
-        let stages = Stage::ALL.iter().filter_map(|stage| {
+        let mut stages = Stage::ALL.iter().filter_map(|stage| {
             let count = self.stages.get(stage.name())?;
             Some(format!("{count} {stage}"))
         });
-        let stages: Vec<String> = stages.collect();
         format!("{count} moves: {}", stages.join(", "))
     }
 
@@ -157,7 +157,7 @@ impl Moves {
             )
         });
         let problems = self.problems.iter().take(SHOWN_PROBLEMS).cloned();
-        bars.chain(problems).collect::<Vec<_>>().join("\n")
+        bars.chain(problems).join("\n")
     }
 }
 

@@ -2,6 +2,7 @@
 
 use annulus_proto::admin::v1::GetStatusResponse;
 use annulus_ring::{NodeAddresses, Placement};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::admin;
@@ -50,25 +51,14 @@ pub(crate) async fn run(
     command: NodeArgs,
 ) -> anyhow::Result<Exit> {
     let placement = connection.client().await?.ring().await?;
-    let named = |node: &&annulus_ring::Node| {
-        node.name == command.name || node.id.to_string() == command.name
-    };
-    let Some(node) = placement.nodes().iter().find(named) else {
-        let names: Vec<&str> = placement
-            .nodes()
-            .iter()
-            .map(|node| node.name.as_str())
-            .collect();
-        say(format_args!(
-            "error: no node {:?}; there are {}",
-            command.name,
-            names.join(", ")
-        ));
+    let name = &command.name;
+    let mut nodes = placement.node_indexes().zip(placement.nodes());
+    let Some((index, node)) = nodes.find(|(_, it)| it.name == *name || it.id.to_string() == *name)
+    else {
+        let names = placement.nodes().iter().map(|node| &node.name).join(", ");
+        say(format_args!("error: no node {name:?}; there are {names}"));
         return Ok(Exit::NotFound);
     };
-    let index = placement
-        .index_of(node.id)
-        .expect("it was found in this placement");
     let address = command.admin.as_ref().unwrap_or(&node.addresses.admin);
     let report = admin::status(address, connection.node_timeout()).await;
     if report.is_err() {
@@ -114,10 +104,9 @@ fn table(answer: &Answer) -> String {
         [peer.name.clone(), reached.to_owned(), peer.id.clone()]
     });
     format!(
-        "{}\n\n{}{}\ngRPC   {}\nHTTP   {}\npeer   {}\nadmin  {}\n\n{}",
+        "{}\n\n{}\ngRPC   {}\nHTTP   {}\npeer   {}\nadmin  {}\n\n{}",
         status::node_table(std::slice::from_ref(&answer.node)),
-        status::comparison_line(&answer.node),
-        status::program_line(&answer.node),
+        status::details(&answer.node),
         answer.addresses.grpc,
         answer.addresses.http,
         answer.addresses.peer,

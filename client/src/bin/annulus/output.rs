@@ -9,6 +9,7 @@ use std::io::{self, Write};
 
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 /// How answers are printed.
@@ -51,6 +52,14 @@ pub(crate) fn print_done<T: Serialize>(
     }
 }
 
+/// Tells what a command has done: to people by a line on stderr, to programs by the answer, as [`print_done`] does.
+pub(crate) fn confirm(format: Format, answer: &impl Serialize, line: &str) {
+    match format {
+        Format::Table => say(line),
+        format => print_done(format, answer, |_| String::new()),
+    }
+}
+
 /// Prints a line for people to stderr. Errors are ignored.
 pub(crate) fn say(line: impl Display) {
     // Written in one piece, so that lines of several programs don't mix.
@@ -86,19 +95,14 @@ pub(crate) fn table<const COLUMNS: usize>(
         .load_style(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header.map(str::to_uppercase));
-    for row in rows {
-        table.add_row(row);
-    }
+    table.add_rows(rows);
     for (at, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));
         if right_aligned.contains(&at) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    let lines: Vec<String> = table
-        .lines()
-        .map(|line| line.trim_end().to_owned())
-        .collect();
+    let mut lines = table.lines().map(|line| line.trim_end().to_owned());
     lines.join("\n")
 }
 

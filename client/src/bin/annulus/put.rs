@@ -124,19 +124,16 @@ pub(crate) async fn run(
         version: writing.version,
         sloppy: writing.sloppy,
     };
-    match format {
-        Format::Table if answer.sloppy => say("written (sloppy)"),
-        Format::Table if replaced > 1 => {
-            say(format_args!(
-                "written in place of {replaced} concurrent values"
-            ));
-        }
-        Format::Table if command.when.condition().is_some() => {
-            say(format_args!("written as version {}", answer.version));
-        }
-        Format::Table => say("written"),
-        format => output::print_done(format, &answer, |_| String::new()),
-    }
+    let line = if answer.sloppy {
+        "written (sloppy)".to_owned()
+    } else if replaced > 1 {
+        format!("written in place of {replaced} concurrent values")
+    } else if command.when.condition().is_some() {
+        format!("written as version {}", answer.version)
+    } else {
+        "written".to_owned()
+    };
+    output::confirm(format, &answer, &line);
     Ok(Exit::Done)
 }
 

@@ -149,7 +149,7 @@ fn locate(placement: &Placement, keyspace: &KeyspaceName, key: &Key) -> Located 
 }
 
 fn ring_table(answer: &Answer) -> String {
-    let rows = |shares: &[Share]| -> Vec<[String; 5]> {
+    let table = |name, zone, shares: &[Share]| {
         let row = |share: &Share| {
             [
                 share.name.clone(),
@@ -159,18 +159,11 @@ fn ring_table(answer: &Answer) -> String {
                 text::show_percent(share.part),
             ]
         };
-        shares.iter().map(row).collect()
+        let header = [name, zone, "vnodes", "preferred", "share"];
+        output::table(header, &[2, 3, 4], shares.iter().map(row))
     };
-    let nodes = output::table(
-        ["node", "zone", "vnodes", "preferred", "share"],
-        &[2, 3, 4],
-        rows(&answer.nodes),
-    );
-    let zones = output::table(
-        ["zone", "", "vnodes", "preferred", "share"],
-        &[2, 3, 4],
-        rows(&answer.zones),
-    );
+    let nodes = table("node", "zone", &answer.nodes);
+    let zones = table("zone", "", &answer.zones);
     format!(
         "Epoch {}, {} partitions, {} copies\n\n{nodes}\n\n{zones}",
         answer.epoch, answer.partitions, answer.replication_factor

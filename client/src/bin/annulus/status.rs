@@ -14,7 +14,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::admin;
+use crate::admin::{self, Asked};
 use crate::args::Connection;
 use crate::exit::{Exit, UsageError};
 use crate::health::{Health, NodeHealth, Writes};
@@ -83,10 +83,10 @@ pub(crate) struct NodeStatus {
     id: String,
     zone: String,
     capacity: u32,
-    state: &'static str,
+    state: NodeState,
     endpoint: String,
     /// Phase of the node; `unreachable` if it did not answer, `not asked` if no node can be reached.
-    phase: String,
+    phase: &'static str,
     /// How the other nodes see this node.
     seen: Seen,
     /// The node's own report; null if it did not answer.
@@ -188,26 +188,19 @@ async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> 
             now.go_on_from(before);
         }
         before.clone_from(&status.moves);
-        let is_read = if format == Format::Yaml {
-            output::write(b"---\n")? && output::print(format, &status, table)?
-        } else if format == Format::Json {
-            output::print(format, &status, table)?
-        } else if std::io::stdout().is_terminal() {
-            output::write(format!("{CLEAR}{}\n", table(&status)).as_bytes())?
-        } else {
-            let now = format!(
-                "{}; operations: {}",
-                status.health.line(),
-                operations(&status)
-            );
-            let is_news = now != shown;
-            let text = if is_news {
-                format!("{now}\n")
-            } else {
-                String::new()
-            };
-            shown = now;
-            output::write(text.as_bytes())?
+        let is_read = match format {
+            Format::Yaml => output::write(b"---\n")? && output::print(format, &status, table)?,
+            Format::Json => output::print(format, &status, table)?,
+            Format::Table if std::io::stdout().is_terminal() => {
+                output::write(format!("{CLEAR}{}\n", table(&status)).as_bytes())?
+            }
+            Format::Table => {
+                let (health, operations) = (status.health.line(), operations(&status));
+                let now = format!("{health}; operations: {operations}\n");
+                let is_news = now != shown;
+                shown = now;
+                !is_news || output::write(shown.as_bytes())?
+            }
         };
         if !is_read {
             return Ok(Exit::Done);
@@ -265,7 +258,7 @@ async fn look(connection: &Connection) -> anyhow::Result<Status> {
 
 /// Derives how a node takes part from its answer and from the status that is shown of it.
 async fn standing<'a>(
-    (node, answer): &'a (Node, Result<GetStatusResponse, String>),
+    (node, answer): &'a Asked,
     shown: &NodeStatus,
     within: Duration,
 ) -> NodeHealth<'a> {
@@ -319,21 +312,14 @@ pub(crate) fn merge(
         Err(why) => Some(why.clone()),
         Ok(status) => disagreement(placement, node, status),
     };
-    let phase = status
-        .as_ref()
-        .map_or("unreachable", admin::phase)
-        .to_owned();
     NodeStatus {
         name: node.name.clone(),
         id: node.id.to_string(),
         zone: node.zone.to_string(),
         capacity: node.capacity.get(),
-        state: match node.state {
-            NodeState::Active => "active",
-            NodeState::Draining => "draining",
-        },
+        state: node.state,
         endpoint: node.addresses.grpc.clone(),
-        phase,
+        phase: status.as_ref().map_or("unreachable", admin::phase),
         seen: Seen::default(),
         report: status.ok().map(|status| report(placement, status)),
         told: None,
@@ -455,7 +441,7 @@ fn deletes(nodes: &[NodeStatus]) -> String {
 fn table(status: &Status) -> String {
     let ring = &status.ring;
     let mix = versions::mix(&status.versions);
-    let mix = mix.map_or_else(String::new, |mix| format!("Versions    {mix}\n"));
+    let mix = mix.map_or_default(|mix| format!("Versions    {mix}\n"));
     format!(
         "Cluster     {}\nHealth      {}\nNodes       {}\n{mix}\
          Ring        epoch {}, {} partitions, {} copies\nDeletes     {}\nOperations  {}\n\n{}{}",
@@ -506,7 +492,7 @@ fn row(node: &NodeStatus) -> [String; 13] {
     };
     [
         node.name.clone(),
-        node.phase.clone(),
+        node.phase.to_owned(),
         node.seen.text(),
         node.zone.clone(),
         known(|own| own.epoch.to_string(), |told| told.epoch.to_string()),
@@ -532,24 +518,20 @@ fn disk(node: &NodeStatus) -> Option<String> {
     (report.disk_room == "low").then(|| format!("{free} % of the disk free: takes no more vnodes"))
 }
 
-/// Describes the protocol and placement formats that the node supports; these matter while the ring runs two versions.
-pub(crate) fn program_line(node: &NodeStatus) -> String {
-    node.report.as_ref().map_or_else(String::new, |report| {
-        let (speaks, reads) = (report.speaks, report.reads_placements);
-        format!("Speaks version {speaks} with other nodes, reads placements up to format {reads}\n")
-    })
-}
-
-/// Describes how long ago the node's copies were last compared with those of other owners; the longest time counts.
-pub(crate) fn comparison_line(node: &NodeStatus) -> String {
-    node.report.as_ref().map_or_else(String::new, |report| {
-        let (lag, bound) = (
-            report.comparison_lag_seconds,
-            report.comparison_bound_seconds,
-        );
-        let (lag, bound) = (show_seconds(lag), show_seconds(bound));
+/// Describes in two lines what the table of nodes has no room for; empty if the node did not answer.
+///
+/// One says how long ago its copies were last compared with those of other owners; the longest time counts. The other
+/// names the protocol and placement formats that it supports; these matter while the ring runs two versions.
+pub(crate) fn details(node: &NodeStatus) -> String {
+    node.report.as_ref().map_or_default(|report| {
+        let lag = show_seconds(report.comparison_lag_seconds);
+        let bound = show_seconds(report.comparison_bound_seconds);
         let overdue = report.comparisons_overdue;
-        format!("Copies compared within {lag} (bound {bound}, {overdue} overdue)\n")
+        let (speaks, reads) = (report.speaks, report.reads_placements);
+        format!(
+            "Copies compared within {lag} (bound {bound}, {overdue} overdue)\n\
+             Speaks version {speaks} with other nodes, reads placements up to format {reads}\n"
+        )
     })
 }
 

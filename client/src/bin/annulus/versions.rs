@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use annulus_proto::admin::v1::{GetStatusResponse, Liveness};
-use annulus_ring::Node;
+use annulus_proto::admin::v1::Liveness;
+use itertools::Itertools as _;
+
+use crate::admin::Asked;
 
 /// Number of nodes of one version up to which they are named; more are only counted.
 const MAX_NAMES: usize = 8;
 
-/// A node of the placement with its status, or with the reason why there is none.
-type Answer = (Node, Result<GetStatusResponse, String>);
-
 /// Returns the names of the nodes that run each version. If a node can't be asked, another node's knowledge of it is
 /// used.
-pub(crate) fn running(answers: &[Answer]) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn running(answers: &[Asked]) -> BTreeMap<String, Vec<String>> {
     let mut running: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut known = None;
     for (node, answer) in answers {
@@ -33,7 +32,7 @@ pub(crate) fn running(answers: &[Answer]) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Returns each node's version by node id, as other nodes have heard it.
-fn heard(answers: &[Answer]) -> BTreeMap<&str, &str> {
+fn heard(answers: &[Asked]) -> BTreeMap<&str, &str> {
     let statuses = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok());
@@ -45,24 +44,25 @@ fn heard(answers: &[Answer]) -> BTreeMap<&str, &str> {
 
 /// Describes in one line which nodes run which version; `None` if all run the same.
 pub(crate) fn mix(running: &BTreeMap<String, Vec<String>>) -> Option<String> {
-    let said = running.iter().map(|(version, names)| {
+    let mut said = running.iter().map(|(version, names)| {
         if names.len() > MAX_NAMES {
             format!("{version} on {} nodes", names.len())
         } else {
             format!("{version} on {}", names.join(", "))
         }
     });
-    (running.len() > 1).then(|| said.collect::<Vec<_>>().join("; "))
+    (running.len() > 1).then(|| said.join("; "))
 }
 
 #[cfg(test)]
 mod tests {
-    use annulus_proto::admin::v1::PeerStatus;
+    use annulus_proto::admin::v1::{GetStatusResponse, PeerStatus};
+    use annulus_ring::Node;
 
     use super::*;
     use crate::dev::fixtures::founded;
 
-    fn says(node: &Node, version: &str, peers: Vec<PeerStatus>) -> Answer {
+    fn says(node: &Node, version: &str, peers: Vec<PeerStatus>) -> Asked {
         let status = GetStatusResponse {
             node_id: node.id.to_string(),
             version: version.into(),

@@ -1,12 +1,11 @@
 //! Backups in an S3 bucket, of any provider that supports the protocol.
 
 use std::env;
-use std::error::Error as _;
-use std::iter::successors;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use annulus_backup::{Files, Found};
+use annulus_proto::root_cause;
 use annulus_tls::read_pem;
 use anyhow::anyhow;
 use bytes::Bytes;
@@ -194,11 +193,11 @@ fn failed(to: &str, name: &str, error: &Error) -> anyhow::Error {
 /// Builds an error with its causes, each mentioned once: the store's errors repeat the text of their causes, except for
 /// the last.
 fn told(error: &Error) -> anyhow::Error {
-    let said = error.to_string();
-    let causes = successors(error.source(), |cause| (**cause).source());
-    match causes.last().map(ToString::to_string) {
-        Some(cause) if !said.contains(&cause) => anyhow!("{said}: {cause}"),
-        _ => anyhow!(said),
+    let (said, cause) = (error.to_string(), root_cause(error));
+    if said.contains(&cause) {
+        anyhow!(said)
+    } else {
+        anyhow!("{said}: {cause}")
     }
 }
 

@@ -6,6 +6,7 @@
 use annulus_backup::{Checkpoints, Kept};
 use annulus_client::{Client, GetOptions, Key, KeyspaceName, PutOptions};
 use annulus_proto::admin::v1::Vnode;
+use itertools::Itertools as _;
 
 /// The checkpoints of one restore. One that can't be read or written only costs time.
 pub(super) struct InCluster<'a> {
@@ -26,13 +27,11 @@ impl<'a> InCluster<'a> {
     ) -> Self {
         let keyspaces = there.iter().map(|kept| kept.stored.clone());
         let ids = vnodes.iter().map(|vnode| vnode.vnode_id.to_string());
-        let mut names: Vec<_> = keyspaces.chain(ids).collect();
-        names.sort();
-        let target = blake3::hash(names.join(" ").as_bytes());
+        let names = keyspaces.chain(ids).sorted().join(" ");
         Self {
             client,
             mark,
-            target,
+            target: blake3::hash(names.as_bytes()),
             may_exist: has_keys(vnodes), // checkpoints are keys
         }
     }

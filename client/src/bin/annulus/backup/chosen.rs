@@ -2,6 +2,7 @@
 
 use annulus_backup::{Catalogue, Manifest, Rate, Store};
 use anyhow::bail;
+use itertools::Itertools as _;
 
 use super::parse_rate;
 use super::place::Place;
@@ -60,35 +61,29 @@ fn choose(mut catalogue: Catalogue, id: Option<&str>) -> anyhow::Result<Manifest
     if let Some((_, why)) = catalogue.unreadable.iter().find(asked_for) {
         bail!("{why}; `annulus backup list` shows others, for --backup ID");
     }
-    let ids = || catalogue.ids().collect::<Vec<_>>().join(", ");
-    let at = match (id, catalogue.backups.first()) {
-        (_, None) => bail!("there is no complete backup"),
-        (Some(id), _) => catalogue
-            .backups
-            .iter()
-            .position(|manifest| manifest.id == id),
-        (None, Some(newest)) => {
-            if catalogue.of(&newest.cluster).count() < catalogue.backups.len() {
-                let all = ids();
-                let why = format!(
-                    "there are backups of several clusters: {all}; name one: `annulus backup list` shows whose each is"
-                );
-                return Err(UsageError(format!("--backup: {why}")).into());
-            }
-            if let Some(newer) = catalogue.unfinished.first().filter(|id| **id > newest.id) {
-                say(format_args!(
-                    "hint: {newer} is newer than {}, but has no manifest: it is not finished",
-                    newest.id
-                ));
-            }
-            Some(0)
-        }
+    let Some(newest) = catalogue.backups.first() else {
+        bail!("there is no complete backup");
     };
-    let Some(at) = at else {
-        let all = ids();
-        return Err(UsageError(format!("--backup: there is no such one, but {all}")).into());
-    };
-    Ok(catalogue.backups.swap_remove(at))
+    let all = catalogue.ids().join(", ");
+    if let Some(id) = id {
+        let Some(at) = catalogue.ids().position(|it| it == id) else {
+            return Err(UsageError(format!("--backup: there is no such one, but {all}")).into());
+        };
+        return Ok(catalogue.backups.swap_remove(at));
+    }
+    if catalogue.of(&newest.cluster).count() < catalogue.backups.len() {
+        let why = format!(
+            "there are backups of several clusters: {all}; name one: `annulus backup list` shows whose each is"
+        );
+        return Err(UsageError(format!("--backup: {why}")).into());
+    }
+    if let Some(newer) = catalogue.unfinished.first().filter(|id| **id > newest.id) {
+        say(format_args!(
+            "hint: {newer} is newer than {}, but has no manifest: it is not finished",
+            newest.id
+        ));
+    }
+    Ok(catalogue.backups.swap_remove(0))
 }
 
 #[cfg(test)]

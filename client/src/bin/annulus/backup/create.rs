@@ -28,7 +28,7 @@ use crate::{clock, text};
 ///   annulus backup create s3://backups/orders --key-file backup.key --verify-every 7d
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(super) struct Create {
+pub(crate) struct Create {
     #[command(flatten)]
     place: Place,
 

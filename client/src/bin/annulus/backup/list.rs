@@ -10,7 +10,7 @@ use crate::text;
 
 /// Lists the backups of a place, the newest first.
 #[derive(Debug, clap::Args)]
-pub(super) struct List {
+pub(crate) struct List {
     #[command(flatten)]
     place: Place,
 }

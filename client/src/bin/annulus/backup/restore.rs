@@ -35,7 +35,7 @@ use crate::{admin, text};
 ///   annulus backup restore /mnt/backups --keyspace kv --prefix cart: --overwrite
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
-pub(super) struct Restore {
+pub(crate) struct Restore {
     #[command(flatten)]
     chosen: Chosen,
 
@@ -115,15 +115,10 @@ async fn bring_back(
     marks::set(&client, &mark, has_keys, command.goes_on).await?;
     if let Err(error) = keyspaces::make(&client, &manifest.keyspaces).await {
         // While the cluster has the mark, it is not backed up. If it has no keys, there is nothing to go on with.
-        let removed = if has_keys {
-            Ok(())
-        } else {
-            marks::remove(&client, &mark).await
-        };
-        return Err(match removed {
-            Ok(()) => error,
-            Err(left) => error.context(left),
-        });
+        if !has_keys && let Err(left) = marks::remove(&client, &mark).await {
+            return Err(error.context(left));
+        }
+        return Err(error);
     }
     let damaged = fill(&client, (reading, &nodes), &mark, &vnodes)
         .await
@@ -233,10 +228,8 @@ async fn vnodes_at(
     index: NodeIndex,
     wait: &mut Wait,
 ) -> anyhow::Result<Vec<Vnode>> {
-    let (node, owned) = (
-        placement.node(index),
-        placement.partitions_of(index).count(),
-    );
+    let node = placement.node(index);
+    let owned = placement.partitions_of(index).count();
     let (name, address) = (&node.name, &node.addresses.admin);
     let is_judged = |vnode: &&Vnode| vnode.serving || vnode.damaged || vnode.rebuilding.is_some();
     loop {

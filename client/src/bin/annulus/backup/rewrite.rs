@@ -1,6 +1,8 @@
 //! Restores one keyspace of a backup into a running cluster, as new writes. Merging the old states would have no effect
 //! where the cluster has newer ones, deletes above all.
 
+use std::iter::once;
+
 use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
@@ -10,8 +12,8 @@ use annulus_client::{
 use annulus_proto::admin::v1::KeyRecord;
 use annulus_proto::model::MAX_TTL_SECONDS;
 use anyhow::Context as _;
-use bytes::Bytes;
-use futures::stream::{self, StreamExt as _};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use itertools::Itertools as _;
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -125,35 +127,27 @@ pub(super) async fn run(
 
 /// Returns the sentence that tells people what was written.
 fn describe(answer: &Answer) -> String {
-    let tally = &answer.tally;
-    let count = |count| text::show_count(count, true);
-    let mut said = vec![format!("{} keys written", count(tally.written))];
-    if tally.cut > 0 {
-        let (cut, target) = (count(tally.cut), &answer.keyspace);
-        said.push(format!(
-            "{cut} of them had several values, of which {target} keeps the last"
-        ));
-    }
-    if tally.same > 0 {
-        said.push(format!("{} are as they were", count(tally.same)));
-    }
-    if tally.kept > 0 {
-        let kept = count(tally.kept);
-        said.push(format!(
-            "{kept} have other values now (--overwrite replaces them)"
-        ));
-    }
-    if tally.partial > 0 {
-        said.push(format!("{} lack some values", count(tally.partial)));
-    }
+    let (tally, target) = (&answer.tally, &answer.keyspace);
+    let cut = format!("of them had several values, of which {target} keeps the last");
+    let others = [
+        (tally.cut, cut.as_str()),
+        (tally.same, "are as they were"),
+        (
+            tally.kept,
+            "have other values now (--overwrite replaces them)",
+        ),
+        (tally.partial, "lack some values"),
+    ];
+    let others = others.into_iter().filter(|(count, _)| *count > 0);
+    let all = once((tally.written, "keys written")).chain(others);
+    let mut said = all.map(|(count, what)| format!("{} {what}", text::show_count(count, true)));
     said.join(", ")
 }
 
 /// Returns the backup's keyspace of this name, if its values can be written as new writes.
 fn source_of<'a>(kept: &'a [Kept], keyspace: &KeyspaceName) -> Result<&'a Kept, UsageError> {
     let Some(source) = kept.iter().find(|it| it.name == keyspace.as_str()) else {
-        let names: Vec<&str> = kept.iter().map(|it| it.name.as_str()).collect();
-        let names = names.join(", ");
+        let names = kept.iter().map(|it| &it.name).join(", ");
         let why = format!("--keyspace: the backup has no {keyspace}, but {names}");
         return Err(UsageError(why));
     };
@@ -198,11 +192,8 @@ impl Writing<'_> {
             record.keyspace == self.source.name && record.key.starts_with(self.prefix)
         });
         let writes = wanted.map(|record| self.insist_on(record));
-        let mut writes = stream::iter(writes).buffer_unordered(WRITES_AT_ONCE);
-        while let Some(written) = writes.next().await {
-            written?;
-        }
-        Ok(())
+        let writes = stream::iter(writes).buffer_unordered(WRITES_AT_ONCE);
+        writes.try_collect().await
     }
 
     /// Restores a key, and begins again while its failures may pass. Each attempt first reads what is there.
@@ -313,23 +304,17 @@ fn is_refused(error: &ClientError) -> bool {
 }
 
 fn is_same(found: &Found, values: &[&Stored], now_ms: u64) -> bool {
-    let mut there: Vec<&Bytes> = found.values.iter().map(|value| &value.value).collect();
-    let mut then: Vec<&Bytes> = values.iter().filter_map(|it| it.value(now_ms)).collect();
-    there.sort_unstable();
-    then.sort_unstable();
-    there == then
+    let there = found.values.iter().map(|it| &it.value);
+    let then = values.iter().filter_map(|it| it.value(now_ms));
+    there.sorted().eq(then.sorted())
 }
 
 /// Returns whether the values that were found end when those of the backup do. Both have the same bytes.
 fn end_alike(found: &Found, values: &[&Stored], is_ended_by_default: bool, now_ms: u64) -> bool {
-    let there = found.values.iter();
-    let mut there: Vec<_> = there.map(|it| (&it.value, it.ttl_seconds)).collect();
+    let there = found.values.iter().map(|it| (&it.value, it.ttl_seconds));
     let then = values.iter();
     let then = then.filter_map(|it| Some((it.value(now_ms)?, it.expires_at_ms)));
-    let mut then: Vec<_> = then.collect();
-    there.sort_unstable();
-    then.sort_unstable();
-    let mut both = there.into_iter().zip(then);
+    let mut both = there.sorted().zip(then.sorted());
     both.all(|((_, left), (_, end_ms))| ends_at(left, end_ms, is_ended_by_default, now_ms))
 }
 

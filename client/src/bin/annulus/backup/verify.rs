@@ -18,7 +18,7 @@ use crate::text;
 /// Names what is damaged, and fails then. The next backup copies a damaged object anew once its file
 /// is deleted. Needs no cluster.
 #[derive(Debug, clap::Args)]
-pub(super) struct Verify {
+pub(crate) struct Verify {
     #[command(flatten)]
     chosen: Chosen,
 }

@@ -1,9 +1,10 @@
 //! `annulus delete --prefix`: deletes all keys with a prefix.
 
+use std::future::ready;
 use std::pin::pin;
 
-use annulus_client::{ClientError, DeleteOptions, Key, KeyspaceName, ListOptions};
-use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use annulus_client::{DeleteOptions, Key, KeyspaceName, ListOptions};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
 use super::many::delete_many;
@@ -36,42 +37,25 @@ pub(super) async fn run(
         consistency: options.read_consistency,
         ..ListOptions::of(keyspace.clone())
     };
-    let mut pages = pin!(pages::all(&client, &list));
-    let first = first_keys(&mut pages).await?;
+    let pages = pages::all(&client, &list);
+    let mut pages = pin!(pages.try_filter(|keys| ready(!keys.is_empty())));
     let mut deleted = 0;
-    if !first.is_empty() {
+    if let Some(first) = pages.try_next().await? {
         if !is_agreed && !agrees(&first, &prefix, &keyspace)? {
             say("nothing is deleted");
             return Ok(Exit::Failed);
         }
-        let others = pages
-            .map_ok(|keys| stream::iter(keys).map(Ok))
-            .try_flatten();
-        let keys = stream::iter(first).map(Ok).chain(others);
-        deleted = delete_many(&client, &options, keys).await?;
+        let pages = stream::iter([Ok(first)]).chain(pages);
+        let keys = pages.map_ok(|keys| stream::iter(keys).map(Ok));
+        deleted = delete_many(&client, &options, keys.try_flatten()).await?;
     }
     let answer = Answer {
         keyspace: keyspace.to_string(),
         prefix,
         deleted,
     };
-    match format {
-        Format::Table => say(format_args!("{deleted} keys deleted")),
-        format => output::print_done(format, &answer, |_| String::new()),
-    }
+    output::confirm(format, &answer, &format!("{deleted} keys deleted"));
     Ok(Exit::Done)
-}
-
-/// Returns the first page that contains keys.
-async fn first_keys(
-    pages: &mut (impl Stream<Item = Result<Vec<Key>, ClientError>> + Unpin),
-) -> Result<Vec<Key>, ClientError> {
-    while let Some(keys) = pages.try_next().await? {
-        if !keys.is_empty() {
-            return Ok(keys);
-        }
-    }
-    Ok(Vec::new())
 }
 
 fn agrees(first: &[Key], prefix: &str, keyspace: &KeyspaceName) -> anyhow::Result<bool> {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::admin::{self, natural};
 use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format};
-use crate::ring::shares::zone_shares;
+use crate::ring::shares::node_shares;
 use crate::text;
 
 /// Says what would move if the ring had this many nodes, without moving it.
@@ -189,10 +189,7 @@ fn new_node(nodes: &[Node], zone: Zone) -> Node {
 }
 
 fn table(placement: &Placement, answer: &Answer) -> String {
-    let vnodes: usize = zone_shares(placement)
-        .iter()
-        .map(|share| share.vnodes)
-        .sum();
+    let vnodes: usize = node_shares(placement).iter().map(|it| it.vnodes).sum();
     let mut pairs: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for step in &answer.moves {
         *pairs.entry((&step.from, &step.to)).or_default() += 1;
@@ -200,13 +197,11 @@ fn table(placement: &Placement, answer: &Answer) -> String {
     let rows = pairs
         .into_iter()
         .map(|((from, to), count)| [from.to_owned(), to.to_owned(), count.to_string()]);
-    let cost = answer.estimate.as_ref().map(|estimate| {
-        let time = std::time::Duration::from_secs(estimate.seconds);
-        let time = humantime::format_duration(time);
+    let cost = answer.estimate.as_ref().map_or_default(|estimate| {
+        let time = humantime::format_duration(Duration::from_secs(estimate.seconds));
         let bytes = text::show_bytes(estimate.bytes);
         format!("About {bytes} are copied, which takes {time} at least\n")
     });
-    let cost = cost.unwrap_or_default();
     format!(
         "{} of {vnodes} vnodes move ({})\n{cost}\n{}",
         answer.moves.len(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::admin::natural;
 
 /// Share of the ring that a node or a zone owns.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Share {
     /// Name of the node or zone.
     pub(crate) name: String,
@@ -55,13 +55,8 @@ pub(crate) fn zone_shares(placement: &Placement) -> Vec<Share> {
     let mut zones: BTreeMap<String, Share> = BTreeMap::new();
     for node in node_shares(placement) {
         let name = node.zone.unwrap_or_default();
-        let zone = zones.entry(name.clone()).or_insert(Share {
-            name,
-            zone: None,
-            vnodes: 0,
-            preferred: 0,
-            part: 0.0,
-        });
+        let zone = zones.entry(name.clone()).or_default();
+        zone.name = name;
         zone.vnodes += node.vnodes;
         zone.preferred += node.preferred;
         zone.part += node.part;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use annulus_proto::admin::v1::{GetStatusResponse, Liveness};
-use annulus_ring::{Node, Placement};
+use annulus_proto::admin::v1::Liveness;
+use annulus_ring::Placement;
 use serde::Serialize;
 
 use super::name_or_id;
+use crate::admin::Asked;
 
 /// How the other nodes see a node: number of nodes per belief, and who differs.
 #[derive(Debug, Default, Serialize)]
@@ -35,15 +36,12 @@ struct Doubter {
     accusers: Vec<String>,
 }
 
-/// A node's status, or the reason why there is none.
-type Answer = Result<GetStatusResponse, String>;
-
 /// Returns for each node, by id, what all other nodes that answered believe of it. Reads each belief once: a ring of
 /// 1,000 nodes has a million.
 pub(super) fn seen<'a>(
     placement: &Placement,
     asked: &str,
-    answers: &'a [(Node, Answer)],
+    answers: &'a [Asked],
 ) -> BTreeMap<&'a str, Seen> {
     let mut all: BTreeMap<&str, Seen> = BTreeMap::new();
     let said = answers
@@ -107,7 +105,7 @@ impl Seen {
                 self.suspect,
                 self.down,
                 self.by_asked
-                    .map_or_else(String::new, |word| format!(", asked: {word}")),
+                    .map_or_default(|word| format!(", asked: {word}")),
             ),
         }
     }

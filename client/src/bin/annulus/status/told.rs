@@ -72,7 +72,7 @@ pub(super) fn fill(nodes: &mut [NodeStatus], state: &State) {
         };
         *count += 1;
         seen.by_asked = Some(liveness);
-        "not asked".clone_into(&mut shown.phase);
+        shown.phase = "not asked";
         shown.told = node.said.as_ref().map(|said| Told {
             epoch: said.epoch,
             vnodes: node.vnodes,
