@@ -74,10 +74,10 @@ fn report(damaged: &[Damage], what: &str) -> Exit {
         return Exit::Done;
     }
     for one in damaged {
-        say(format_args!("error: {}", one.told));
+        say!("error: {}", one.told);
     }
     let count = damaged.len();
-    say(format_args!("error: {count} files of the backup {what}"));
+    say!("error: {count} files of the backup {what}");
     Exit::Failed
 }
 

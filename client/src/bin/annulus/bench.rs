@@ -240,9 +240,9 @@ pub(crate) async fn run(
         report = measure_all(connection, &job, &cpu) => report,
         _ = signals.recv() => {
             if job.keys.may_any_exist() {
-                say(format_args!("stopped; to delete the keys that were written: {}", delete_by_hand(&job)));
+                say!("stopped; to delete the keys that were written: {}", delete_by_hand(&job));
             } else {
-                say("stopped");
+                say!("stopped");
             }
             return Ok(Exit::Failed);
         }
@@ -271,10 +271,10 @@ async fn measure_all(
         .map_or_default(|most| format!(", or {most} requests"));
     for &mix in &command.mix {
         for &concurrency in &command.concurrency {
-            say(format_args!(
+            say!(
                 "measuring with {concurrency} at once for {:?}{limit}",
                 command.duration
-            ));
+            );
             report.record(measure(job, cpu, Load { mix, concurrency }).await);
         }
     }
@@ -289,8 +289,8 @@ async fn connect(connection: &Connection, command: &Bench) -> anyhow::Result<Cli
         None => connection.best_routing().await?,
     };
     if command.via.is_none() && routing == Routing::Endpoint {
-        say(
-            "the nodes can't be reached from here: all requests go through the endpoint (--via endpoint)",
+        say!(
+            "the nodes can't be reached from here: all requests go through the endpoint (--via endpoint)"
         );
     }
     let client = connection.client_with(routing, |options| {
@@ -305,7 +305,7 @@ async fn connect(connection: &Connection, command: &Bench) -> anyhow::Result<Cli
 /// Writes every key once, so that there is something to read. Unlike what is measured, it tries again what fails.
 async fn prepare(connection: &Connection, job: &Job) -> anyhow::Result<()> {
     let all = job.keys.len();
-    say(format_args!("writing {all} keys"));
+    say!("writing {all} keys");
     let patient = match job.command.via {
         Some(Via::Endpoint) => connection.client().await?,
         _ => connection.lasting_client().await?,
@@ -319,7 +319,7 @@ async fn prepare(connection: &Connection, job: &Job) -> anyhow::Result<()> {
             result.context("write the keys to be read")?;
             written += 1;
             if written % TELL_EVERY == 0 {
-                say(format_args!("{written} of {all} keys written"));
+                say!("{written} of {all} keys written");
             }
         }
     }
@@ -333,21 +333,17 @@ async fn clean_up(connection: &Connection, job: &Job, signals: &mut Signals) {
     }
     let (prefix, delete) = (job.keys.prefix(), delete_by_hand(job));
     if !job.command.cleanup {
-        say(format_args!("the keys stay; to delete them: {delete}"));
+        say!("the keys stay; to delete them: {delete}");
         return;
     }
-    say(format_args!(
-        "deleting the keys that were written, {prefix}…"
-    ));
+    say!("deleting the keys that were written, {prefix}…");
     let deleted = tokio::select! {
         deleted = delete_keys(connection, job) => deleted,
         _ = signals.recv() => Err(anyhow!("stopped")),
     };
     match deleted {
-        Ok(deleted) => say(format_args!("{deleted} keys deleted")),
-        Err(error) => say(format_args!(
-            "warning: {error:#}\nhint: to delete the others: {delete}"
-        )),
+        Ok(deleted) => say!("{deleted} keys deleted"),
+        Err(error) => say!("warning: {error:#}\nhint: to delete the others: {delete}"),
     }
 }
 

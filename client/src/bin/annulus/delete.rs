@@ -79,9 +79,9 @@ pub(crate) async fn run(
 ) -> anyhow::Result<Exit> {
     if command.context == Some(Seen(None)) {
         // Refused here, since a node would take an empty context for none and delete all values of the key.
-        say(
+        say!(
             "error: the context says that nothing was seen of the key, so nothing is deleted\n\
-             hint: if the keyspace's conflict is strong, reads show no context: give --if-version instead",
+             hint: if the keyspace's conflict is strong, reads show no context: give --if-version instead"
         );
         return Ok(Exit::NotFound);
     }

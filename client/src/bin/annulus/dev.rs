@@ -248,7 +248,7 @@ fn shape_of(
     if let Some((had, asked)) = had.zip(zones)
         && had != asked
     {
-        say("hint: the ring's nodes stay in their zones; --zones counts for those that are added");
+        say!("hint: the ring's nodes stay in their zones; --zones counts for those that are added");
     }
     Ok(Shape {
         zones: zones.or(had).unwrap_or(1),
@@ -322,10 +322,10 @@ fn check_data(layout: &Layout, ring: &Placement) -> anyhow::Result<()> {
     let lost = members.iter().filter(|node| files::is_lost(layout, **node));
     let (lost, copies) = (lost.count(), ring.replication_factor().get());
     if lost > usize::from(copies / 2) && lost < members.len() {
-        say(format_args!(
+        say!(
             "{lost} nodes have lost their data, which is too many to fill them again where they held the same keys; \
              what is left can be read with --read-consistency one"
-        ));
+        );
     }
     if lost == members.len() {
         bail!(

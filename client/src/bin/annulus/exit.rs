@@ -42,9 +42,7 @@ impl From<Exit> for ExitCode {
 
 /// Reports that a key does not exist.
 pub(crate) fn say_not_found(key: &Key, keyspace: &KeyspaceName) {
-    say(format_args!(
-        "error: key {key} not found in keyspace {keyspace}"
-    ));
+    say!("error: key {key} not found in keyspace {keyspace}");
 }
 
 /// A mistake in the command line that only shows while the command runs.
@@ -76,7 +74,7 @@ const OPTIONS: [(&str, &str); 17] = [
 /// Prints to stderr why the command failed and what to do. Returns the exit code.
 pub(crate) fn report(error: &anyhow::Error) -> Exit {
     let Some(client) = error.downcast_ref::<ClientError>() else {
-        say(format_args!("error: {error:#}"));
+        say!("error: {error:#}");
         return if error.is::<UsageError>() {
             Exit::Usage
         } else {
@@ -84,9 +82,9 @@ pub(crate) fn report(error: &anyhow::Error) -> Exit {
         };
     };
     let said = format!("{error:#}").replacen(&client.message, &with_option(&client.message), 1);
-    say(format_args!("error: {said}"));
+    say!("error: {said}");
     if let Some(hint) = hint(client) {
-        say(format_args!("hint: {hint}"));
+        say!("hint: {hint}");
     }
     code(client)
 }

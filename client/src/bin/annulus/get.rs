@@ -87,9 +87,7 @@ pub(crate) async fn run(
         }
         say_not_found(&command.key.key, &command.key.keyspace);
         if let Some(keyspace) = elsewhere(&client, &command.key).await {
-            say(format_args!(
-                "hint: it is in another: --keyspace {keyspace}"
-            ));
+            say!("hint: it is in another: --keyspace {keyspace}");
         }
         return Ok(Exit::NotFound);
     }
@@ -122,11 +120,11 @@ fn print_values(reading: &Reading) -> anyhow::Result<()> {
         }
     }
     if reading.values.len() > 1 {
-        say(format_args!(
+        say!(
             "hint: {} concurrent values; merge them, and write the result back: \
              annulus put KEY VALUE --context (the outer context of `annulus get KEY -o json`)",
             reading.values.len()
-        ));
+        );
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ pub(crate) async fn run(connection: &Connection, format: Format, _: &Hot) -> any
         match answer {
             Ok(hot) => said.push((node, hot)),
             Err(why) => {
-                say(format_args!("warning: {node} does not say: {why}"));
+                say!("warning: {node} does not say: {why}");
                 silent.push(node);
             }
         }

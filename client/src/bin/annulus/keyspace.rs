@@ -189,7 +189,7 @@ async fn delete(connection: &Connection, format: Format, command: Delete) -> any
     let client = connection.client().await?;
     let question = format!("Delete keyspace {name} with ALL its keys? [y/N]");
     if !yes && !question::agrees(question)? {
-        say("nothing is deleted");
+        say!("nothing is deleted");
         return Ok(Exit::Failed);
     }
     client.delete_keyspace(&name).await.map_err(refusal)?;

@@ -69,7 +69,7 @@ pub(crate) async fn run(
     }
     output::write(text.end()?.as_bytes())?;
     if let Some(hint) = text.hint() {
-        say(hint);
+        say!("{hint}");
     }
     Ok(Exit::Done)
 }

@@ -99,12 +99,12 @@ pub(crate) async fn run(connection: &Connection, args: &LockArgs) -> anyhow::Res
     if refused.is_some_and(|it| it.code == ErrorCode::InvalidArgument && it.attempts > 0) {
         let keyspace = &args.keyspace;
         if refused.is_some_and(exit::lacks_keyspace) {
-            say(format_args!(
+            say!(
                 "hint: locks need a keyspace of their own: annulus keyspace create {keyspace} --conflict strong"
-            ));
+            );
         } else {
-            say(
-                "hint: give --keyspace one whose conflict is strong; `annulus keyspace list` shows which there are",
+            say!(
+                "hint: give --keyspace one whose conflict is strong; `annulus keyspace list` shows which there are"
             );
         }
     }
@@ -125,15 +125,15 @@ async fn hold_and_run(connection: &Connection, args: &LockArgs) -> anyhow::Resul
     };
     let Some(mut lock) = client.lock(&args.name, &options).await? else {
         let holder = holder(&client, args).await;
-        say(format_args!("error: {holder} has the lock {}", args.name));
+        say!("error: {holder} has the lock {}", args.name);
         return Ok(args.conflict_exit_code);
     };
     let ended = run_command(&mut lock, args).await;
     if let Err(error) = lock.release().await {
         let (name, ttl) = (&args.name, args.ttl.seconds());
-        say(format_args!(
+        say!(
             "warning: the lock {name} could not be given back, others get it within {ttl}s: {error}"
-        ));
+        );
     }
     ended
 }
@@ -154,7 +154,7 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
         Ok(running) => running,
         Err(error) => {
             let program = args.command[0].display();
-            say(format_args!("error: can't run {program}: {error}"));
+            say!("error: can't run {program}: {error}");
             return Ok(if error.kind() == ErrorKind::NotFound {
                 NO_COMMAND
             } else {
@@ -170,14 +170,14 @@ async fn run_command(lock: &mut Lock, args: &LockArgs) -> anyhow::Result<u8> {
                     return Ok(code);
                 }
                 let (name, why) = (&args.name, LockLost::StoodStill);
-                say(format_args!("error: the lock {name} may have been lost before the command ended with code {code}: {why}"));
+                say!("error: the lock {name} may have been lost before the command ended with code {code}: {why}");
                 return Ok(LOST);
             }
             why = lock.keep() => {
                 running.end(lock, &why).await?;
                 // Printed only after the command has ended: if nobody reads the output, printing may block for ever.
                 let name = &args.name;
-                say(format_args!("error: the lock {name} was lost, and the command has ended: {why}"));
+                say!("error: the lock {name} was lost, and the command has ended: {why}");
                 return Ok(LOST);
             }
             signal = signals.recv() => running.pass_on(signal),
@@ -250,9 +250,7 @@ impl Running {
         if let Err(error) = sent
             && error != Errno::ESRCH
         {
-            say(format_args!(
-                "warning: the command could not be sent {signal}: {error}"
-            ));
+            say!("warning: the command could not be sent {signal}: {error}");
         }
     }
 

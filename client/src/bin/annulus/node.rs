@@ -56,17 +56,17 @@ pub(crate) async fn run(
     let Some((index, node)) = nodes.find(|(_, it)| it.name == *name || it.id.to_string() == *name)
     else {
         let names = placement.nodes().iter().map(|node| &node.name).join(", ");
-        say(format_args!("error: no node {name:?}; there are {names}"));
+        say!("error: no node {name:?}; there are {names}");
         return Ok(Exit::NotFound);
     };
     let address = command.admin.as_ref().unwrap_or(&node.addresses.admin);
     let report = admin::status(address, connection.node_timeout()).await;
     if report.is_err() {
-        say(format_args!(
+        say!(
             "hint: {} does not answer at {address}: it is down, or can't be reached from here. Then forward its \
              admin port, 9603 by default, and give --admin HOST:PORT",
             node.name
-        ));
+        );
     }
     let answer = Answer {
         addresses: node.addresses.clone(),

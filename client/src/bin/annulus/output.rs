@@ -24,6 +24,22 @@ pub(crate) enum Format {
     Yaml,
 }
 
+/// Prints a line for people to stderr, as `eprintln!` does. Errors are ignored.
+macro_rules! say {
+    ($($line:tt)*) => {
+        $crate::output::write_line(format_args!($($line)*))
+    };
+}
+pub(crate) use say;
+
+/// Does the work of [`say!`].
+pub(crate) fn write_line(line: impl Display) {
+    // Written in one piece, so that lines of several programs don't mix.
+    let _ = io::stderr()
+        .lock()
+        .write_all(format!("{line}\n").as_bytes());
+}
+
 /// Prints an answer to stdout: as `format` says, or as the text that `table` returns. Returns what [`write()`] does.
 pub(crate) fn print<T: Serialize>(
     format: Format,
@@ -46,26 +62,16 @@ pub(crate) fn print_done<T: Serialize>(
     table: impl FnOnce(&T) -> String,
 ) {
     if let Err(error) = print(format, answer, table) {
-        say(format_args!(
-            "hint: the answer could not be printed: {error:#}"
-        ));
+        say!("hint: the answer could not be printed: {error:#}");
     }
 }
 
 /// Tells what a command has done: to people by a line on stderr, to programs by the answer, as [`print_done`] does.
 pub(crate) fn confirm(format: Format, answer: &impl Serialize, line: &str) {
     match format {
-        Format::Table => say(line),
+        Format::Table => say!("{line}"),
         format => print_done(format, answer, |_| String::new()),
     }
-}
-
-/// Prints a line for people to stderr. Errors are ignored.
-pub(crate) fn say(line: impl Display) {
-    // Written in one piece, so that lines of several programs don't mix.
-    let _ = io::stderr()
-        .lock()
-        .write_all(format!("{line}\n").as_bytes());
 }
 
 /// Writes to stdout. Returns whether somebody still reads: a reader that has seen enough (`| head`) is not an error.

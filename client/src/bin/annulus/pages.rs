@@ -32,6 +32,6 @@ fn tell_progress(page: &KeyPage) {
         && page.keys.is_empty()
         && std::io::stderr().is_terminal()
     {
-        say(format_args!("{:.1} % searched", share * 100.0));
+        say!("{:.1} % searched", share * 100.0);
     }
 }

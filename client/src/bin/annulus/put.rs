@@ -103,9 +103,9 @@ pub(crate) async fn run(
     if command.key.keyspace == KeyspaceName::data()
         && serde_json::from_slice::<serde::de::IgnoredAny>(&value).is_err()
     {
-        say(
+        say!(
             "hint: the value is no JSON; over HTTP, /v1/data/… shows it as bytes. \
-             Write text as '\"text\"'",
+             Write text as '\"text\"'"
         );
     }
     let client = connection.client().await?;
@@ -196,7 +196,7 @@ async fn write(
             Ok((writing, 1))
         }
         Err(error) if error.code == ErrorCode::PermissionDenied => {
-            say("hint: the key is read first, to replace what is there; --blind only writes");
+            say!("hint: the key is read first, to replace what is there; --blind only writes");
             Err(error)
         }
         result => Ok((result?, replaced)),

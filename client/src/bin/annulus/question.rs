@@ -19,7 +19,7 @@ pub(crate) fn check_terminal(what: &str) -> Result<(), UsageError> {
 
 /// Asks a question. Returns whether the answer was yes.
 pub(crate) fn agrees(question: impl Display) -> anyhow::Result<bool> {
-    say(question);
+    say!("{question}");
     let mut answer = String::new();
     let read = std::io::stdin().read_line(&mut answer);
     read.context("read the answer")?;

@@ -80,10 +80,10 @@ pub(crate) async fn run(
         }
         (None, Some(key)) => {
             let Some(keyspace) = stored_name(&client, &command.keyspace).await? else {
-                say(format_args!(
+                say!(
                     "error: keyspace {} does not exist, or this user may not read it",
                     command.keyspace
-                ));
+                );
                 return Ok(Exit::NotFound);
             };
             let located = locate(&placement, &keyspace, &key);

@@ -180,7 +180,7 @@ async fn watch(connection: &Connection, format: Format) -> anyhow::Result<Exit> 
             Ok(status) => status,
             Err(error) if error.is::<UsageError>() => return Err(error),
             Err(error) => {
-                say(format_args!("{error:#}"));
+                say!("{error:#}");
                 continue;
             }
         };

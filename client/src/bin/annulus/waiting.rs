@@ -60,7 +60,7 @@ impl Wait {
         if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
             *told = Some(clock::now());
             let left = left.as_secs_f64();
-            say(format_args!("waiting for up to {left:.0} s more: {why}"));
+            say!("waiting for up to {left:.0} s more: {why}");
         }
     }
 }

@@ -78,10 +78,10 @@ fn choose(mut catalogue: Catalogue, id: Option<&str>) -> anyhow::Result<Manifest
         return Err(UsageError(format!("--backup: {why}")).into());
     }
     if let Some(newer) = catalogue.unfinished.first().filter(|id| **id > newest.id) {
-        say(format_args!(
+        say!(
             "hint: {newer} is newer than {}, but has no manifest: it is not finished",
             newest.id
-        ));
+        );
     }
     Ok(catalogue.backups.swap_remove(0))
 }

@@ -142,17 +142,15 @@ pub(super) async fn run(
 
 fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Removed) {
     if !left_out.is_empty() {
-        say(format_args!(
+        say!(
             "hint: {} did not answer all the time: writes that no other node had acknowledged may be missing",
             left_out.join(", ")
-        ));
+        );
     }
     let Removed { ids, problem } = removed;
     let not_removed = problem.map(|problem| format!("{problem:#}"));
     if let Some(why) = &not_removed {
-        say(format_args!(
-            "warning: the backup is complete, but not everything older could be removed: {why}"
-        ));
+        say!("warning: the backup is complete, but not everything older could be removed: {why}");
     }
     let took = Duration::from_millis(manifest.ended_ms.saturating_sub(manifest.began_ms));
     let answer = Answer {

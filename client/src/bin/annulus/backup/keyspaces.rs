@@ -82,17 +82,17 @@ pub(super) async fn make(client: &Client, kept: &[Kept]) -> anyhow::Result<()> {
 fn fitted(kept: &Kept, copies: usize) -> Kept {
     let (name, rules) = (&kept.name, levels::fitted(&kept.rules, copies));
     if rules != kept.rules {
-        say(format_args!(
+        say!(
             "warning: a consistency level of keyspace {name} in the backup needs more copies than the {copies} of this \
              cluster, and counts as `all`"
-        ));
+        );
     }
     if let Some((reads, writes)) = levels::apart(&rules, copies) {
-        say(format_args!(
+        say!(
             "warning: with its levels from the backup, keyspace {name} reads {reads} and writes {writes} of this \
              cluster's {copies} copies, so a read may miss an acknowledged write. To prevent that: `annulus keyspace \
              set {name} --read-consistency quorum --write-consistency quorum`"
-        ));
+        );
     }
     Kept {
         rules,
@@ -111,10 +111,10 @@ fn warn_of_other_rules(held: &Kept, wanted: &Kept) -> anyhow::Result<()> {
     }
     if !others.is_empty() {
         let (name, others) = (&held.name, others.join(", "));
-        say(format_args!(
+        say!(
             "warning: keyspace {name} keeps its rules, but had {others} in the backup: `annulus keyspace set {name}` \
              changes them"
-        ));
+        );
     }
     Ok(())
 }

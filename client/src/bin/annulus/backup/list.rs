@@ -45,7 +45,7 @@ struct Listed {
 pub(super) async fn run(format: Format, command: List) -> anyhow::Result<Exit> {
     let catalogue = Catalogue::read(&command.place.open_existing().await?).await?;
     for (_, why) in &catalogue.unreadable {
-        say(format_args!("hint: {why}"));
+        say!("hint: {why}");
     }
     let answer = Answer {
         backups: catalogue.backups.iter().map(listed).collect(),

@@ -36,7 +36,7 @@ impl Progress {
             state.told = clock::now();
             let State { how, all, done, .. } = state;
             let bytes = text::show_bytes(state.bytes);
-            say(format_args!("{done} of {all} partitions {how}, {bytes}"));
+            say!("{done} of {all} partitions {how}, {bytes}");
         }
     }
 }
@@ -63,6 +63,6 @@ impl Watcher for Progress {
     }
 
     fn say(&self, line: &str) {
-        say(format_args!("{line}"));
+        say!("{line}");
     }
 }

@@ -77,10 +77,11 @@ pub(super) async fn run(
     };
     let (store, manifest) = command.chosen.open(is_begun).await?;
     let client = connect(connection).await?;
-    say(format_args!(
+    say!(
         "restoring {}, a backup of the cluster {}",
-        manifest.id, manifest.cluster.id
-    ));
+        manifest.id,
+        manifest.cluster.id
+    );
     let reading = Reading {
         store: &store,
         manifest: &manifest,
@@ -143,10 +144,10 @@ async fn bring_back(
     });
     let exit = report(&answer.damaged, "are damaged and were not restored");
     if !answer.damaged.is_empty() {
-        say(format_args!(
+        say!(
             "hint: once the files are repaired, --continue restores them. If you give them up, run `annulus keyspace \
              delete {mark}`: this keyspace only notes how far the restore has come"
-        ));
+        );
     }
     Ok(exit)
 }

@@ -1,8 +1,6 @@
 //! Restores one keyspace of a backup into a running cluster, as new writes. Merging the old states would have no effect
 //! where the cluster has newer ones, deletes above all.
 
-use std::iter::once;
-
 use annulus_backup::{Damage, Kept, Reading};
 use annulus_causality::{KeyState, Sibling as Stored};
 use annulus_client::{
@@ -127,20 +125,27 @@ pub(super) async fn run(
 
 /// Returns the sentence that tells people what was written.
 fn describe(answer: &Answer) -> String {
-    let (tally, target) = (&answer.tally, &answer.keyspace);
-    let cut = format!("of them had several values, of which {target} keeps the last");
-    let others = [
-        (tally.cut, cut.as_str()),
-        (tally.same, "are as they were"),
-        (
-            tally.kept,
-            "have other values now (--overwrite replaces them)",
-        ),
-        (tally.partial, "lack some values"),
-    ];
-    let others = others.into_iter().filter(|(count, _)| *count > 0);
-    let all = once((tally.written, "keys written")).chain(others);
-    let mut said = all.map(|(count, what)| format!("{} {what}", text::show_count(count, true)));
+    let tally = &answer.tally;
+    let count = |count| text::show_count(count, true);
+    let mut said = vec![format!("{} keys written", count(tally.written))];
+    if tally.cut > 0 {
+        let (cut, target) = (count(tally.cut), &answer.keyspace);
+        said.push(format!(
+            "{cut} of them had several values, of which {target} keeps the last"
+        ));
+    }
+    if tally.same > 0 {
+        said.push(format!("{} are as they were", count(tally.same)));
+    }
+    if tally.kept > 0 {
+        let kept = count(tally.kept);
+        said.push(format!(
+            "{kept} have other values now (--overwrite replaces them)"
+        ));
+    }
+    if tally.partial > 0 {
+        said.push(format!("{} lack some values", count(tally.partial)));
+    }
     said.join(", ")
 }
 
@@ -246,10 +251,10 @@ impl Writing<'_> {
                 // Merged copies can have more concurrent values than writes may add.
                 Err(error) if is_refused(&error) && !keeps_one => {
                     let count = values.len();
-                    say(format_args!(
+                    say!(
                         "error: key {key} lacks some of its {count} values, which are too many or too large to be \
                          written side by side: restore the whole backup into a new cluster to read them all"
-                    ));
+                    );
                     self.tally.lock().partial += 1;
                 }
                 // Another client wrote the key in the meantime, and the conflict showed it.

@@ -42,7 +42,7 @@ pub(super) async fn run(
     let mut deleted = 0;
     if let Some(first) = pages.try_next().await? {
         if !is_agreed && !agrees(&first, &prefix, &keyspace)? {
-            say("nothing is deleted");
+            say!("nothing is deleted");
             return Ok(Exit::Failed);
         }
         let pages = stream::iter([Ok(first)]).chain(pages);

@@ -41,7 +41,7 @@ pub(crate) async fn delete_many(
         };
         deleted += u64::from(removal.deleted);
         if shows_progress && told.elapsed() >= TELL_EVERY {
-            say(format_args!("{deleted} keys deleted so far"));
+            say!("{deleted} keys deleted so far");
             told = clock::now();
         }
     }

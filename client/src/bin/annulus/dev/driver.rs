@@ -145,7 +145,7 @@ impl Driver {
                     }
                 }
                 Action::SayReady => self.say_ready(),
-                Action::Say(what) => say(what),
+                Action::Say(what) => say!("{what}"),
                 Action::Terminate(node) => self.signal(node, Signal::SIGTERM),
                 Action::Kill(node) => self.signal(node, Signal::SIGKILL),
                 Action::Finish { clean } => {
@@ -160,9 +160,7 @@ impl Driver {
         let events = self.events.clone();
         if files::prepare(&self.layout, node, self.ring.as_ref())? {
             let name = node_name(node);
-            say(format_args!(
-                "{name} has lost its directory; its copies are filled from the other nodes"
-            ));
+            say!("{name} has lost its directory; its copies are filled from the other nodes");
         }
         if let Some(security) = &self.security {
             security.equip(&self.layout, node)?;
@@ -192,28 +190,29 @@ impl Driver {
         // Errors are ignored: a reader that has closed stdout does not wait for this line.
         let _ = output::write(b"ready\n");
         let nodes = self.processes.keys().copied();
-        let ends = [nodes.clone().min(), nodes.max()].map(Option::unwrap_or_default);
-        let [first, last] = ends.map(|node| self.layout.addresses(node).grpc);
-        let [_, http, _, _, redis, _] = self.layout.ports(ends[0]);
+        let first_node = nodes.clone().min().unwrap_or_default();
+        let last_node = nodes.max().unwrap_or_default();
+        let [first, last] = [first_node, last_node].map(|node| self.layout.addresses(node).grpc);
+        let [_, http, _, _, redis, _] = self.layout.ports(first_node);
         let annulus = own_command();
         let serving = match self.processes.len() {
             1 => "1 node serves; its".to_owned(),
             count => format!("{count} nodes serve; their"),
         };
-        say(format_args!(
+        say!(
             "{serving} data is in {}. Try in another terminal:\n  \
              {annulus} --endpoint {first} put greeting hello\n  \
              {annulus} --endpoint {last} get greeting\n  \
              {annulus} --endpoint {first} status\n\
              On 127.0.0.1 the first node has HTTP and the console at port {http}, and Redis at {redis}.",
             self.layout.dir().display(),
-        ));
+        );
         if self.security.is_some() {
-            say(format_args!(
+            say!(
                 "Requests are encrypted, and a user's. For applications, and for {annulus} where this is not the usual \
                  directory:\n  set -a; . {}; set +a",
                 self.layout.client_file().display(),
-            ));
+            );
         }
     }
 
@@ -230,7 +229,7 @@ impl Driver {
             let address = self.layout.addresses(node).admin;
             if let Err(error) = install_access(&address, security).await {
                 let name = node_name(node);
-                say(format_args!("{name} is not told its users yet: {error:#}"));
+                say!("{name} is not told its users yet: {error:#}");
             }
         }))
         .await;
@@ -288,7 +287,7 @@ impl Driver {
             self.tell_at += TELL_EVERY;
             tell_who_is_missing(&reports);
             if is_apart {
-                say("not all nodes reach each other yet");
+                say!("not all nodes reach each other yet");
             }
         }
         self.tell_users(&reports).await;
@@ -296,21 +295,21 @@ impl Driver {
             Ok(()) => {
                 match self.to_run() {
                     Ok(nodes) => pending.push_back(Event::Wanted { nodes }),
-                    Err(error) => say(format_args!("{error:#}")),
+                    Err(error) => say!("{error:#}"),
                 }
                 if is_apart {
                     return Event::Tick;
                 }
                 let serves = |report: &Report| report.serving && self.knows_users(report);
-                let serving = supervisor
-                    .nodes()
-                    .filter(|node| reports[node].as_ref().is_some_and(serves));
+                let serving = reports
+                    .iter()
+                    .filter(|(_, report)| report.as_ref().is_some_and(serves));
                 Event::Seen {
-                    serving: serving.collect(),
+                    serving: serving.map(|(node, _)| *node).collect(),
                 }
             }
             Err(error) => {
-                say(format_args!("error: {error:#}"));
+                say!("error: {error:#}");
                 Event::Failed
             }
         }
@@ -370,7 +369,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Writes a placement to disk, and for clients of an encrypted ring the address of one of its nodes. Then takes it.
+    /// Writes a placement to disk, and for clients of an encrypted ring the address of one of its nodes.
+    /// It then becomes the current placement.
     fn store(&mut self, ring: Placement) -> anyhow::Result<()> {
         files::write_ring(&self.layout.ring_file(), &ring)?;
         if let Some(security) = &self.security {
@@ -397,9 +397,7 @@ impl Driver {
             Rest::Refused(problem) if problem == self.told && refused.exists() => {}
             Rest::Refused(problem) => {
                 files::replace(&refused, problem.as_bytes())?;
-                say(format_args!(
-                    "the ring can't be changed as is wanted: {problem}"
-                ));
+                say!("the ring can't be changed as is wanted: {problem}");
                 self.told = problem;
             }
             _ if !self.told.is_empty() => {
@@ -449,9 +447,7 @@ impl Driver {
             let address = self.layout.addresses(node).admin;
             if let Err(error) = install(&address, placement.clone(), operator).await {
                 let name = node_name(node);
-                say(format_args!(
-                    "{name} does not take the placement yet: {error:#}"
-                ));
+                say!("{name} does not take the placement yet: {error:#}");
             }
         }))
         .await;
@@ -465,9 +461,9 @@ impl Driver {
         let own = usize::try_from(before).ok().and_then(|at| log.get(at..));
         let log = String::from_utf8_lossy(own.unwrap_or(&log));
         let lines: Vec<&str> = log.lines().collect();
-        say(format_args!("{}:", log_file.display()));
+        say!("{}:", log_file.display());
         for line in &lines[lines.len().saturating_sub(LOG_LINES)..] {
-            say(format_args!("  {line}"));
+            say!("  {line}");
         }
     }
 }
@@ -494,8 +490,8 @@ fn tell_who_is_missing(reports: &Reports) {
     for (node, report) in reports {
         let name = node_name(*node);
         match report {
-            None => say(format_args!("{name} does not answer yet")),
-            Some(report) if !report.serving => say(format_args!("{name} does not serve yet")),
+            None => say!("{name} does not answer yet"),
+            Some(report) if !report.serving => say!("{name} does not serve yet"),
             Some(_) => {}
         }
     }

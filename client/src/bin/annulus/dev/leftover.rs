@@ -33,10 +33,10 @@ pub(super) async fn stop_leftovers(
 ) -> anyhow::Result<()> {
     for node in nodes {
         if let Some(pid) = leftover(layout, node) {
-            say(format_args!(
+            say!(
                 "{} still runs from an earlier start (process {pid}); stopping it",
                 node_name(node)
-            ));
+            );
             stop(pid, layout, node).await?;
         }
         let _ = fs::remove_file(layout.pid_file(node)); // most often there is none

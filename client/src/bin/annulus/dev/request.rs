@@ -33,7 +33,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     if let Request::Remove(name) | Request::Drain(name) = request
         && let Err(why) = now.known(name)
     {
-        say(format_args!("error: {why}"));
+        say!("error: {why}");
         return Ok(Exit::NotFound);
     }
     let reached = wanted::read(&layout.reached_file())?;
@@ -43,7 +43,7 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     let ended: Vec<_> = members.filter(has_ended).collect();
     let (next, told) = now.clone().after(request, reached, copies, &ended)?;
     if next == now && Wanted::of(&ring) == now && ring.moves().is_empty() {
-        say("nothing changes: the ring is so already");
+        say!("nothing changes: the ring is so already");
         return Ok(Exit::Done);
     }
     if *request == Request::Add {
@@ -55,18 +55,14 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
     drop(turn);
     if !lock::is_held(&layout.lock_file()) {
         let dir = layout.dir().display();
-        say(format_args!(
-            "{told} when the ring in {dir} is started; it does not run"
-        ));
+        say!("{told} when the ring in {dir} is started; it does not run");
         return Ok(Exit::Done);
     }
     warn_of_ended(&ring, ended.iter().filter(|node| next.nodes.contains(node))).await;
     let give_up = clock::now() + BEGINS_WITHIN;
     while clock::now() < give_up {
         if has_begun(&ring_of(&layout)?, ring.epoch(), &next) {
-            say(format_args!(
-                "{told}; `annulus status --watch` shows how far it is"
-            ));
+            say!("{told}; `annulus status --watch` shows how far it is");
             return Ok(Exit::Done);
         }
         if let Some(why) = disk::read_text(&layout.refused_file())? {
@@ -74,11 +70,11 @@ pub(super) async fn ask(dir: Option<PathBuf>, request: &Request) -> anyhow::Resu
         }
         sleep(LOOK_EVERY).await;
     }
-    say(format_args!(
+    say!(
         "error: {told} as soon as it can be, but that has not begun within {BEGINS_WITHIN:?}: look at \
          `annulus status` and at the logs in {}",
         layout.dir().display()
-    ));
+    );
     Ok(Exit::NoQuorum)
 }
 
@@ -89,10 +85,10 @@ async fn warn_of_ended(ring: &Placement, ended: impl Iterator<Item = &NodeOrdina
         // Any program may have taken its port.
         let answer = report(&member.addresses.admin, false).await;
         if answer.is_none_or(|answer| answer.node.id != member.id) {
-            say(format_args!(
+            say!(
                 "warning: {name} has ended, and moves may wait for it: start the ring again, or give the node up with \
                  `annulus dev remove {name}`"
-            ));
+            );
         }
     }
 }
