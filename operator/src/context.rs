@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use kube::Client;
 use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
+use kube::{Api, Client};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster_controller::{Admitted, NodeDefaults, Safe, TokenKeys, Zones};
 use crate::crd::KVCluster;
 use crate::metrics::Metrics;
+use crate::objects::Namespaced;
 use crate::watches::Cache;
 
 const FIRST_DELAY: Duration = Duration::from_secs(1);
@@ -66,6 +67,11 @@ pub(crate) struct Context<N> {
 }
 
 impl<N> Context<N> {
+    /// Returns the API for one kind of objects in a namespace.
+    pub(crate) fn api<K: Namespaced>(&self, namespace: &str) -> Api<K> {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
     /// Returns the earliest time that waits may count from: see [`Watching::waits_count_from`].
     pub(crate) fn waits_count_from(&self) -> Timestamp {
         self.watching

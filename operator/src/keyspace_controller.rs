@@ -18,17 +18,18 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::runtime::controller::Action;
-use kube::{Client, Resource, ResourceExt};
-use serde_json::json;
+use kube::{Client, ResourceExt};
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::cluster_controller::{Safe, is_left_over, node_address};
 use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
 use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
-use crate::lookup::{Lookup as _, is_absent};
-use crate::names::{FIELD_MANAGER, SUCCEEDS_ANNOTATION, admin_address};
+use crate::lookup::{Lookup as _, found};
+use crate::names::{SUCCEEDS_ANNOTATION, admin_address};
 use crate::node_client::{KeyspaceClient, KeyspaceFailure, NodeAddress};
+use crate::objects::{Namespaced, apply_status};
 
 /// Finalizer that keeps the KVKeyspace until its keyspace is deleted.
 const FINALIZER: &str = "annulus.dev/keyspace";
@@ -96,8 +97,7 @@ async fn founded_cluster<N>(
     keyspace: &KVKeyspace,
     context: &KeyspaceContext<N>,
 ) -> Result<Option<KVCluster>, KeyspaceError> {
-    let namespace = keyspace.namespace().unwrap_or_default();
-    let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
+    let clusters: Api<KVCluster> = api(keyspace, context);
     let cluster = clusters.find(&keyspace.spec.cluster).await;
     let cluster = cluster.map_err(failed("read the KVCluster"))?;
     let cluster = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
@@ -115,9 +115,7 @@ async fn ring<N>(
     keyspace: &KVKeyspace,
     context: &KeyspaceContext<N>,
 ) -> Result<Option<KVRing>, KeyspaceError> {
-    let namespace = keyspace.namespace().unwrap_or_default();
-    let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
-    let ring = rings.find(&keyspace.spec.cluster).await;
+    let ring = api(keyspace, context).find(&keyspace.spec.cluster).await;
     ring.map_err(failed("read the KVRing"))
 }
 
@@ -319,10 +317,8 @@ async fn hand_over<N>(
     manager: &str,
     context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceError> {
-    let patch = Patch::Merge(json!({"metadata": {"annotations": {SUCCEEDS_ANNOTATION: manager}}}));
-    let written = api(next, context)
-        .patch(&next.name_any(), &PatchParams::default(), &patch)
-        .await;
+    let metadata = json!({"annotations": {SUCCEEDS_ANNOTATION: manager}});
+    let written = merge_metadata(next, metadata, context).await;
     written.map(drop).map_err(failed("hand the keyspace over"))
 }
 
@@ -335,7 +331,6 @@ async fn addresses<N>(
     cluster: &KVCluster,
     context: &KeyspaceContext<N>,
 ) -> Result<Option<Vec<NodeAddress>>, KeyspaceError> {
-    let namespace = keyspace.namespace().unwrap_or_default();
     let ring = ring(keyspace, context).await?;
     let nodes = ring.map_or_default(|ring| ring.spec.nodes);
     let staying = nodes
@@ -345,7 +340,7 @@ async fn addresses<N>(
     let turn = usize::try_from((context.now)().as_second()).unwrap_or_default();
     let first = turn.checked_rem(staying.len()).unwrap_or_default();
     let (before, from) = staying.split_at(first);
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &namespace);
+    let pods: Api<Pod> = api(keyspace, context);
     let (mut addresses, mut lacks_certificate) = (Vec::new(), false);
     for name in from.iter().chain(before).take(MOST_ASKED) {
         let pod = pods.find(name).await.map_err(failed("read a pod"))?;
@@ -376,21 +371,22 @@ async fn set_finalizer<N>(
         finalizers.push(FINALIZER.to_owned());
     }
     // The resourceVersion prevents overwriting finalizers that others have changed in the meantime.
-    let patch = json!({"metadata": {
+    let metadata = json!({
         "finalizers": finalizers,
         "resourceVersion": keyspace.resource_version(),
-    }});
-    let written = api(keyspace, context)
-        .patch(
-            &keyspace.name_any(),
-            &PatchParams::default(),
-            &Patch::Merge(patch),
-        )
-        .await;
-    match written {
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
-        written => written.map(drop).map_err(failed("write the finalizer")),
-    }
+    });
+    let written = found(merge_metadata(keyspace, metadata, context).await);
+    written.map(drop).map_err(failed("write the finalizer"))
+}
+
+async fn merge_metadata<N>(
+    keyspace: &KVKeyspace,
+    metadata: Value,
+    context: &KeyspaceContext<N>,
+) -> kube::Result<KVKeyspace> {
+    let (name, params) = (keyspace.name_any(), PatchParams::default());
+    let patch = Patch::Merge(json!({"metadata": metadata}));
+    api(keyspace, context).patch(&name, &params, &patch).await
 }
 
 async fn write_status<N>(
@@ -423,23 +419,13 @@ async fn write_status<N>(
     if old == Some(&new) {
         return Ok(());
     }
-    let patch = json!({
-        "apiVersion": KVKeyspace::api_version(&()),
-        "kind": KVKeyspace::kind(&()),
-        "status": new,
-    });
-    let params = PatchParams::apply(FIELD_MANAGER).force();
-    let written = api(keyspace, context)
-        .patch_status(&keyspace.name_any(), &params, &Patch::Apply(patch))
-        .await;
-    match written {
-        // The keyspace was deleted in the meantime, so no status is needed.
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
-        written => written.map(drop).map_err(failed("write the status")),
-    }
+    let keyspaces: Api<KVKeyspace> = api(keyspace, context);
+    let written = apply_status(&keyspaces, &keyspace.name_any(), &new).await;
+    written.map(drop).map_err(failed("write the status"))
 }
 
-fn api<N>(keyspace: &KVKeyspace, context: &KeyspaceContext<N>) -> Api<KVKeyspace> {
+/// Returns the API for one kind of objects in the namespace of this one.
+fn api<K: Namespaced, N>(keyspace: &KVKeyspace, context: &KeyspaceContext<N>) -> Api<K> {
     let namespace = keyspace.namespace().unwrap_or_default();
     Api::namespaced(context.client.clone(), &namespace)
 }

@@ -33,6 +33,7 @@ mod lookup;
 mod metrics;
 pub mod names;
 mod node_client;
+mod objects;
 mod run;
 mod status;
 mod telemetry;

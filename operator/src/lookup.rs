@@ -32,7 +32,8 @@ pub(crate) fn is_absent(status: &Status) -> bool {
     status.reason == NOT_FOUND
 }
 
-fn found<T>(answer: kube::Result<T>) -> kube::Result<Option<T>> {
+/// Returns the answer to a request; `None` if its object does not exist.
+pub(crate) fn found<T>(answer: kube::Result<T>) -> kube::Result<Option<T>> {
     match answer {
         Err(kube::Error::Api(status)) if is_absent(&status) => Ok(None),
         answer => answer.map(Some),

@@ -170,19 +170,12 @@ async fn work(
             watching: context.watching.clone(),
         };
         let keyspaces = run_keyspaces(
-            client.clone(),
             namespace.clone(),
             Arc::new(of_keyspaces),
             metrics.clone(),
             shutdown.clone(),
         );
-        let clusters = run_controller(
-            client.clone(),
-            namespace,
-            writers,
-            Arc::new(context),
-            shutdown.clone(),
-        );
+        let clusters = run_controller(namespace, writers, Arc::new(context), shutdown.clone());
         futures::future::join(clusters, keyspaces)
     });
     futures::future::join_all(controllers).await;

@@ -8,15 +8,13 @@ mod listing_test;
 mod own_statuses;
 mod places;
 
-use std::fmt::Debug;
 use std::future::ready;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use futures::{FutureExt, StreamExt, TryStreamExt};
-use k8s_openapi::NamespaceResourceScope;
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -29,7 +27,6 @@ use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::Event;
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -44,6 +41,7 @@ use crate::keyspace_controller::{
 use crate::metrics::Metrics;
 use crate::names;
 use crate::node_client::{KeyspaceClient, NodeClient};
+use crate::objects::Namespaced;
 use crate::watches::own_statuses::SeenNodes;
 use crate::watches::places::Places;
 
@@ -80,6 +78,7 @@ pub(crate) struct Cache {
 }
 
 /// The parts of a [`Cache`] that the watches write to.
+#[derive(Default)]
 pub(crate) struct CacheWriters {
     pub(crate) nodes: Writer<KVNode>,
     pub(crate) pods: Writer<Pod>,
@@ -95,36 +94,17 @@ pub(crate) struct CacheWriters {
 impl Cache {
     /// Returns an empty cache, and the part that the watches write to.
     pub(crate) fn new() -> (Self, CacheWriters) {
-        let (nodes, nodes_w) = reflector::store();
-        let (pods, pods_w) = reflector::store();
-        let (claims, claims_w) = reflector::store();
-        let (services, services_w) = reflector::store();
-        let (config_maps, config_maps_w) = reflector::store();
-        let (budgets, budgets_w) = reflector::store();
-        let (service_accounts, service_accounts_w) = reflector::store();
-        let (users, users_w) = reflector::store();
-        let (cron_jobs, cron_jobs_w) = reflector::store();
-        let writers = CacheWriters {
-            nodes: nodes_w,
-            pods: pods_w,
-            claims: claims_w,
-            services: services_w,
-            config_maps: config_maps_w,
-            budgets: budgets_w,
-            service_accounts: service_accounts_w,
-            users: users_w,
-            cron_jobs: cron_jobs_w,
-        };
+        let writers = CacheWriters::default();
         let cache = Self {
-            nodes,
-            pods,
-            claims,
-            services,
-            config_maps,
-            budgets,
-            service_accounts,
-            users,
-            cron_jobs,
+            nodes: writers.nodes.as_reader(),
+            pods: writers.pods.as_reader(),
+            claims: writers.claims.as_reader(),
+            services: writers.services.as_reader(),
+            config_maps: writers.config_maps.as_reader(),
+            budgets: writers.budgets.as_reader(),
+            service_accounts: writers.service_accounts.as_reader(),
+            users: writers.users.as_reader(),
+            cron_jobs: writers.cron_jobs.as_reader(),
         };
         (cache, writers)
     }
@@ -149,28 +129,22 @@ impl Cache {
 }
 
 /// Waits until a kind has been listed once. Fails if its watch has ended before.
-async fn filled<K>(store: &Store<K>) -> Result<(), NotSynced>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
+async fn filled<K: Namespaced>(store: &Store<K>) -> Result<(), NotSynced> {
     store.wait_until_ready().await.map_err(|_| NotSynced)
 }
 
 /// Runs the reconcile loop for one namespace, or for all, until `shutdown`.
 pub(crate) async fn run_controller<N: NodeClient>(
-    client: Client,
     namespace: Option<String>,
     writers: CacheWriters,
     context: Arc<Context<N>>,
     shutdown: CancellationToken,
 ) {
+    let client = context.client.clone();
     let scope = Scope { client, namespace };
     let (clusters, clusters_w) = reflector::store();
     let changes = scope.changed::<KVCluster>(clusters_w);
-    let own = watcher::Config::default().labels(&names::own_objects_selector());
-    let rings = watcher(scope.api::<KVRing>(), own)
-        .backoff(GrowingPause::default())
-        .touched_objects();
+    let rings = scope.events::<KVRing>(own_objects()).touched_objects();
     let (latest, telling) = (clusters.clone(), Mutex::new(()));
     controller(changes, clusters)
         .watches_stream(scope.reflected_nodes(writers.nodes), cluster_of)
@@ -196,12 +170,12 @@ pub(crate) async fn run_controller<N: NodeClient>(
 
 /// Runs the loop of KVKeyspaces for one namespace, or for all, until `shutdown`.
 pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
-    client: Client,
     namespace: Option<String>,
     context: Arc<KeyspaceContext<N>>,
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,
 ) {
+    let client = context.client.clone();
     let scope = Scope { client, namespace };
     let (keyspaces, keyspaces_w) = reflector::store::<KVKeyspace>();
     metrics.follow(keyspaces.clone());
@@ -262,13 +236,7 @@ impl KeyspaceRuns {
 ///
 /// The debouncing of kube's scheduler is not used, because it could delay a run for ever while objects keep changing.
 /// `Turns` keeps the runs apart instead.
-fn controller<K>(
-    changes: impl futures::Stream<Item = Result<K, watcher::Error>> + Send + 'static,
-    store: Store<K>,
-) -> Controller<K>
-where
-    K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
-{
+fn controller<K: Namespaced>(changes: impl Watch<K>, store: Store<K>) -> Controller<K> {
     // All other watches go on when one fails. By default kube pauses them all for up to a minute at each error: after a
     // restart of the API server, a dozen watches would take a quarter of an hour to come back.
     let no_pause = NeverReset(std::iter::repeat(Duration::ZERO));
@@ -358,42 +326,33 @@ async fn tell_users<N>(
 type RunResult =
     Result<(ObjectRef<KVCluster>, Action), ControllerError<ReconcileError, watcher::Error>>;
 
+/// What a watch reports, and its errors.
+trait Watch<T>: Stream<Item = Result<T, watcher::Error>> + Send + 'static {}
+
+impl<T, S: Stream<Item = Result<T, watcher::Error>> + Send + 'static> Watch<T> for S {}
+
 struct Scope {
     client: Client,
     namespace: Option<String>,
 }
 
 impl Scope {
-    fn api<K>(&self) -> Api<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
-    {
-        match &self.namespace {
+    /// Watches the objects of a kind that `config` selects, and pauses after errors.
+    fn events<K: Namespaced>(&self, config: watcher::Config) -> impl Watch<Event<K>> + use<K> {
+        let api = match &self.namespace {
             Some(namespace) => Api::namespaced(self.client.clone(), namespace),
             None => Api::all(self.client.clone()),
-        }
+        };
+        watcher(api, config).backoff(GrowingPause::default())
     }
 
     /// Watches all objects of a kind that is reconciled. It fills the kind's cache, and returns those that need a run.
     ///
     /// A list reaches the cache only with its last page, so its objects are returned then. A run that began sooner
     /// would not find a new object, and nothing would start another.
-    fn changed<K>(
-        &self,
-        writer: Writer<K>,
-    ) -> impl futures::Stream<Item = Result<K, watcher::Error>> + Send + 'static + use<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + Sync
-            + 'static,
-    {
+    fn changed<K: Namespaced>(&self, writer: Writer<K>) -> impl Watch<K> + use<K> {
         let cache = writer.as_reader();
-        watcher(self.api::<K>(), watcher::Config::default())
-            .backoff(GrowingPause::default())
+        self.events::<K>(watcher::Config::default())
             .reflect(writer)
             .map_ok(move |event: Event<K>| {
                 let objects: Vec<K> = match event {
@@ -412,51 +371,33 @@ impl Scope {
     }
 
     /// Watches KVNodes as [`Self::reflected`] does, but leaves out those of which only the status has changed.
-    fn reflected_nodes(
-        &self,
-        writer: Writer<KVNode>,
-    ) -> impl futures::Stream<Item = Result<KVNode, watcher::Error>> + Send + 'static {
-        let config = watcher::Config::default().labels(&names::own_objects_selector());
+    fn reflected_nodes(&self, writer: Writer<KVNode>) -> impl Watch<KVNode> + use<> {
         let mut seen = SeenNodes::default();
-        watcher(self.api::<KVNode>(), config)
-            .backoff(GrowingPause::default())
+        self.events::<KVNode>(own_objects())
             .reflect(writer)
             .try_filter(move |event| ready(seen.is_news(event)))
             .touched_objects()
     }
 
     /// Watches all KVUsers, not only those with the operator's label, because people create them.
-    fn reflected_users(
-        &self,
-        writer: Writer<KVUser>,
-    ) -> impl futures::Stream<Item = Result<KVUser, watcher::Error>> + Send + 'static {
-        watcher(self.api::<KVUser>(), watcher::Config::default())
-            .backoff(GrowingPause::default())
+    fn reflected_users(&self, writer: Writer<KVUser>) -> impl Watch<KVUser> + use<> {
+        self.events::<KVUser>(watcher::Config::default())
             .reflect(writer)
             .touched_objects()
     }
 
     /// Watches the operator's own objects of a kind. It fills the kind's cache, and returns every object that was
     /// added, changed or deleted.
-    fn reflected<K>(
-        &self,
-        writer: Writer<K>,
-    ) -> impl futures::Stream<Item = Result<K, watcher::Error>> + Send + 'static
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + Sync
-            + 'static,
-    {
-        let config = watcher::Config::default().labels(&names::own_objects_selector());
-        watcher(self.api::<K>(), config)
-            .backoff(GrowingPause::default())
+    fn reflected<K: Namespaced>(&self, writer: Writer<K>) -> impl Watch<K> + use<K> {
+        self.events::<K>(own_objects())
             .reflect(writer)
             .touched_objects()
     }
+}
+
+/// Selects the objects that have the operator's label.
+fn own_objects() -> watcher::Config {
+    watcher::Config::default().labels(&names::own_objects_selector())
 }
 
 /// Returns the cluster that an object belongs to, by its label.

@@ -11,10 +11,10 @@ use kube::runtime::reflector::ObjectRef;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::cluster_controller::apply::{Writable, described};
 use crate::cluster_controller::validate::ValidCluster;
-use crate::cluster_controller::write_error::ObjectName;
+use crate::cluster_controller::write_error::{ObjectName, described};
 use crate::crd::KVCluster;
+use crate::objects::Namespaced;
 
 /// What was applied, and the resourceVersion that came of it.
 type Write = (Value, String);
@@ -27,7 +27,7 @@ type Writes = HashMap<ObjectName, Write>;
 
 impl Admitted {
     /// Notes that `live` came of applying `desired`.
-    pub(super) fn note<K: Writable>(&self, cluster: &ValidCluster, live: &K, desired: &K) {
+    pub(super) fn note<K: Namespaced>(&self, cluster: &ValidCluster, live: &K, desired: &K) {
         if let Some(write) = write(live, desired) {
             let mut all = self.0.lock();
             let writes = all.entry(reference(cluster)).or_default();
@@ -36,7 +36,12 @@ impl Admitted {
     }
 
     /// Whether `live` came of applying `desired`, and has not changed since.
-    pub(super) fn knows<K: Writable>(&self, cluster: &ValidCluster, live: &K, desired: &K) -> bool {
+    pub(super) fn knows<K: Namespaced>(
+        &self,
+        cluster: &ValidCluster,
+        live: &K,
+        desired: &K,
+    ) -> bool {
         let all = self.0.lock();
         let writes = all.get(&reference(cluster));
         let noted = writes.and_then(|writes| writes.get(&described(desired)));
@@ -49,7 +54,7 @@ impl Admitted {
     }
 }
 
-fn write<K: Writable>(live: &K, desired: &K) -> Option<Write> {
+fn write<K: Namespaced>(live: &K, desired: &K) -> Option<Write> {
     serde_json::to_value(desired)
         .ok()
         .zip(live.resource_version())

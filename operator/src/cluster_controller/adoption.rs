@@ -28,10 +28,10 @@ pub(super) async fn check_adoption(
         {
             Ok(())
         }
-        Ok(_) => Err(WriteError::Unknown {
-            object: object.to_string(),
-            message: "it was deleted, and adopts nothing any more".to_owned(),
-        }),
+        Ok(_) => Err(WriteError::unknown(
+            object,
+            "it was deleted, and adopts nothing any more",
+        )),
         Err(error) => Err(WriteError::new(object, &error)),
     }
 }

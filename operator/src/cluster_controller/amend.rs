@@ -21,7 +21,7 @@ pub(super) async fn amend<N>(
     context: &Context<N>,
 ) {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let clusters: Api<KVCluster> = Api::namespaced(context.client.clone(), &namespace);
+    let clusters: Api<KVCluster> = context.api(&namespace);
     patch["metadata"]["resourceVersion"] = json!(cluster.resource_version());
     let params = patch_params();
     match clusters.patch(&name, &params, &Patch::Merge(patch)).await {

@@ -6,18 +6,15 @@
 //! as it is.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use annulus_ring::Placement;
 use jiff::Timestamp;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
-use kube::api::{Api, DeleteParams, PatchParams, PostParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::{Client, Resource, ResourceExt};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde_json::Value;
 use uuid::Uuid;
 
 use crate::cluster_controller::admitted::Admitted;
@@ -49,12 +46,13 @@ use crate::cluster_controller::restored_pods::is_locked_out;
 use crate::cluster_controller::revisions::Revisions;
 use crate::cluster_controller::sites::apply_sites;
 use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
-use crate::cluster_controller::write_error::{ObjectName, WriteError};
+use crate::cluster_controller::write_error::{WriteError, described};
 use crate::context::Context;
 use crate::crd::{DesiredNodeState, KVNode};
-use crate::lookup::{Lookup as _, is_absent};
+use crate::lookup::{Lookup as _, found};
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 use crate::node_client::NodeClient;
+use crate::objects::Namespaced;
 use crate::status::Reason;
 use crate::watches::Cache;
 
@@ -277,28 +275,34 @@ fn can_run(node: &KVNode, view: &NodeView) -> bool {
 }
 
 /// Deletes exactly this object, not another one of the same name. An object that is already gone counts as success.
-pub(crate) async fn delete<K>(api: &Api<K>, object: &K) -> Result<(), WriteError>
-where
-    K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
-{
-    match api.delete(&object.name_any(), &exactly(object)).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
-        Err(error) => Err(WriteError::new(described(object), &error)),
-    }
+pub(crate) async fn delete<K: Namespaced>(api: &Api<K>, object: &K) -> Result<(), WriteError> {
+    let deleted = found(api.delete(&object.name_any(), &exactly(object)).await);
+    deleted.map_err(|error| WriteError::of(object, &error))?;
+    Ok(())
 }
 
 /// Deletes exactly this object if it has not changed since it was read. Returns whether it is gone.
-pub(crate) async fn delete_unchanged<K>(api: &Api<K>, object: &K) -> Result<bool, WriteError>
-where
-    K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
-{
-    match api.delete(&object.name_any(), &if_unchanged(object)).await {
+pub(crate) async fn delete_unchanged<K: Namespaced>(
+    api: &Api<K>,
+    object: &K,
+) -> Result<bool, WriteError> {
+    match found(api.delete(&object.name_any(), &if_unchanged(object)).await) {
         Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
-        Err(error) => Err(WriteError::new(described(object), &error)),
+        Err(error) => Err(WriteError::of(object, &error)),
     }
+}
+
+/// Merges a patch into an object.
+pub(super) async fn merge<K: Namespaced>(
+    api: &Api<K>,
+    object: &K,
+    patch: Value,
+) -> Result<(), WriteError> {
+    let (name, patch) = (object.name_any(), Patch::Merge(patch));
+    let written = api.patch(&name, &patch_params(), &patch).await;
+    written.map_err(|error| WriteError::of(object, &error))?;
+    Ok(())
 }
 
 /// Returns parameters that create or replace an object in the operator's name.
@@ -306,6 +310,14 @@ pub(super) fn post_params() -> PostParams {
     PostParams {
         field_manager: Some(FIELD_MANAGER.to_owned()),
         ..PostParams::default()
+    }
+}
+
+/// Returns the same parameters for a request that changes nothing.
+pub(super) fn dry_run() -> PostParams {
+    PostParams {
+        dry_run: true,
+        ..post_params()
     }
 }
 
@@ -337,25 +349,6 @@ pub(super) fn if_unchanged<K: Resource<DynamicType = ()>>(object: &K) -> DeleteP
     params
 }
 
-/// Kinds of objects that an [`Applier`] can write.
-pub(super) trait Writable:
-    Resource<DynamicType = (), Scope = NamespaceResourceScope>
-    + Serialize
-    + DeserializeOwned
-    + Clone
-    + Debug
-{
-}
-
-impl<K> Writable for K where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Serialize
-        + DeserializeOwned
-        + Clone
-        + Debug
-{
-}
-
 /// Writes a cluster's objects, but never one that belongs to somebody else.
 pub(super) struct Applier<'a> {
     client: &'a Client,
@@ -373,28 +366,21 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn api<K>(&self) -> Api<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
-    {
+    fn api<K: Namespaced>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.cluster.namespace)
     }
 
     /// Applies an object. Returns it as it is afterwards, even if it could not be changed. Returns `None` if it does
     /// not exist or belongs to somebody else.
-    pub(super) async fn apply<K: Writable>(
+    pub(super) async fn apply<K: Namespaced>(
         &self,
         seen: &Store<K>,
         desired: &K,
         errors: &mut Vec<WriteError>,
     ) -> Option<Arc<K>> {
-        match self.find(seen, desired).await {
-            Ok(live) => self.write(live, desired, errors).await,
-            Err(error) => {
-                errors.push(error);
-                None
-            }
-        }
+        let live = self.find(seen, desired).await;
+        let live = live.map_err(|error| errors.push(error)).ok()?;
+        self.write(live, desired, errors).await
     }
 
     /// Applies a claim, with at least the size that it has already. If the disk can't grow, everything else is applied:
@@ -405,30 +391,24 @@ impl<'a> Applier<'a> {
         desired: PersistentVolumeClaim,
         errors: &mut Vec<WriteError>,
     ) -> Option<Arc<PersistentVolumeClaim>> {
-        match self.find(&cache.claims, &desired).await {
-            Ok(live) => {
-                let desired = fitted(desired, live.as_deref());
-                if let Some(old) = live.as_deref().filter(|old| asks_in_vain(old, &desired)) {
-                    errors.extend(delete_unchanged(&self.api(), old).await.err());
-                    return live; // the next run makes it anew
-                }
-                let mut refused = Vec::new();
-                let written = self.write(live.clone(), &desired, &mut refused).await;
-                let is_refused = |error: &WriteError| matches!(error, WriteError::Refused { .. });
-                let Some(old) = live.filter(|_| refused.iter().any(is_refused)) else {
-                    errors.append(&mut refused);
-                    return written;
-                };
-                errors.extend(refused.pop().map(|it| with_ways_back(it, &old, &desired)));
-                let desired = without_growth(desired, &old);
-                // If this fails too, the first error is enough to tell people, and the next run tries again.
-                self.write(Some(old), &desired, &mut Vec::new()).await
-            }
-            Err(error) => {
-                errors.push(error);
-                None
-            }
+        let live = self.find(&cache.claims, &desired).await;
+        let live = live.map_err(|error| errors.push(error)).ok()?;
+        let desired = fitted(desired, live.as_deref());
+        if let Some(old) = live.as_deref().filter(|old| asks_in_vain(old, &desired)) {
+            errors.extend(delete_unchanged(&self.api(), old).await.err());
+            return live; // the next run makes it anew
         }
+        let mut refused = Vec::new();
+        let written = self.write(live.clone(), &desired, &mut refused).await;
+        let is_refused = |error: &WriteError| matches!(error, WriteError::Refused { .. });
+        let Some(old) = live.filter(|_| refused.iter().any(is_refused)) else {
+            errors.append(&mut refused);
+            return written;
+        };
+        errors.extend(refused.pop().map(|it| with_ways_back(it, &old, &desired)));
+        let desired = without_growth(desired, &old);
+        // If this fails too, the first error is enough to tell people, and the next run tries again.
+        self.write(Some(old), &desired, &mut Vec::new()).await
     }
 
     /// Applies the Service for clients. Fields that are no longer asked for are removed, because they may let traffic
@@ -449,9 +429,22 @@ impl<'a> Applier<'a> {
         }
     }
 
+    /// Deletes the object of this name, if the watch shows one that belongs to this cluster.
+    pub(super) async fn remove<K: Namespaced>(
+        &self,
+        seen: &Store<K>,
+        name: &str,
+    ) -> Result<(), WriteError> {
+        let live = seen.get(&ObjectRef::new(name).within(&self.cluster.namespace));
+        match live.filter(|live| refuse_foreign(&**live, self.cluster).is_ok()) {
+            Some(live) => delete(&self.api(), &*live).await,
+            None => Ok(()),
+        }
+    }
+
     /// Returns the existing object of this name; `None` if there is none. An object that belongs to somebody else is an
     /// error.
-    async fn find<K: Writable>(
+    async fn find<K: Namespaced>(
         &self,
         seen: &Store<K>,
         desired: &K,
@@ -462,14 +455,14 @@ impl<'a> Applier<'a> {
         }
         // The watch shows the operator's own objects only, so there may be another one of this name.
         let live = self.api::<K>().find(&desired.name_any()).await;
-        let live = live.map_err(|error| WriteError::new(described(desired), &error))?;
+        let live = live.map_err(|error| WriteError::of(desired, &error))?;
         live.iter()
             .try_for_each(|live| refuse_foreign(live, self.cluster))?;
         Ok(live.map(Arc::new))
     }
 
     /// Writes an object, unless `live` already has all that `desired` asks for, or is what admission makes of it.
-    async fn write<K: Writable>(
+    async fn write<K: Namespaced>(
         &self,
         live: Option<Arc<K>>,
         desired: &K,
@@ -496,7 +489,7 @@ impl<'a> Applier<'a> {
                 Some(Arc::new(applied))
             }
             Err(error) => {
-                errors.push(WriteError::new(described(desired), &error));
+                errors.push(WriteError::of(desired, &error));
                 live
             }
         }
@@ -539,7 +532,7 @@ impl<'a> Applier<'a> {
         let pods: Api<Pod> = self.api();
         if create(&pods, pod).await? == Created::Before {
             let live = pods.find(&pod.name_any()).await;
-            let live = live.map_err(|error| WriteError::new(described(pod), &error))?;
+            let live = live.map_err(|error| WriteError::of(pod, &error))?;
             live.iter().try_for_each(|live| check_labels(live, pod))?;
             live.map_or(Ok(()), |live| refuse_foreign(&live, self.cluster))?;
         }
@@ -548,10 +541,10 @@ impl<'a> Applier<'a> {
 }
 
 /// Returns an error if the object does not belong to this cluster. Such an object is left alone.
-pub(crate) fn refuse_foreign<K>(live: &K, cluster: &ValidCluster) -> Result<(), WriteError>
-where
-    K: Resource<DynamicType = ()>,
-{
+pub(crate) fn refuse_foreign(
+    live: &impl Namespaced,
+    cluster: &ValidCluster,
+) -> Result<(), WriteError> {
     if !is_foreign(live, &cluster.name, &cluster.uid) {
         return Ok(());
     }
@@ -574,19 +567,10 @@ pub(crate) enum Created {
 }
 
 /// Creates an object, unless there is one of that name already.
-pub(crate) async fn create<K>(api: &Api<K>, object: &K) -> Result<Created, WriteError>
-where
-    K: Resource<DynamicType = ()> + Serialize + DeserializeOwned + Clone + Debug,
-{
-    let params = post_params();
-    match api.create(&params, object).await {
+pub(crate) async fn create<K: Namespaced>(api: &Api<K>, object: &K) -> Result<Created, WriteError> {
+    match api.create(&post_params(), object).await {
         Ok(_) => Ok(Created::Now),
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(Created::Before),
-        Err(error) => Err(WriteError::new(described(object), &error)),
+        Err(error) => Err(WriteError::of(object, &error)),
     }
-}
-
-/// Returns kind and name of an object, for messages.
-pub(crate) fn described<K: Resource<DynamicType = ()>>(object: &K) -> ObjectName {
-    ObjectName::new(K::kind(&()), object.name_any())
 }

@@ -6,10 +6,9 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
-use kube::runtime::reflector::ObjectRef;
 use kube::{Client, ResourceExt as _};
 
-use crate::cluster_controller::apply::{Applier, delete, refuse_foreign};
+use crate::cluster_controller::apply::Applier;
 use crate::cluster_controller::build::backups;
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::pod_state::failed_end;
@@ -36,9 +35,9 @@ pub(super) async fn apply_backups<N>(
     errors: &mut Vec<WriteError>,
 ) -> Vec<(Reason, String)> {
     let seen = &context.cache.cron_jobs;
+    let to = Applier::new(cluster, context);
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
-        let to = Applier::new(cluster, context);
         world.backups = to.apply(seen, &desired, errors).await;
         return match &world.backups {
             Some(live) => delete_stuck_jobs(live, &context.client, world.seen).await,
@@ -46,11 +45,7 @@ pub(super) async fn apply_backups<N>(
         };
     }
     let name = names::backups(&cluster.name);
-    let live = seen.get(&ObjectRef::new(&name).within(&cluster.namespace));
-    if let Some(live) = live.filter(|live| refuse_foreign(&**live, cluster).is_ok()) {
-        let jobs: Api<CronJob> = Api::namespaced(context.client.clone(), &cluster.namespace);
-        errors.extend(delete(&jobs, &*live).await.err());
-    }
+    errors.extend(to.remove(seen, &name).await.err());
     Vec::new()
 }
 

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use annulus_tls::{Clients, Identity, IssueError, Pem, Role, Stage, Subject, Target, Terms};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt;
 use kube::api::Api;
-use kube::{Resource, ResourceExt};
 
 use crate::certificates::{Authorities, Issue, Place, is_from_the_future, next};
 use crate::cluster_controller::apply::{Created, next_pod, seats};
@@ -286,10 +286,8 @@ async fn authorities<N>(
         AuthoritiesView::Failed(error) => return Err(error),
     };
     let (wish, now) = (cluster.tls.authority.as_deref(), (context.now)());
-    let failed = |error: IssueError| WriteError::Unknown {
-        object: format!("Secret {}", names::authorities_secret(uid)),
-        message: error.to_string(),
-    };
+    let secret = ObjectName::new("Secret", names::authorities_secret(uid));
+    let failed = |error: IssueError| WriteError::unknown(&secret, error);
     let Some(kept) = stored.take_if(|it| !are_outdated(world, &it.authorities, wish)) else {
         let [first, second, ..] = (context.random)();
         let lineage = format!("{:x}{first:02x}{second:02x}", now.as_second());
@@ -417,7 +415,7 @@ impl Issuing {
         }
         let issue = self.issue();
         let secret = self.secret(cluster, source, node, &issue)?;
-        let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        let secrets: Api<Secret> = context.api(&cluster.namespace);
         if create(&secrets, &secret).await? == Created::Before {
             if !is_due {
                 return Ok(());
@@ -505,10 +503,8 @@ impl Issuing {
             hosts: names::hosts(&cluster.name, &cluster.namespace, source.name),
         };
         let pem = self.authorities.issue(&subject, self.rung, self.now);
-        let pem = pem.map_err(|error| WriteError::Unknown {
-            object: format!("{} {}", KVNode::kind(&()), source.name),
-            message: error.to_string(),
-        })?;
+        let object = ObjectName::new("KVNode", source.name);
+        let pem = pem.map_err(|error| WriteError::unknown(object, error))?;
         let terms = Terms {
             nodes: self.stage,
             clients: self.clients,

@@ -8,12 +8,13 @@ use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 
-use crate::cluster_controller::apply::{Writable, patch_params};
+use crate::cluster_controller::apply::patch_params;
 use crate::cluster_controller::covers::contains;
 use crate::names::FIELD_MANAGER;
+use crate::objects::Namespaced;
 
 /// Applies `desired`. If that is refused as invalid, removes from `live` what may clash with it, and tries once more.
-pub(super) async fn apply_over<K: Writable>(
+pub(super) async fn apply_over<K: Namespaced>(
     api: &Api<K>,
     live: Option<&K>,
     desired: &K,
@@ -32,7 +33,7 @@ pub(super) async fn apply_over<K: Writable>(
 }
 
 /// Returns a merge patch for the spec of `live` that removes what may clash with `desired`; `None` if nothing may.
-fn without_clashes<K: Writable>(live: &K, desired: &K) -> Option<Value> {
+fn without_clashes<K: Namespaced>(live: &K, desired: &K) -> Option<Value> {
     let live = serde_json::to_value(live).ok()?;
     let desired = serde_json::to_value(desired).ok()?;
     let (live, desired) = (live.get("spec")?, desired.get("spec")?);

@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::Api;
-
 use crate::cluster_controller::apply::Created;
 use crate::cluster_controller::build::context_key;
 use crate::cluster_controller::dereference::ObservedCluster;
@@ -26,8 +23,7 @@ pub(super) async fn provide_context_key<N: NodeClient>(
         return Ok(Created::Before);
     }
     let secret = context_key(cluster, (context.random)());
-    let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    create(&secrets, &secret).await
+    create(&context.api(&cluster.namespace), &secret).await
 }
 
 /// Whether a node has still to read the context key, because its pod has to be made, waits for its volumes, or ends

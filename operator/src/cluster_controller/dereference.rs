@@ -17,7 +17,6 @@ use kube::{Resource, ResourceExt};
 
 use crate::certificates::Issue;
 use crate::cluster_controller::ReconcileError;
-use crate::cluster_controller::apply::described;
 use crate::cluster_controller::build::{granted, has_certificates};
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
@@ -29,6 +28,7 @@ use crate::cluster_controller::orphaned_pods::certified_as;
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
 use crate::cluster_controller::pod_state::{revision, serves};
 use crate::cluster_controller::relocating::relocated;
+use crate::cluster_controller::write_error::described;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
 use crate::crd::{KVCluster, KVNode, KVRing};
@@ -351,7 +351,7 @@ pub(crate) async fn dereference<N: NodeClient>(
 ) -> Result<ObservedCluster, ReconcileError> {
     context.cache.wait_until_synced().await?;
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &namespace);
+    let rings: Api<KVRing> = context.api(&namespace);
     let ring = rings.find(&name).await;
     let ring = ring.map_err(ReconcileError::ReadRing)?;
     Ok(observe(cluster, ring.as_ref(), context).await)

@@ -14,15 +14,13 @@ use annulus_ring_control::{
 use futures::StreamExt;
 use futures::stream;
 use kube::ResourceExt;
-use kube::api::{Api, Patch};
+use kube::api::Api;
 use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 use uuid::Builder;
 
 use crate::cluster_controller::adoption::check_adoption;
-use crate::cluster_controller::apply::{
-    delete, delete_unchanged, described, patch_params, post_params,
-};
+use crate::cluster_controller::apply::{delete, delete_unchanged, merge, post_params};
 use crate::cluster_controller::build;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
 use crate::cluster_controller::destroyed_disks::destroyed_now;
@@ -163,15 +161,14 @@ async fn give_up_disk<N>(
     let (Some(claim), Some(pod)) = (view.claim.as_deref(), view.pod.as_deref()) else {
         return Ok(None);
     };
-    let pods = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let pods = context.api(&cluster.namespace);
     if claim.metadata.deletion_timestamp.is_some()
         || disk_place(view, &context.client).await != DiskPlace::Gone
         || !delete_unchanged(&pods, pod).await?
     {
         return Ok(None);
     }
-    let claims = Api::namespaced(context.client.clone(), &cluster.namespace);
-    delete(&claims, claim).await?;
+    delete(&context.api(&cluster.namespace), claim).await?;
     let machine = view.machine().unwrap_or_default();
     let text = format!("{name} gets an empty disk: its own went with the machine {machine}");
     Ok(Some((Reason::DiskGivenUp, text)))
@@ -310,7 +307,7 @@ async fn record<N>(
     if matches!(world.ring, RingView::Recorded { owned: false, .. }) {
         check_adoption(cluster, &context.client).await?;
     }
-    let rings: Api<KVRing> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let rings: Api<KVRing> = context.api(&cluster.namespace);
     let mut ring = build::ring(cluster, &placement);
     let params = post_params();
     let written = match &world.ring {
@@ -320,7 +317,7 @@ async fn record<N>(
         }
         RingView::Absent | RingView::Unreadable(_) => rings.create(&params, &ring).await,
     };
-    let written = written.map_err(|error| WriteError::new(described(&ring), &error))?;
+    let written = written.map_err(|error| WriteError::of(&ring, &error))?;
     world.ring = RingView::Recorded {
         version: written.resource_version(),
         owned: true,
@@ -426,7 +423,7 @@ async fn remove_surplus<N>(
     world: &ObservedCluster,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
-    let kvnodes: Api<KVNode> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let kvnodes: Api<KVNode> = context.api(&cluster.namespace);
     let Some(view) = world.nodes.get(name) else {
         return Ok(());
     };
@@ -436,17 +433,14 @@ async fn remove_surplus<N>(
     let wanted = pool.is_some_and(|pool| pool.storage.when_scaled == RetentionPolicy::Delete);
     let empty = is_empty(view, world.ring.placement());
     if let (true, true, Some(claim)) = (wanted, empty, view.claim.as_deref()) {
-        let claims = Api::namespaced(context.client.clone(), &cluster.namespace);
-        delete(&claims, claim).await?;
+        delete(&context.api(&cluster.namespace), claim).await?;
     }
     let Some(node) = view.node.as_deref() else {
         return Ok(());
     };
     if node.spec.desired_state != DesiredNodeState::Gone {
         let gone = json!({"spec": {"desiredState": DesiredNodeState::Gone}});
-        let params = patch_params();
-        let written = kvnodes.patch(name, &params, &Patch::Merge(gone)).await;
-        written.map_err(|error| WriteError::new(described(node), &error))?;
+        merge(&kvnodes, node, gone).await?;
     }
     delete(&kvnodes, node).await
 }

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 
 use annulus_ring::{Node, Placement};
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch};
+use kube::api::Api;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::cluster_controller::apply::{delete, described, patch_params};
+use crate::cluster_controller::apply::{delete, merge};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVNode;
@@ -249,11 +249,8 @@ async fn write_note(view: &NodeView, client: &Client) -> Result<(), WriteError> 
         return Ok(());
     }
     let nodes: Api<KVNode> = Api::namespaced(client.clone(), &node.namespace().unwrap_or_default());
-    let patch = Patch::Merge(json!({"metadata": {"annotations": {FOREIGN_DISK_ANNOTATION: note}}}));
-    match nodes.patch(&node.name_any(), &patch_params(), &patch).await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(WriteError::new(described(node), &error)),
-    }
+    let patch = json!({"metadata": {"annotations": {FOREIGN_DISK_ANNOTATION: note}}});
+    merge(&nodes, node, patch).await
 }
 
 /// Describes the disks that do not belong where they are, and the ways out; `None` if there are none.

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{Api, Patch};
+use kube::api::Api;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use crate::cluster_controller::apply::{described, patch_params};
+use crate::cluster_controller::apply::merge;
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::ownership::is_owned_by;
 use crate::cluster_controller::update_status::write_status;
@@ -81,7 +81,7 @@ pub(super) async fn name_before_owning(
     {
         pool.storage.when_deleted = RetentionPolicy::Retain;
     }
-    Err(WriteError::new(described(cluster), &error))
+    Err(WriteError::of(cluster, &error))
 }
 
 /// Adds the pools to `named` that the status names so far, unless the API server confirms that their claims have no
@@ -134,10 +134,8 @@ pub(super) async fn release_kept_claims(
         if outlives && is_owned_by(claim, &cluster.uid) {
             let mut owners = claim.owner_references().to_vec();
             owners.retain(|owner| owner.uid != cluster.uid);
-            let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
-            if let Err(error) = claims.patch(name, &patch_params(), &patch).await {
-                errors.push(WriteError::new(described(claim), &error));
-            }
+            let patch = json!({"metadata": {"ownerReferences": owners}});
+            errors.extend(merge(&claims, claim, patch).await.err());
         }
     }
     errors

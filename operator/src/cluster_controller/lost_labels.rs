@@ -5,8 +5,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use crate::cluster_controller::apply::described;
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{WriteError, described};
 use crate::names::{CLUSTER_LABEL, COMPONENT_LABEL, MANAGED_BY_LABEL, NODE_LABEL};
 
 const NEEDED: [&str; 4] = [CLUSTER_LABEL, COMPONENT_LABEL, MANAGED_BY_LABEL, NODE_LABEL];

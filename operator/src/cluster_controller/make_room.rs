@@ -16,7 +16,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::cluster_controller::apply::{delete_unchanged, described, next_pod};
+use crate::cluster_controller::apply::{delete_unchanged, dry_run, next_pod};
 use crate::cluster_controller::build::Revision;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::drive_membership::next_plan;
@@ -32,7 +32,7 @@ use crate::cluster_controller::write_error::WriteError;
 use crate::cluster_controller::{growth, restored_pods};
 use crate::context::Context;
 use crate::lookup::is_absent;
-use crate::names::{CLUSTER_LABEL, CONTAINER, FIELD_MANAGER};
+use crate::names::{CLUSTER_LABEL, CONTAINER};
 
 /// Timeout of an eviction. It is short because the client library retries a refused eviction for a long time.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -121,7 +121,7 @@ impl Planned<'_> {
         let Some(next) = next.filter(|next| pod.is_none_or(|pod| is_other(pod, next))) else {
             return Ok(true);
         };
-        let pods: Api<Pod> = Api::namespaced(context.client.clone(), &self.cluster.namespace);
+        let pods: Api<Pod> = context.api(&self.cluster.namespace);
         would_be_taken(&pods, pod, &next).await.map(|()| true)
     }
 }
@@ -136,11 +136,11 @@ pub(super) async fn make_room<N>(
     let Some((pod, view)) = goes(rollout, world) else {
         return Ok(());
     };
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let pods: Api<Pod> = context.api(&cluster.namespace);
     if !is_for_the_budget(view, evictions) {
         if view.serves() {
             let is_current = all_still_serve(&pods, cluster, world).await;
-            if !is_current.map_err(|error| WriteError::new(described(pod), &error))? {
+            if !is_current.map_err(|error| WriteError::of(pod, &error))? {
                 return Ok(()); // the watch brings the change, and with it the next run
             }
         }
@@ -156,7 +156,7 @@ pub(super) async fn make_room<N>(
         {
             Ok(())
         }
-        Ok(Err(error)) => Err(WriteError::new(described(pod), &error)),
+        Ok(Err(error)) => Err(WriteError::of(pod, &error)),
     }
 }
 
@@ -250,8 +250,7 @@ pub(super) async fn check_instead<N>(
     let Some(next) = revision.and_then(|it| next_pod(cluster, node, view, it)) else {
         return Ok(());
     };
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    would_be_taken(&pods, None, &next).await
+    would_be_taken(&context.api(&cluster.namespace), None, &next).await
 }
 
 /// Asks Kubernetes whether it would accept `next` if `pod`, which has the same name, did not exist.
@@ -260,11 +259,7 @@ pub(super) async fn would_be_taken(
     pod: Option<&Pod>,
     next: &Pod,
 ) -> Result<(), WriteError> {
-    let params = PostParams {
-        dry_run: true,
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-    };
-    match pods.create(&params, next).await {
+    match pods.create(&dry_run(), next).await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         // The quota still counts the pod that will be deleted.
@@ -274,7 +269,7 @@ pub(super) async fn would_be_taken(
         {
             Ok(())
         }
-        Err(error) => Err(WriteError::new(described(next), &error)),
+        Err(error) => Err(WriteError::of(next, &error)),
     }
 }
 

@@ -6,13 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
-use kube::api::{Api, Patch};
-use serde_json::{Value, json};
+use kube::api::Api;
+use serde_json::json;
 
 use crate::cluster_controller::adoption::check_adoption;
-use crate::cluster_controller::apply::{
-    Created, create, delete, described, patch_params, refuse_foreign,
-};
+use crate::cluster_controller::apply::{Created, create, delete, merge, refuse_foreign};
 use crate::cluster_controller::build::{Revision, cluster_owner, revision, revision_id};
 use crate::cluster_controller::dereference::{ObservedCluster, belongs};
 use crate::cluster_controller::pod_state;
@@ -91,7 +89,7 @@ impl Revisions {
         if !with_default.clone().any(|it| used.contains(&it.id)) {
             used.extend(with_default.next().map(|it| it.id.clone()));
         }
-        let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        let maps: Api<ConfigMap> = context.api(&cluster.namespace);
         let mut errors = Vec::new();
         for (id, (_, map)) in &self.0 {
             if !used.contains(id) {
@@ -108,15 +106,15 @@ impl Revisions {
         context: &Context<N>,
         errors: &mut Vec<WriteError>,
     ) {
-        let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        let maps: Api<ConfigMap> = context.api(&cluster.namespace);
         for (_, map) in self.0.values() {
             if map.owner_references().is_empty() {
                 if let Err(error) = check_adoption(cluster, &context.client).await {
                     errors.push(error);
                     return;
                 }
-                let owner = json!({"ownerReferences": [cluster_owner(cluster)]});
-                errors.extend(add_metadata(&maps, map, &owner).await.err());
+                let owner = json!({"metadata": {"ownerReferences": [cluster_owner(cluster)]}});
+                errors.extend(merge(&maps, map, owner).await.err());
             }
         }
     }
@@ -129,13 +127,14 @@ impl Revisions {
         context: &Context<N>,
         errors: &mut Vec<WriteError>,
     ) {
-        let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        let maps: Api<ConfigMap> = context.api(&cluster.namespace);
         for pool in cluster.pools.values() {
             let found = self.0.get_mut(&revision_id(cluster, pool));
             if let Some((revision, map)) = found.filter(|(it, _)| !it.has_default_image) {
                 revision.has_default_image = true;
-                let label = json!({"labels": {DEFAULT_IMAGE: "true"}});
-                errors.extend(add_metadata(&maps, map, &label).await.err());
+                // The metadata may change, though the data may not.
+                let label = json!({"metadata": {"labels": {DEFAULT_IMAGE: "true"}}});
+                errors.extend(merge(&maps, map, label).await.err());
             }
         }
     }
@@ -176,31 +175,18 @@ pub(super) fn usual_image(cluster: &ValidCluster, world: &ObservedCluster) -> St
     )
 }
 
-/// Adds to the metadata of a revision's ConfigMap, which may change though the data may not.
-async fn add_metadata(
-    maps: &Api<ConfigMap>,
-    map: &ConfigMap,
-    metadata: &Value,
-) -> Result<(), WriteError> {
-    let params = patch_params();
-    let patch = Patch::Merge(json!({"metadata": metadata}));
-    let written = maps.patch(&map.name_any(), &params, &patch).await;
-    written.map_err(|error| WriteError::new(described(map), &error))?;
-    Ok(())
-}
-
 /// Creates the ConfigMap of a revision. If it exists already and the watch has not seen it yet, it is read instead.
 async fn make<N>(
     cluster: &ValidCluster,
     desired: &ConfigMap,
     context: &Context<N>,
 ) -> Result<ConfigMap, WriteError> {
-    let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let maps: Api<ConfigMap> = context.api(&cluster.namespace);
     if create(&maps, desired).await? == Created::Now {
         return Ok(desired.clone());
     }
     let found = maps.get(&desired.name_any()).await;
-    let found = found.map_err(|error| WriteError::new(described(desired), &error))?;
+    let found = found.map_err(|error| WriteError::of(desired, &error))?;
     refuse_foreign(&found, cluster)?;
     Ok(found)
 }

@@ -19,8 +19,8 @@ use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 
 use crate::certificates::Authorities;
-use crate::cluster_controller::apply::{described, post_params};
-use crate::cluster_controller::write_error::{ObjectName, WriteError};
+use crate::cluster_controller::apply::post_params;
+use crate::cluster_controller::write_error::{ObjectName, WriteError, described};
 use crate::lookup::{Lookup as _, is_absent};
 use crate::names::{self, FIELD_MANAGER, MANAGED_BY_LABEL};
 
@@ -116,7 +116,7 @@ impl Safe {
                 .map(drop),
             None => secrets.create(&post_params(), &secret).await.map(drop),
         };
-        written.map_err(|error| WriteError::new(described(&secret), &error))?;
+        written.map_err(|error| WriteError::of(&secret, &error))?;
         self.rings
             .lock()
             .insert(ring.to_owned(), cluster.to_owned());
@@ -158,7 +158,7 @@ impl Safe {
     ) -> Result<Kept, WriteError> {
         let secret = secret(cluster, authorities, None);
         let made = self.api(client).create(&post_params(), &secret).await;
-        let made = made.map_err(|error| WriteError::new(described(&secret), &error))?;
+        let made = made.map_err(|error| WriteError::of(&secret, &error))?;
         self.remember(cluster, &made)
     }
 
@@ -182,7 +182,7 @@ impl Safe {
                 if matches!(&error, kube::Error::Api(status) if status.code == 409) {
                     self.known.lock().remove(cluster);
                 }
-                Err(WriteError::new(described(&secret), &error))
+                Err(WriteError::of(&secret, &error))
             }
         }
     }

@@ -3,9 +3,9 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use kube::api::{Api, PostParams};
+use kube::api::Api;
 
-use crate::cluster_controller::apply::{self, Created, described, post_params};
+use crate::cluster_controller::apply::{self, Created, dry_run, post_params};
 use crate::cluster_controller::write_error::WriteError;
 
 /// A resourceVersion that is older than any Secret.
@@ -28,11 +28,8 @@ pub(super) async fn create(secrets: &Api<Secret>, secret: &Secret) -> Result<Cre
 /// only if the Secret exists.
 async fn exists(secrets: &Api<Secret>, mut secret: Secret) -> bool {
     secret.metadata.resource_version = Some(OUTDATED_VERSION.to_owned());
-    let params = PostParams {
-        dry_run: true,
-        ..post_params()
-    };
-    let answer = secrets.replace(&secret.name_any(), &params, &secret).await;
+    let (name, params) = (secret.name_any(), dry_run());
+    let answer = secrets.replace(&name, &params, &secret).await;
     matches!(answer, Err(kube::Error::Api(status)) if status.code == 409)
 }
 
@@ -43,7 +40,7 @@ async fn exists(secrets: &Api<Secret>, mut secret: Secret) -> bool {
 /// So the owner is left out only if it is refused both before and after a dry run without it has passed.
 pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<(), WriteError> {
     let (name, params) = (secret.name_any(), post_params());
-    let failed = |error: kube::Error| WriteError::new(described(secret), &error);
+    let failed = |error: kube::Error| WriteError::of(secret, &error);
     let is_forbidden = || async {
         match secrets.replace(&name, &params, secret).await {
             Err(kube::Error::Api(status)) if status.code == 403 => Ok(true),
@@ -55,11 +52,7 @@ pub(super) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> Result<()
     }
     let mut unowned = secret.clone();
     unowned.metadata.owner_references = None;
-    let dry = PostParams {
-        dry_run: true,
-        ..post_params()
-    };
-    let tried = secrets.replace(&name, &dry, &unowned).await;
+    let tried = secrets.replace(&name, &dry_run(), &unowned).await;
     tried.map_err(failed)?;
     if is_forbidden().await? {
         let written = secrets.replace(&name, &params, &unowned).await;

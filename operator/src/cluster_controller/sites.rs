@@ -3,11 +3,8 @@
 
 use annulus_proto::model::{KeyspaceName, is_address};
 use annulus_tls::are_authorities;
-use k8s_openapi::api::core::v1::Service;
-use kube::api::Api;
-use kube::runtime::reflector::ObjectRef;
 
-use crate::cluster_controller::apply::{Applier, delete, refuse_foreign};
+use crate::cluster_controller::apply::Applier;
 use crate::cluster_controller::build::sites_service;
 use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
 use crate::cluster_controller::write_error::WriteError;
@@ -119,18 +116,12 @@ pub(super) async fn apply_sites<N>(
     context: &Context<N>,
 ) -> Vec<WriteError> {
     let (cache, mut errors) = (&context.cache, Vec::new());
+    let to = Applier::new(cluster, context);
     if let Some(desired) = sites_service(cluster) {
-        let to = Applier::new(cluster, context);
         to.apply_service(cache, &desired, &mut errors).await;
-        return errors;
-    }
-    let name = names::sites_service(&cluster.name);
-    let live = cache
-        .services
-        .get(&ObjectRef::new(&name).within(&cluster.namespace));
-    if let Some(live) = live.filter(|live| refuse_foreign(&**live, cluster).is_ok()) {
-        let services: Api<Service> = Api::namespaced(context.client.clone(), &cluster.namespace);
-        errors.extend(delete(&services, &*live).await.err());
+    } else {
+        let name = names::sites_service(&cluster.name);
+        errors.extend(to.remove(&cache.services, &name).await.err());
     }
     errors
 }

@@ -4,11 +4,10 @@ use annulus_ring::Placement;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::Api;
 use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource, ResourceExt};
-use serde_json::json;
 
 use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
@@ -19,9 +18,10 @@ use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, rep
 use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVClusterStatus, KVNode, KVNodeStatus, NodePhase, int64};
-use crate::lookup::{Lookup as _, is_absent};
-use crate::names::{self, FIELD_MANAGER};
+use crate::lookup::Lookup as _;
+use crate::names;
 use crate::node_client::{NodeClient, NodeReport};
+use crate::objects::apply_status;
 use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milestones, report};
 
 const MIB_64: u64 = 64 << 20;
@@ -92,17 +92,7 @@ pub(super) async fn write_status(
     let Some(now) = now.filter(|now| now.uid() == cluster.uid()) else {
         return Ok(false);
     };
-    let patch = Patch::Apply(json!({
-        "apiVersion": KVCluster::api_version(&()),
-        "kind": KVCluster::kind(&()),
-        "status": new(now.status.unwrap_or_default()),
-    }));
-    let params = PatchParams::apply(FIELD_MANAGER).force();
-    match clusters.patch_status(&name, &params, &patch).await {
-        Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(false),
-        Err(error) => Err(error),
-    }
+    apply_status(&clusters, &name, &new(now.status.unwrap_or_default())).await
 }
 
 /// Publishes an event for each node that was killed for memory, unless its status says so already.
@@ -211,36 +201,16 @@ async fn update_nodes<N>(
             news.push((name.clone(), new));
         }
     }
-    let nodes: Api<KVNode> = Api::namespaced(context.client.clone(), &namespace);
+    let nodes: Api<KVNode> = context.api(&namespace);
     let nodes = &nodes;
-    let written: Vec<Result<(), ReconcileError>> = stream::iter(news)
-        .map(|(name, status)| async move { write_node(nodes, &name, &status).await })
+    // A node that was deleted in the meantime is made anew by the next run.
+    let written: Vec<_> = stream::iter(news)
+        .map(|(name, status)| async move { apply_status(nodes, &name, &status).await.map(drop) })
         .buffer_unordered(CONCURRENT_WRITES)
         .collect()
         .await;
-    written.into_iter().collect()
-}
-
-async fn write_node(
-    nodes: &Api<KVNode>,
-    name: &str,
-    status: &KVNodeStatus,
-) -> Result<(), ReconcileError> {
-    let patch = json!({
-        "apiVersion": KVNode::api_version(&()),
-        "kind": KVNode::kind(&()),
-        "status": status,
-    });
-    let params = PatchParams::apply(FIELD_MANAGER).force();
-    match nodes
-        .patch_status(name, &params, &Patch::Apply(patch))
-        .await
-    {
-        Ok(_) => Ok(()),
-        // The node was deleted in the meantime: the next run makes it anew.
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
-        Err(error) => Err(ReconcileError::WriteStatus(error)),
-    }
+    let written: kube::Result<()> = written.into_iter().collect();
+    written.map_err(ReconcileError::WriteStatus)
 }
 
 /// Returns the parts of a node's status that are written at once: everything but figures and the text of a problem.

@@ -8,25 +8,24 @@ use std::sync::Arc;
 use annulus_proto::admin::v1::{Access, Grant, TokenIssuer, User};
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, Patch, PatchParams};
+use kube::ResourceExt;
+use kube::api::Api;
 use kube::runtime::reflector::{ObjectRef, Store};
-use kube::{Resource, ResourceExt};
-use serde_json::json;
 
 use crate::certificates::Authorities;
-use crate::cluster_controller::apply::{Created, create, described};
+use crate::cluster_controller::apply::{Created, create};
 use crate::cluster_controller::build::{first_user, user_secret};
 use crate::cluster_controller::certify::{Issuing, authorities_in_use};
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
 use crate::cluster_controller::secrets;
 use crate::cluster_controller::user_secrets::{Contents, digest, marks, passwords};
 use crate::cluster_controller::validate::ValidCluster;
-use crate::cluster_controller::write_error::WriteError;
+use crate::cluster_controller::write_error::{WriteError, described};
 use crate::context::Context;
 use crate::crd::{ClientEncryption, KVUser, KVUserStatus, UserAccess, UserRight};
-use crate::lookup::is_absent;
-use crate::names::{self, FIELD_MANAGER};
+use crate::names;
 use crate::node_client::{NodeAddress, NodeClient};
+use crate::objects::apply_status;
 use crate::status::listed;
 
 /// Number of nodes that are told about users at the same time.
@@ -80,8 +79,17 @@ pub(crate) async fn refuse_users<N>(
     why: &str,
     context: &Context<N>,
 ) -> Vec<WriteError> {
-    let users = users_of(name, namespace, &context.cache.users);
-    refuse(&users, why, context).await
+    let mut errors = Vec::new();
+    for user in users_of(name, namespace, &context.cache.users) {
+        let status = KVUserStatus {
+            observed_generation: user.metadata.generation.unwrap_or_default(),
+            ready: false,
+            problem: Some(why.to_owned()),
+            secret: user.status.as_ref().and_then(|old| old.secret.clone()),
+        };
+        errors.extend(write_status(&user, &status, context).await.err());
+    }
+    errors
 }
 
 /// Returns what users are told if there is no cluster of this name.
@@ -121,21 +129,6 @@ pub(crate) async fn revoke_rights<N: NodeClient>(
     }
 }
 
-async fn refuse<N>(users: &[Arc<KVUser>], why: &str, context: &Context<N>) -> Vec<WriteError> {
-    let mut errors = Vec::new();
-    for user in users {
-        let old = user.status.as_ref();
-        let status = KVUserStatus {
-            observed_generation: user.metadata.generation.unwrap_or_default(),
-            ready: false,
-            problem: Some(why.to_owned()),
-            secret: old.and_then(|old| old.secret.clone()),
-        };
-        errors.extend(write_status(user, &status, context).await.err());
-    }
-    errors
-}
-
 /// Whether the cache has all users. Nodes that were told an empty list would refuse every client.
 fn are_listed(cache: &Store<KVUser>) -> bool {
     matches!(cache.wait_until_ready().now_or_never(), Some(Ok(())))
@@ -160,10 +153,8 @@ async fn users<N>(
 ) -> Result<Vec<Arc<KVUser>>, WriteError> {
     let cache = &context.cache.users;
     if !are_listed(cache) {
-        return Err(WriteError::Unknown {
-            object: "KVUsers".to_owned(),
-            message: "they can't be read yet; is their CRD installed?".to_owned(),
-        });
+        let why = "they can't be read yet; is their CRD installed?";
+        return Err(WriteError::unknown("KVUsers", why));
     }
     let users = users_of(&cluster.name, &cluster.namespace, cache);
     let first = first_user(cluster);
@@ -175,7 +166,7 @@ async fn users<N>(
         );
         errors.push(WriteError::refused(described(&first), message));
     } else if !users.iter().any(|user| user.name_any() == first.name_any()) {
-        let api: Api<KVUser> = Api::namespaced(context.client.clone(), &cluster.namespace);
+        let api: Api<KVUser> = context.api(&cluster.namespace);
         // The new user arrives through the watch, so a later run handles it.
         errors.extend(create(&api, &first).await.err());
     }
@@ -373,14 +364,10 @@ async fn write_secret<N>(
     contents: Contents<'_>,
     context: &Context<N>,
 ) -> Result<(), WriteError> {
-    let variables = contents
-        .into_variables()
-        .map_err(|error| WriteError::Unknown {
-            object: described(user).to_string(),
-            message: error.to_string(),
-        })?;
+    let variables = contents.into_variables();
+    let variables = variables.map_err(|error| WriteError::unknown(described(user), error))?;
     let secret = user_secret(cluster, user, variables);
-    let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let secrets: Api<Secret> = context.api(&cluster.namespace);
     if secrets::create(&secrets, &secret).await? == Created::Before {
         secrets::replace(&secrets, &secret).await?;
     }
@@ -396,19 +383,8 @@ async fn write_status<N>(
     if user.status.as_ref() == Some(new) {
         return Ok(());
     }
-    let patch = json!({
-        "apiVersion": KVUser::api_version(&()),
-        "kind": KVUser::kind(&()),
-        "status": new,
-    });
-    let params = PatchParams::apply(FIELD_MANAGER).force();
-    let namespace = user.namespace().unwrap_or_default();
-    let users: Api<KVUser> = Api::namespaced(context.client.clone(), &namespace);
-    let patch = Patch::Apply(patch);
-    match users.patch_status(&user.name_any(), &params, &patch).await {
-        Ok(_) => Ok(()),
-        // The user was deleted in the meantime.
-        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
-        Err(error) => Err(WriteError::new(described(user), &error)),
-    }
+    let users: Api<KVUser> = context.api(&user.namespace().unwrap_or_default());
+    let written = apply_status(&users, &user.name_any(), new).await;
+    written.map_err(|error| WriteError::of(user, &error))?;
+    Ok(())
 }

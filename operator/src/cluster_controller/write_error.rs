@@ -2,11 +2,14 @@
 
 use std::fmt;
 
+use derive_more::Display;
 use kube::core::Status;
+use kube::{Resource, ResourceExt as _};
 use thiserror::Error;
 
 /// Kind and name of an object.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, Display, PartialEq, Eq, Hash)]
+#[display("{kind} {name}")]
 pub(crate) struct ObjectName {
     kind: String,
     name: String,
@@ -19,10 +22,9 @@ impl ObjectName {
     }
 }
 
-impl fmt::Display for ObjectName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.kind, self.name)
-    }
+/// Returns kind and name of an object, for messages.
+pub(crate) fn described<K: Resource<DynamicType = ()>>(object: &K) -> ObjectName {
+    ObjectName::new(K::kind(&()), object.name_any())
 }
 
 /// Reason why an object could not be written. After `Refused` nothing has changed. After `Unknown` the write may have
@@ -67,15 +69,20 @@ impl WriteError {
                     object,
                 }
             }
-            kube::Error::Api(status) => Self::Unknown {
-                object: object.to_string(),
-                message: status.message.clone(),
-            },
-            other => Self::Unknown {
-                object: object.to_string(),
-                message: other.to_string(),
-            },
+            kube::Error::Api(status) => Self::unknown(object, &status.message),
+            other => Self::unknown(object, other),
         }
+    }
+
+    /// Classifies the error of a write of an object that is at hand.
+    pub(crate) fn of(object: &impl Resource<DynamicType = ()>, error: &kube::Error) -> Self {
+        Self::new(described(object), error)
+    }
+
+    /// Creates the error for a write that is tried again.
+    pub(crate) fn unknown(object: impl fmt::Display, message: impl fmt::Display) -> Self {
+        let (object, message) = (object.to_string(), message.to_string());
+        Self::Unknown { object, message }
     }
 
     /// Creates the error for an object that the operator itself will not write.
@@ -122,10 +129,8 @@ pub(crate) fn namespace_ends(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else {
         return false;
     };
-    let causes = status.details.iter().flat_map(|details| &details.causes);
-    causes
-        .into_iter()
-        .any(|cause| cause.reason == "NamespaceTerminating")
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
 #[cfg(test)]

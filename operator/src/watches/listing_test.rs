@@ -38,13 +38,13 @@ where
     let context = Arc::new(KeyspaceContext {
         passed: clock::passed,
         watching: Watching::default(),
-        client: client.clone(),
+        client,
         nodes: GrpcNodeClient,
         safe: Safe::new("default"),
         now: clock::now,
     });
     let metrics = Arc::new(Metrics::new());
-    let running = run_keyspaces(client, None, context, metrics, CancellationToken::new());
+    let running = run_keyspaces(None, context, metrics, CancellationToken::new());
     let ended = timeout(Duration::from_secs(600), Box::pin(running)).await;
     assert!(ended.is_err(), "the loop has ended by itself");
 }
