@@ -202,6 +202,7 @@ async fn run<N: NodeClient>(
             None
         }
     };
+    // Objects of a deleted cluster of the same name must be garbage-collected first: see `ownership`.
     if let Some(valid) = valid.as_mut().filter(|_| world.left_over.is_empty()) {
         confirm_named(valid, &context.client).await;
         let named = Box::pin(name_before_owning(cluster, valid, &context.client)).await;
@@ -214,9 +215,7 @@ async fn run<N: NodeClient>(
             Ok(certified) => round.certified = certified,
             Err(error) => round.errors.push(error),
         }
-    }
-    // Objects of a deleted cluster of the same name must be garbage-collected first: see `ownership`.
-    if let Some(valid) = valid.as_ref().filter(|_| world.left_over.is_empty()) {
+
         let evictions = evictions(valid, &world);
         let founded = !evictions.members.is_empty(); // also if the KVRing is lost
         let grown = grown(valid, &world);
@@ -261,9 +260,7 @@ async fn revoke_without_ring<N: NodeClient>(cluster: &KVCluster, context: &Conte
 
 /// Whether the operation in progress has made no progress for a while.
 fn stands_still(cluster: &KVCluster, now: Timestamp) -> bool {
-    let status = cluster.status.as_ref();
-    let operation = status.and_then(|status| status.operation.as_ref());
-    let updated = operation.and_then(|operation| operation.updated.as_ref());
+    let updated = cluster.operation().and_then(|it| it.updated.as_ref());
     updated.is_some_and(|updated| now.duration_since(updated.0) >= STANDSTILL)
 }
 
@@ -295,9 +292,7 @@ pub(crate) fn on_error<N: NodeClient>(
         let namespace = cluster.namespace().unwrap_or_default();
         context.metrics.forget(&cluster.name_any(), &namespace);
     }
-    let status = cluster.status.as_ref();
-    let changes = status.is_some_and(|status| status.operation.is_some());
-    let longest = if changes {
+    let longest = if cluster.operation().is_some() {
         POLL_INTERVAL
     } else {
         Duration::MAX

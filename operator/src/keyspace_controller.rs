@@ -104,9 +104,8 @@ async fn founded_cluster<N>(
     let Some(cluster) = cluster.filter(|cluster| concerns(keyspace, cluster)) else {
         return Ok(None);
     };
-    let has_epoch = cluster.status.iter().any(|it| it.ring_epoch.is_some());
     let is_own = |ring: KVRing| !is_left_over(&ring, &cluster.uid().unwrap_or_default());
-    let is_founded = has_epoch || ring(keyspace, context).await?.is_some_and(is_own);
+    let is_founded = cluster.was_founded() || ring(keyspace, context).await?.is_some_and(is_own);
     Ok(is_founded.then_some(cluster))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use annulus_ring::NodeAddresses;
 pub(crate) use annulus_ring_control::NO_ZONE;
 use annulus_tls::SITE_HOST;
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Pod;
 
 /// Port for clients that speak gRPC.
@@ -132,11 +133,8 @@ pub(crate) fn backup_selector_text(cluster: &str) -> String {
 }
 
 fn as_selector(labels: &BTreeMap<String, String>) -> String {
-    let pairs: Vec<String> = labels
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    pairs.join(",")
+    let pairs = labels.iter();
+    pairs.map(|(key, value)| format!("{key}={value}")).join(",")
 }
 
 fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {

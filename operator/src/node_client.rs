@@ -8,7 +8,6 @@ mod health;
 mod keyspaces;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
@@ -23,6 +22,8 @@ use annulus_proto::root_cause;
 use annulus_ring::{MoveReport, NodeId, PartitionId, Placement, RingEpoch};
 use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport};
 use annulus_tls::{Dialer, Target};
+use derive_more::Display;
+use itertools::Itertools as _;
 use thiserror::Error;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -42,18 +43,13 @@ const LASTING_MS: u64 = 20_000;
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Address of a node's admin service, and how to connect to it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Display)]
+#[display("{at}")]
 pub(crate) struct NodeAddress {
     /// The address as `host:port`.
     pub(crate) at: String,
     /// The operator's own certificate, and the identity that it expects of the node; `None` for a plain connection.
     pub(crate) encryption: Option<(Dialer, Target)>,
-}
-
-impl fmt::Display for NodeAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.at)
-    }
 }
 
 /// Reason why a call to a node failed.
@@ -377,11 +373,7 @@ fn seen(peer: &PeerStatus) -> Option<NodeId> {
 fn moves(answer: GetMovesResponse) -> Result<MovesReport, NodeError> {
     Ok(MovesReport {
         acked: RingEpoch(answer.acked_epoch),
-        moves: answer
-            .moves
-            .into_iter()
-            .map(one_move)
-            .collect::<Result<_, _>>()?,
+        moves: answer.moves.into_iter().map(one_move).try_collect()?,
     })
 }
 

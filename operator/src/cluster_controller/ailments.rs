@@ -12,8 +12,7 @@ use crate::status::{Ailment, Ailments};
 
 /// Returns the problems of all existing nodes, by name.
 pub(crate) fn ailments(world: &ObservedCluster) -> Ailments {
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
-    let hung = reports.flat_map(|report| &report.health.hung);
+    let hung = world.reports().flat_map(|report| &report.health.hung);
     let hung: BTreeSet<NodeId> = hung.copied().collect();
     let nodes = world.nodes.iter();
     let ailments = nodes.map(|(name, view)| (name.clone(), of_node(view, &hung, world)));

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_ring::Placement;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
@@ -154,12 +153,10 @@ fn wanted_revisions(
 /// Returns the nodes that are to exist: those of the spec, and those that are still members of the ring.
 pub(crate) fn seats(cluster: &ValidCluster, world: &ObservedCluster) -> BTreeMap<String, NodeSeat> {
     let mut seats = cluster.nodes.clone();
-    let members = world.ring.placement().map(Placement::nodes);
-    for member in members.unwrap_or_default() {
-        if seats.contains_key(&member.name) {
-            continue;
-        }
-        if let Some(seat) = cluster.seat_of(&member.name) {
+    for member in world.ring.members() {
+        if !seats.contains_key(&member.name)
+            && let Some(seat) = cluster.seat_of(&member.name)
+        {
             let capacity = member.capacity.get();
             seats.insert(member.name.clone(), NodeSeat { capacity, ..seat });
         }

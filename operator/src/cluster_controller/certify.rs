@@ -16,7 +16,7 @@ use kube::api::Api;
 use crate::certificates::{Authorities, Issue, Place, is_from_the_future, next};
 use crate::cluster_controller::apply::{Created, next_pod, seats};
 use crate::cluster_controller::build::{NodeSource, Revision, certificate, has_certificates};
-use crate::cluster_controller::dereference::{NodeView, ObservedCluster, belongs};
+use crate::cluster_controller::dereference::{NodeView, ObservedCluster, of_cluster};
 use crate::cluster_controller::encryption_progress::{
     goes_by, of_authority, of_clients, of_stages, presumably_goes_by, refused,
 };
@@ -87,8 +87,7 @@ pub(crate) async fn look_up<N>(
     let tls = cluster.spec.tls.as_ref();
     let wish = tls.and_then(|tls| tls.authority.as_deref());
     let lowest = lowest.unwrap_or_else(|| authorities.target(wish, now));
-    let shown = authorities.own(certified_as, lowest, now);
-    let shown = match shown {
+    let shown = match authorities.own(certified_as, lowest, now) {
         Ok(shown) => shown,
         Err(error) => {
             let secret = ObjectName::new("Secret", names::authorities_secret(&uid));
@@ -164,17 +163,15 @@ pub(crate) async fn certify<N>(
     let stage = next(&places, target);
     cluster.is_certified = stage > 0;
     let mut progress = of_stages(&stages, &presumed, stage, target);
-    let refuses_plain = progress.0 == Reason::ConnectionsEncrypted;
-    let mut events = Vec::new();
+    let mut certified = Certified {
+        refuses_plain: progress.0 == Reason::ConnectionsEncrypted,
+        ..Certified::default()
+    };
     if stage == 0 && !world.nodes.values().any(NodeView::is_certified) {
-        let progress = refused(world).or(Some(progress));
-        return Ok(Certified {
-            progress,
-            refuses_plain,
-            events,
-        });
+        certified.progress = refused(world).or(Some(progress));
+        return Ok(certified);
     }
-    let kept = authorities(cluster, world, context, &mut events).await?;
+    let kept = authorities(cluster, world, context, &mut certified.events).await?;
     note_ring(cluster, world, context).await;
     let rungs = rungs(&world.nodes, &kept.authorities);
     let now = (context.now)();
@@ -210,12 +207,8 @@ pub(crate) async fn certify<N>(
         authorities: kept.authorities,
         now,
     });
-    let progress = refused(world).or(Some(progress));
-    Ok(Certified {
-        progress,
-        refuses_plain,
-        events,
-    })
+    certified.progress = refused(world).or(Some(progress));
+    Ok(certified)
 }
 
 /// Notes that the KVRing is this cluster's. Only a later cluster needs that, so a failure holds no certificate up.
@@ -239,8 +232,7 @@ fn wanted_rung(cluster: &ValidCluster, authorities: &Authorities, now: Timestamp
 /// clients already.
 fn know_users(world: &ObservedCluster) -> bool {
     let asks = |view: &NodeView| last_issue(view).is_some_and(|it| it.clients == Clients::Known);
-    let is_told = |view: &NodeView| view.report.as_ref().is_none_or(|it| !it.access.is_empty());
-    world.nodes.values().any(asks) || world.nodes.values().all(is_told)
+    world.nodes.values().any(asks) || world.reports().all(|it| !it.access.is_empty())
 }
 
 /// Returns what a node was given last. It may use something later than its status says, which is written afterwards.
@@ -326,7 +318,7 @@ fn come_back_plain<N>(
     context: &Context<N>,
 ) -> Vec<String> {
     let maps = &context.cache.config_maps;
-    let maps = maps.state_filter(|map| belongs(map, &cluster.name, &cluster.namespace));
+    let maps = of_cluster(maps, &cluster.name, &cluster.namespace);
     let all = seats(cluster, world).into_iter();
     let plain = all.filter_map(|(name, seat)| {
         let view = world.nodes.get(&name);

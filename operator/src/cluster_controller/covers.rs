@@ -1,5 +1,6 @@
 //! Checks whether an object already is as wanted, so that it need not be written. Pure.
 
+use itertools::Itertools as _;
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde_json::Value;
@@ -10,13 +11,8 @@ use crate::cluster_controller::spelling::is_same_amount;
 /// an owner that is not desired counts as a difference. So does anything more in a selector, which then selects less.
 pub(super) fn covers<K: Resource + Serialize>(live: &K, desired: &K) -> bool {
     let owners = |object: &K| {
-        let mut uids: Vec<String> = object
-            .owner_references()
-            .iter()
-            .map(|owner| owner.uid.clone())
-            .collect();
-        uids.sort_unstable();
-        uids
+        let owners = object.owner_references().iter();
+        owners.map(|it| it.uid.clone()).sorted().collect_vec()
     };
     let (Ok(live_value), Ok(desired_value)) =
         (serde_json::to_value(live), serde_json::to_value(desired))

@@ -53,11 +53,10 @@ pub(super) fn is_withheld(view: &NodeView) -> bool {
 
 /// Whether the node of this name is cut off while others reach each other. None of their requests can use its copies.
 pub(super) fn is_left_out(name: &str, world: &ObservedCluster) -> bool {
-    let own = world.nodes.get(name).and_then(|view| view.report.as_ref());
-    let Some(own) = own.filter(|own| is_cut_off(own)) else {
+    let Some(own) = world.report(name).filter(|own| is_cut_off(own)) else {
         return false;
     };
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
+    let reports = world.reports();
     reports.flat_map(|it| &it.sees).any(|id| *id != own.id)
 }
 

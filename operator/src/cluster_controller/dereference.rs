@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_ring::{NodeId, Placement, RingEpoch};
+use annulus_ring::{Node, NodeId, Placement, RingEpoch};
 use annulus_ring_control::MovesReport;
 use annulus_tls::{Dialer, Target};
 use futures::StreamExt;
@@ -11,9 +11,9 @@ use futures::stream;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
 use kube::api::Api;
 use kube::runtime::reflector::Store;
-use kube::{Resource, ResourceExt};
 
 use crate::certificates::Issue;
 use crate::cluster_controller::ReconcileError;
@@ -26,15 +26,16 @@ use crate::cluster_controller::lost_machines::{
 };
 use crate::cluster_controller::orphaned_pods::certified_as;
 use crate::cluster_controller::ownership::{is_left_over, is_still_owned};
-use crate::cluster_controller::pod_state::{revision, serves};
+use crate::cluster_controller::pod_state::{condition, revision, serves};
 use crate::cluster_controller::relocating::relocated;
 use crate::cluster_controller::write_error::described;
 use crate::cluster_controller::zones::find_zones;
 use crate::context::Context;
-use crate::crd::{KVCluster, KVNode, KVRing};
+use crate::crd::{KVCluster, KVNode, KVNodeStatus, KVRing};
 use crate::lookup::Lookup as _;
 use crate::names;
 use crate::node_client::{NodeAddress, NodeClient, NodeReport};
+use crate::objects::Namespaced;
 
 /// Number of nodes that are queried at the same time.
 const CONCURRENT_QUESTIONS: usize = 32;
@@ -72,10 +73,14 @@ impl ObservedCluster {
         self.seen.duration_since(since.max(self.waits_count_from)) >= time
     }
 
-    /// Whether data moves between nodes.
-    pub(crate) fn moves(&self) -> bool {
-        let ring = self.ring.placement();
-        ring.is_some_and(|ring| !ring.moves().is_empty())
+    /// Returns the report of the node with this name; `None` if it does not answer.
+    pub(crate) fn report(&self, name: &str) -> Option<&NodeReport> {
+        self.nodes.get(name)?.report.as_ref()
+    }
+
+    /// Returns the reports of all nodes that answer.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = &NodeReport> + Clone {
+        self.nodes.values().filter_map(|view| view.report.as_ref())
     }
 }
 
@@ -143,6 +148,21 @@ impl RingView {
         }
     }
 
+    /// Returns the members of the ring; none if there is no valid placement.
+    pub(crate) fn members(&self) -> &[Node] {
+        self.placement().map_or_default(Placement::nodes)
+    }
+
+    /// Returns the member of this name.
+    pub(crate) fn member(&self, name: &str) -> Option<&Node> {
+        self.members().iter().find(|member| member.name == name)
+    }
+
+    /// Whether data moves between nodes.
+    pub(crate) fn moves(&self) -> bool {
+        self.placement().is_some_and(|it| !it.moves().is_empty())
+    }
+
     /// Reads the placement from a KVRing.
     pub(crate) fn of(ring: &KVRing) -> Self {
         match Placement::try_from(&ring.spec) {
@@ -157,6 +177,11 @@ impl RingView {
 }
 
 impl NodeView {
+    /// Returns the status of the KVNode, as an earlier run has written it.
+    pub(crate) fn status(&self) -> Option<&KVNodeStatus> {
+        self.node.as_deref()?.status.as_ref()
+    }
+
     /// Whether the node would lose its data with its pod, because its claim is being deleted.
     pub(crate) fn loses_disk_with_pod(&self) -> bool {
         self.ending == Some(Ending::InUse)
@@ -188,8 +213,7 @@ impl NodeView {
         if self.serves() && present.is_some() {
             return present;
         }
-        let status = self.node.as_deref()?.status.as_ref()?;
-        let recorded = status.served_revision.as_deref()?;
+        let recorded = self.status()?.served_revision.as_deref()?;
         let has_tried_another = present.is_some_and(|present| present != recorded);
         Some(if has_tried_another { "" } else { recorded })
     }
@@ -209,10 +233,7 @@ impl NodeView {
 
     /// Returns the certificates and terms that the node was given last, if known.
     pub(crate) fn issue(&self) -> Option<Issue> {
-        let recorded = || {
-            let status = self.node.as_deref()?.status.as_ref()?;
-            Issue::parse(status.certificates.as_deref()?)
-        };
+        let recorded = || Issue::parse(self.status()?.certificates.as_deref()?);
         self.given.clone().or_else(recorded)
     }
 
@@ -235,9 +256,8 @@ impl NodeView {
     /// Returns the epoch of the placement that the node held when it last answered, 0 for none; `None` if it never
     /// answered, or if the record of that was lost.
     pub(crate) fn last_held(&self) -> Option<RingEpoch> {
-        let status = self.node.as_deref()?.status.as_ref()?;
-        let reported = Some(status).filter(|status| !status.version.is_empty());
-        u64::try_from(reported?.ring_epoch).ok().map(RingEpoch)
+        let reported = self.status().filter(|status| !status.version.is_empty())?;
+        u64::try_from(reported.ring_epoch).ok().map(RingEpoch)
     }
 
     /// Returns the identity of the node's disk, as it reports now or reported last.
@@ -264,10 +284,7 @@ impl NodeView {
 
     /// Returns the bytes that the node's disk certainly has, or that its last one had; `None` if it never had a disk.
     pub(crate) fn disk_bytes(&self) -> Option<u64> {
-        let recorded = || {
-            let status = self.node.as_deref()?.status.as_ref()?;
-            u64::try_from(status.disk_bytes?).ok()
-        };
+        let recorded = || u64::try_from(self.status()?.disk_bytes?).ok();
         let granted = self.used_claim().and_then(granted);
         granted.map(|(bytes, _)| bytes).or_else(recorded)
     }
@@ -288,8 +305,7 @@ impl NodeView {
 
     /// Returns the recorded time since when the ring's member of this name has been missing.
     pub(crate) fn missing_since(&self) -> Option<Timestamp> {
-        let status = self.node.as_deref()?.status.as_ref()?;
-        status.missing_since.as_ref().map(|since| since.0)
+        self.status()?.missing_since.as_ref().map(|since| since.0)
     }
 
     /// Whether the node does not answer the operator, though its pod is ready.
@@ -299,8 +315,7 @@ impl NodeView {
 
     /// Returns the recorded time since when the node has not answered, though its pod is ready.
     pub(crate) fn silent_since(&self) -> Option<Timestamp> {
-        let status = self.node.as_deref()?.status.as_ref()?;
-        let since = status.silent_since.as_ref().map(|since| since.0);
+        let since = self.status()?.silent_since.as_ref().map(|since| since.0);
         since.filter(|_| self.is_silent())
     }
 
@@ -308,8 +323,7 @@ impl NodeView {
     /// before the present pod was made: while no operator was watching, the machine may have been back, with an earlier
     /// pod.
     pub(crate) fn machine_gone_since(&self, now: Timestamp) -> Option<Timestamp> {
-        let status = self.node.as_deref().and_then(|node| node.status.as_ref());
-        let recorded = status.and_then(|status| status.machine_gone_since.as_ref());
+        let recorded = self.status().and_then(|it| it.machine_gone_since.as_ref());
         let since = recorded.map_or(now, |since| since.0);
         let pod = self.pod.as_deref().map(|pod| &pod.metadata);
         let made = pod.and_then(|pod| pod.creation_timestamp.as_ref());
@@ -331,9 +345,7 @@ impl NodeView {
 
     /// Returns the time since when the pod has been assigned to that machine.
     pub(crate) fn placed_since(&self) -> Option<Timestamp> {
-        let status = self.pod.as_deref()?.status.as_ref()?;
-        let mut conditions = status.conditions.iter().flatten();
-        let placed = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "True")?;
+        let placed = condition(self.pod.as_deref()?, "PodScheduled", "True")?;
         placed.last_transition_time.as_ref().map(|since| since.0)
     }
 
@@ -375,14 +387,11 @@ pub(super) async fn observe<N: NodeClient>(
     let ring_uid = ring.and_then(ResourceExt::uid);
     let ring = ring.map_or(RingView::Absent, RingView::of);
     let mut nodes = cached(context, &name, &namespace);
-    let moves = ring
-        .placement()
-        .is_some_and(|ring| !ring.moves().is_empty());
     let certified_as = certified_as(cluster, &nodes);
     let uids = (certified_as.as_str(), ring_uid.as_deref());
     let authorities = look_up(cluster, uids, &mut nodes, context).await;
     let cluster_name = format!("{namespace}/{name}");
-    ask_nodes(&mut nodes, &cluster_name, &context.nodes, moves).await;
+    ask_nodes(&mut nodes, &cluster_name, &context.nodes, ring.moves()).await;
     find_zones(&mut nodes, context).await;
     find_lost_machines(&mut nodes, &context.client).await;
     if let Some(ring) = ring.placement() {
@@ -432,57 +441,43 @@ fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>
     found
 }
 
-fn left_over_in<K>(cache: &Store<K>, cluster: &KVCluster) -> Vec<String>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
+fn left_over_in<K: Namespaced>(cache: &Store<K>, cluster: &KVCluster) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let uid = cluster.uid().unwrap_or_default();
-    cache
-        .state_filter(|object| belongs(object, &name, &namespace) && is_left_over(object, &uid))
-        .iter()
-        .map(|object| described(&**object).to_string())
-        .collect()
+    let all = of_cluster(cache, &name, &namespace).into_iter();
+    let left = all.filter(|object| is_left_over(&**object, &uid));
+    left.map(|object| described(&*object).to_string()).collect()
 }
 
 /// Returns the nodes of the cluster with their objects, from the caches.
 fn cached<N>(context: &Context<N>, cluster: &str, namespace: &str) -> BTreeMap<String, NodeView> {
     let mut nodes: BTreeMap<String, NodeView> = BTreeMap::new();
-    for node in context
-        .cache
-        .nodes
-        .state_filter(|node| belongs(node, cluster, namespace))
-    {
+    for node in of_cluster(&context.cache.nodes, cluster, namespace) {
         let view = nodes.entry(node.name_any()).or_default();
         view.zone.clone_from(&node.spec.zone);
         view.node = Some(node);
     }
-    for pod in context
-        .cache
-        .pods
-        .state_filter(|pod| belongs(pod, cluster, namespace))
-    {
+    for pod in of_cluster(&context.cache.pods, cluster, namespace) {
         let view = nodes.entry(pod.name_any()).or_default();
         view.pod = Some(pod);
     }
-    for claim in context
-        .cache
-        .claims
-        .state_filter(|claim| belongs(claim, cluster, namespace))
-    {
+    for claim in of_cluster(&context.cache.claims, cluster, namespace) {
         let view = nodes.entry(claim.name_any()).or_default();
         view.claim = Some(claim);
     }
     nodes
 }
 
-/// Whether an object belongs to this cluster, by its namespace and label.
-pub(crate) fn belongs<K: Resource>(object: &K, cluster: &str, namespace: &str) -> bool {
-    object.namespace().as_deref() == Some(namespace)
-        && object
-            .labels()
-            .get(names::CLUSTER_LABEL)
-            .is_some_and(|label| label == cluster)
+/// Returns the cached objects that belong to this cluster, by their namespace and label.
+pub(crate) fn of_cluster<K: Namespaced>(
+    cache: &Store<K>,
+    cluster: &str,
+    namespace: &str,
+) -> Vec<Arc<K>> {
+    cache.state_filter(|object| {
+        let label = object.labels().get(names::CLUSTER_LABEL);
+        object.namespace().as_deref() == Some(namespace) && label.is_some_and(|it| it == cluster)
+    })
 }
 
 /// Asks every running node for its report, and for that of its moves if there are any. A node that does not answer gets
@@ -500,19 +495,7 @@ async fn ask_nodes<N: NodeClient>(
     let questions: Vec<(String, NodeAddress)> = questions.collect();
     let answers: Vec<(String, Answer)> = stream::iter(questions)
         .map(|(name, address)| async move {
-            let report = client.status(&address).await;
-            let report = report.map_err(|error| error.to_string());
-            let answer = match report.and_then(|it| own_report(it, &name, cluster_name)) {
-                Ok(report) => {
-                    let moves = if of_moves {
-                        ask_of_moves(&name, &address, client).await
-                    } else {
-                        None
-                    };
-                    Ok((report, moves))
-                }
-                Err(why) => Err(why),
-            };
+            let answer = ask_node(&name, cluster_name, &address, client, of_moves).await;
             (name, answer)
         })
         .buffer_unordered(CONCURRENT_QUESTIONS)
@@ -543,16 +526,21 @@ fn own_report(report: NodeReport, name: &str, cluster_name: &str) -> Result<Node
 /// Reports of a node about itself and its moves, or the reason why it does not answer.
 type Answer = Result<(NodeReport, Option<MovesReport>), String>;
 
-async fn ask_of_moves<N: NodeClient>(
+async fn ask_node<N: NodeClient>(
     name: &str,
+    cluster_name: &str,
     address: &NodeAddress,
     client: &N,
-) -> Option<MovesReport> {
-    match client.moves(address).await {
-        Ok(moves) => Some(moves),
-        Err(error) => {
-            tracing::warn!(node = name, %error, "node does not say how its moves are");
-            None
-        }
+    of_moves: bool,
+) -> Answer {
+    let report = client.status(address).await.map_err(|it| it.to_string())?;
+    let report = own_report(report, name, cluster_name)?;
+    if !of_moves {
+        return Ok((report, None));
     }
+    let moves = client.moves(address).await;
+    if let Err(error) = &moves {
+        tracing::warn!(node = name, %error, "node does not say how its moves are");
+    }
+    Ok((report, moves.ok()))
 }

@@ -52,7 +52,7 @@ pub(super) async fn unname_live_disks<N>(
 fn answering_member<'a>(id: &str, world: &'a ObservedCluster) -> Option<&'a str> {
     let id: NodeId = id.parse().ok()?;
     let member = world.ring.placement()?.node_by_id(id)?;
-    let report = world.nodes.get(&member.name)?.report.as_ref()?;
+    let report = world.report(&member.name)?;
     (report.id == id).then_some(member.name.as_str())
 }
 

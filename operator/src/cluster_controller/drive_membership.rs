@@ -47,6 +47,7 @@ const CONCURRENT_HANDOVERS: usize = 16;
 const CONCURRENT_RATES: usize = 32;
 
 /// Result of one round of steps.
+#[derive(Default)]
 pub(crate) struct MembershipRound {
     /// The last plan; `None` when the KVRing cannot be read.
     pub(crate) plan: Option<Plan>,
@@ -64,12 +65,7 @@ pub(crate) async fn drive_membership<N: NodeClient>(
     world: &mut ObservedCluster,
     context: &Context<N>,
 ) -> MembershipRound {
-    let mut round = MembershipRound {
-        plan: None,
-        earlier_claims: None,
-        errors: Vec::new(),
-        events: Vec::new(),
-    };
+    let mut round = MembershipRound::default();
     if matches!(world.ring, RingView::Unreadable(_)) {
         return round;
     }
@@ -94,15 +90,13 @@ pub(crate) async fn drive_membership<N: NodeClient>(
             _ => {}
         }
         round.plan = Some(plan);
-        let went_on = match take(&step, cluster, &desired, world, context, &mut round).await {
-            Ok(went_on) => went_on,
+        match take(&step, cluster, &desired, world, context, &mut round).await {
+            Ok(true) => {}
+            Ok(false) => break,
             Err(error) => {
                 round.errors.push(error);
-                false
+                break;
             }
-        };
-        if !went_on {
-            break;
         }
     }
     if let Some(name) = round.plan.as_ref().and_then(without_machine) {
@@ -372,10 +366,8 @@ async fn hand_over<N: NodeClient>(
         .await;
     let held = HeldPlacement::from(&placement);
     for name in &taken {
-        if let Some(report) = world
-            .nodes
-            .get_mut(name)
-            .and_then(|view| view.report.as_mut())
+        if let Some(view) = world.nodes.get_mut(name)
+            && let Some(report) = &mut view.report
         {
             report.holds = Some(held);
         }
@@ -389,14 +381,10 @@ async fn limit_rates<N: NodeClient>(
     world: &ObservedCluster,
     context: &Context<N>,
 ) {
-    let Some(ring) = world
-        .ring
-        .placement()
-        .filter(|ring| !ring.moves().is_empty())
-    else {
+    if !world.ring.moves() {
         return;
-    };
-    let members = ring.nodes().iter().filter_map(|member| {
+    }
+    let members = world.ring.members().iter().filter_map(|member| {
         let view = world.nodes.get(&member.name)?;
         let takes_part = view.moves.as_ref().is_some_and(|it| !it.moves.is_empty());
         view.admin_address().filter(|_| takes_part)
@@ -427,9 +415,7 @@ async fn remove_surplus<N>(
     let Some(view) = world.nodes.get(name) else {
         return Ok(());
     };
-    let pool = cluster
-        .seat_of(name)
-        .and_then(|seat| cluster.pools.get(&seat.pool));
+    let pool = cluster.pool_of(name);
     let wanted = pool.is_some_and(|pool| pool.storage.when_scaled == RetentionPolicy::Delete);
     let empty = is_empty(view, world.ring.placement());
     if let (true, true, Some(claim)) = (wanted, empty, view.claim.as_deref()) {

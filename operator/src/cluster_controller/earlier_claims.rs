@@ -38,16 +38,14 @@ pub(super) fn earlier_claims(cluster: &ValidCluster, world: &ObservedCluster) ->
             *nodes = ordinal.saturating_add(1).max(*nodes);
         }
     }
-    let pools: Vec<String> = pools
-        .into_iter()
-        .map(|(pool, nodes)| format!("pool {pool} with {nodes} nodes"))
-        .collect();
+    let pools = pools.iter();
+    let pools = pools.map(|(pool, nodes)| format!("pool {pool} with {nodes} nodes"));
     (!claims.is_empty()).then(|| {
         format!(
             "no ring is founded, because an earlier cluster of this name has left claims that no node of the spec \
              uses: {}. To go on with their data, name their pools in the spec ({}). To start empty, delete these claims",
             listed(&claims),
-            listed(&pools)
+            listed(pools)
         )
     })
 }

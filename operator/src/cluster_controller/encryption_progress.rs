@@ -15,10 +15,7 @@ pub(super) fn goes_by(view: &NodeView) -> Option<Issue> {
 
 /// Returns the certificates and terms that a node reported last, now or earlier; `None` if it never did.
 pub(super) fn went_by(view: &NodeView) -> Option<Issue> {
-    let recorded = || {
-        let status = view.node.as_deref()?.status.as_ref()?;
-        Issue::parse(status.certificates_used.as_deref()?)
-    };
+    let recorded = || Issue::parse(view.status()?.certificates_used.as_deref()?);
     goes_by(view).or_else(recorded)
 }
 

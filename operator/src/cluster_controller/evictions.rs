@@ -178,20 +178,16 @@ fn others_hold(
     let Some(ring) = world.ring.placement() else {
         return Some(evictions.refused.is_none());
     };
-    let member = ring.nodes().iter().find(|member| member.name == name)?;
-    let absent = [lacking, &[member.id]].concat();
+    let absent = [lacking, &[world.ring.member(name)?.id]].concat();
     Some(partitions_below(ring, &absent, least).next().is_none())
 }
 
 /// Decides about evictions when no placement is recorded. Before the founding there is nothing to lose. If only the
 /// record was lost, the ring still is on the disks.
 fn without_ring(cluster: &ValidCluster, world: &ObservedCluster) -> Evictions {
-    let holds = |view: &NodeView| {
-        let report = view.report.as_ref();
-        report.is_some_and(|report| report.holds.is_some())
-    };
+    let is_held = world.reports().any(|report| report.holds.is_some());
     let is_unreadable = matches!(world.ring, RingView::Unreadable(_));
-    if !is_unreadable && !cluster.founded_before && !world.nodes.values().any(holds) {
+    if !is_unreadable && !cluster.founded_before && !is_held {
         return Evictions::default();
     }
     Evictions {
@@ -239,8 +235,7 @@ pub(super) fn needed(cluster: &ValidCluster, world: &ObservedCluster) -> impl Fn
 /// Returns the consistency levels of requests: those of the spec, and those that nodes still use.
 fn levels(cluster: &ValidCluster, world: &ObservedCluster) -> BTreeSet<String> {
     let wanted = [&cluster.consistency.read, &cluster.consistency.write];
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
-    let told = reports.flat_map(|report| &report.levels);
+    let told = world.reports().flat_map(|report| &report.levels);
     let all = wanted.into_iter().chain(told);
     all.filter(|level| !level.is_empty()).cloned().collect()
 }
@@ -256,8 +251,7 @@ fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
     }
     let name = &member.name;
     // Members that are away count, too: when they come back, the budget has already taken them into account.
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
-    let owed = reports.filter_map(|report| report.owes.get(&member.id));
+    let owed = world.reports().filter_map(|it| it.owes.get(&member.id));
     let owed = owed.fold(0, |sum: u64, hints| sum.saturating_add(*hints));
     if owed > 0 {
         return Some(format!(

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use annulus_ring::{Node, Placement};
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::Api;
 use kube::{Client, ResourceExt};
@@ -89,11 +90,8 @@ fn holders(world: &ObservedCluster) -> String {
             by_ring.entry(ring).or_default().push(name);
         }
     }
-    let texts: Vec<String> = by_ring
-        .iter()
-        .map(|(ring, names)| format!("ring {ring} is on {}", listed(names)))
-        .collect();
-    texts.join("; ")
+    let describe = |(ring, names)| format!("ring {ring} is on {}", listed(names));
+    by_ring.into_iter().map(describe).join("; ")
 }
 
 /// Names the nodes whose disks may still decide between the rings; `None` if all have answered.
@@ -119,13 +117,9 @@ fn owners(world: &ObservedCluster, cause: Foreign) -> String {
         let owner = &world.ring.placement()?.node_by_id(view.id()?)?.name;
         Some(format!("{name} has the disk of {owner}"))
     };
-    let texts: Vec<String> = world
-        .nodes
-        .iter()
-        .filter(|(_, view)| view.foreign == Some(cause))
-        .filter_map(|(name, view)| whose(name, view))
-        .collect();
-    listed(&texts)
+    let nodes = world.nodes.iter();
+    let foreign = nodes.filter(|(_, view)| view.foreign == Some(cause));
+    listed(foreign.filter_map(|(name, view)| whose(name, view)))
 }
 
 /// Finds the nodes whose disks do not belong where they are.
@@ -180,13 +174,9 @@ fn may_have_a_disk(ring: &Placement, nodes: &BTreeMap<String, NodeView>) -> bool
 
 /// Returns the ring that more disks hold than any other; `None` if there is none.
 fn most_held(nodes: &BTreeMap<String, NodeView>) -> Option<Uuid> {
-    let mut disks: BTreeMap<Uuid, usize> = BTreeMap::new();
-    for ring in nodes.values().filter_map(held_ring) {
-        *disks.entry(ring).or_default() += 1;
-    }
-    let most = disks.values().copied().max()?;
-    disks.retain(|_, count| *count == most);
-    disks.keys().next().copied().filter(|_| disks.len() == 1)
+    let disks = nodes.values().filter_map(held_ring).counts();
+    let most = disks.keys().max_set_by_key(|ring| disks[*ring]);
+    most.into_iter().copied().exactly_one().ok()
 }
 
 /// Returns the ring on a node's disk: as the node reports, or as was noted for its present claim.

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use annulus_ring::Placement;
 use kube::ResourceExt;
 
 use crate::cluster_controller::dereference::ObservedCluster;
@@ -19,8 +18,7 @@ use crate::names;
 pub(crate) fn with_former_pools(cluster: &KVCluster, world: &ObservedCluster) -> KVCluster {
     let name = cluster.name_any();
     let nodes = world.nodes.values().filter_map(|view| view.node.as_deref());
-    let members = world.ring.placement().map(Placement::nodes);
-    let members = members.unwrap_or_default().iter();
+    let members = world.ring.members().iter();
     let of_members = members.filter_map(|member| names::pool_and_ordinal(&name, &member.name));
     let mut with_nodes: BTreeSet<&str> = nodes.map(|node| node.spec.pool.as_str()).collect();
     with_nodes.extend(of_members.map(|(pool, _)| pool));

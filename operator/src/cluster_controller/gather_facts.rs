@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{NodeId, Placement};
-use annulus_ring_control::{Blocked, Finding, Moving, Step};
+use annulus_ring_control::{Blocked, Finding, Moving, Plan, Step};
+use itertools::Itertools as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -63,6 +64,14 @@ pub(crate) struct PassResults {
 }
 
 impl PassResults {
+    fn plan(&self) -> Option<&Plan> {
+        self.membership.as_ref()?.plan.as_ref()
+    }
+
+    fn moving(&self) -> Option<&Moving> {
+        self.plan()?.moving.as_ref()
+    }
+
     fn errors(&self) -> impl Iterator<Item = &WriteError> {
         let membership = self.membership.iter().flat_map(|round| &round.errors);
         self.errors.iter().chain(membership)
@@ -145,11 +154,10 @@ pub(crate) fn gather_facts(
 
 /// Whether there was a ring, and the KVRing does not tell what it is.
 fn is_ring_unknown(cluster: &KVCluster, world: &ObservedCluster) -> bool {
-    let status = cluster.status.as_ref();
     match &world.ring {
         RingView::Recorded { .. } => false,
         RingView::Unreadable(_) => true,
-        RingView::Absent => status.is_some_and(|status| status.ring_epoch.is_some()),
+        RingView::Absent => cluster.was_founded(),
     }
 }
 
@@ -163,19 +171,14 @@ fn joining(ring: Option<&Placement>, nodes: &[String]) -> Vec<String> {
     nodes.iter().filter(is_new).cloned().collect()
 }
 
-fn moving(round: &PassResults) -> Option<&Moving> {
-    round.membership.as_ref()?.plan.as_ref()?.moving.as_ref()
-}
-
 /// Returns the change of the ring that is under way. Where it waits for nodes that do not answer, the reason is added.
 fn explained_moving(
     cluster: &KVCluster,
     round: &PassResults,
     problems: &BTreeMap<String, String>,
 ) -> Option<Moving> {
-    let mut moving = moving(round)?.clone();
-    let status = cluster.status.as_ref();
-    moving.kind = lasting_kind(&moving, status.and_then(|status| status.operation.as_ref()));
+    let mut moving = round.moving()?.clone();
+    moving.kind = lasting_kind(&moving, cluster.operation());
     for wait in &mut moving.waits {
         let node = wait.strip_suffix(" does not answer yet");
         if let Some(problem) = node.and_then(|node| problems.get(node)) {
@@ -304,22 +307,11 @@ fn eviction_refused(round: &PassResults) -> Option<String> {
 
 /// Returns the common size of each pool's claims, by the pool's name.
 fn disk_sizes(world: &ObservedCluster) -> BTreeMap<String, String> {
-    let mut sizes: BTreeMap<String, (u64, String)> = BTreeMap::new();
-    for claim in world
-        .nodes
-        .values()
-        .filter_map(|view| view.claim.as_deref())
-    {
-        let (Some(pool), Some(size)) = (claim.labels().get(POOL_LABEL), granted(claim)) else {
-            continue;
-        };
-        let least = sizes.entry(pool.clone()).or_insert_with(|| size.clone());
-        if size.0 < least.0 {
-            *least = size;
-        }
-    }
-    let sizes = sizes.into_iter();
-    sizes.map(|(pool, (_, size))| (pool, size)).collect()
+    let claims = world.nodes.values().filter_map(|it| it.claim.as_deref());
+    let sizes = claims.filter_map(|claim| claim.labels().get(POOL_LABEL).zip(granted(claim)));
+    let least = sizes.into_grouping_map().min_by_key(|_, (bytes, _)| *bytes);
+    let all = least.into_iter();
+    all.map(|(pool, (_, size))| (pool.clone(), size)).collect()
 }
 
 /// Returns the problems that only a person can solve: the most serious reason, and a text with all of them.
@@ -331,10 +323,7 @@ fn stalled(
     foreign: Option<(Reason, String)>,
 ) -> Option<(Reason, String)> {
     let is_paused = valid.is_some_and(|valid| valid.rollout.paused);
-    let plan = round
-        .membership
-        .as_ref()
-        .and_then(|round| round.plan.as_ref());
+    let plan = round.plan();
     let blocked = plan.and_then(|plan| match &plan.step {
         Step::Blocked(blocked) => Some(why_blocked(blocked)),
         _ => None,
@@ -345,7 +334,7 @@ fn stalled(
     };
     let mut findings = plan.iter().flat_map(|plan| &plan.findings);
     // Nodes on foreign disks are missing from every plan, and more nodes are not the way out.
-    let waits = moving(round).and_then(waits_for_a_person);
+    let waits = round.moving().and_then(waits_for_a_person);
     let waits = waits.filter(|(reason, _)| foreign.is_none() || *reason != Reason::PlanImpossible);
     let reasons = [
         unreadable,
@@ -365,9 +354,8 @@ fn stalled(
     reasons.sort_by_key(|(reason, _)| *reason == Reason::AwaitingApproval); // stable
     let mut reasons = reasons.into_iter();
     let (gravest, text) = reasons.next()?;
-    let others = reasons.map(|(reason, text)| format!(". {}: {text}", reason.as_str()));
-    let others: Vec<String> = others.collect();
-    Some((gravest, text + &others.concat()))
+    let mut others = reasons.map(|(reason, text)| format!(". {}: {text}", reason.as_str()));
+    Some((gravest, text + &others.join("")))
 }
 
 /// Returns the kept claims because of which the ring is not founded.
@@ -378,14 +366,13 @@ fn earlier_claims(round: &PassResults) -> Option<(Reason, String)> {
 
 /// Returns the errors of the parts of the spec that cannot be carried out.
 fn invalid(round: &PassResults) -> Option<(Reason, String)> {
-    let wishes: Vec<String> = round.invalid.iter().map(ToString::to_string).collect();
     let instead = if round.accepted.is_some() {
         "; status.acceptedSpec is carried out until then"
     } else {
         ""
     };
-    let text = format!("{}{instead}", wishes.join("; "));
-    (!wishes.is_empty()).then_some((Reason::InvalidSpec, text))
+    let text = format!("{}{instead}", round.invalid.iter().join("; "));
+    (!round.invalid.is_empty()).then_some((Reason::InvalidSpec, text))
 }
 
 /// Returns the objects that the API server refuses. Only the first gets its full message, because the others are mostly
@@ -438,12 +425,8 @@ fn wish_beyond_the_ring(finding: &Finding) -> Option<(Reason, String)> {
 
 /// Returns the problems of disks that are lost, or will be lost with their pods.
 fn lost_disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, String)> {
-    let plan = round
-        .membership
-        .as_ref()
-        .and_then(|round| round.plan.as_ref());
-    let findings = plan.map_or_default(|plan| plan.findings.as_slice());
-    let replaced = if moving(round).is_some_and(|moving| moving.awaits_approval) {
+    let findings = round.plan().map_or_default(|plan| plan.findings.as_slice());
+    let replaced = if round.moving().is_some_and(|moving| moving.awaits_approval) {
         "it is replaced once the plan is approved"
     } else {
         "it is being replaced"
@@ -520,14 +503,11 @@ fn waiting_for(
             listed(&world.left_over)
         ));
     }
-    let plan = round.membership.as_ref()?.plan.as_ref()?;
-    match &plan.step {
+    match &round.plan()?.step {
         Step::AwaitNodes(nodes) => {
             let nodes = nodes.iter();
-            let nodes: Vec<String> = nodes
-                .map(|name| explained(name, problems.get(name)))
-                .collect();
-            Some(format!("waiting for {}", listed(&nodes)))
+            let nodes = nodes.map(|name| explained(name, problems.get(name)));
+            Some(format!("waiting for {}", listed(nodes)))
         }
         Step::RemoveSurplus(nodes) => Some(format!("removing {}", listed(nodes))),
         Step::RecordHeld(node) => Some(format!("reading the placement of {node}")),

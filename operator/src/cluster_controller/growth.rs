@@ -57,9 +57,7 @@ pub(super) fn with_ways_back(
 pub(crate) fn growth(cluster: &ValidCluster, world: &ObservedCluster) -> Growth {
     let mut growth = Growth::default();
     for (name, view) in &world.nodes {
-        let pool = cluster.seat_of(name).map(|seat| seat.pool);
-        let pool = pool.and_then(|pool| cluster.pools.get(&pool));
-        let (Some(pool), Some(claim)) = (pool, view.used_claim()) else {
+        let (Some(pool), Some(claim)) = (cluster.pool_of(name), view.used_claim()) else {
             continue;
         };
         // A step of automatic growth is reported only if the disk can't grow.

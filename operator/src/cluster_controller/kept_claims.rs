@@ -29,6 +29,10 @@ pub(super) fn pools_with_owned_claims(
     valid: Option<&ValidCluster>,
     world: &ObservedCluster,
 ) -> BTreeSet<String> {
+    if !world.left_over.is_empty() {
+        // This run has seen no claim, and released none.
+        return named_so_far(cluster).cloned().collect();
+    }
     let uid = cluster.uid().unwrap_or_default();
     let views = world.nodes.values().filter(|view| !view.claim_ends());
     let seen = views
@@ -36,9 +40,14 @@ pub(super) fn pools_with_owned_claims(
         .filter(|claim| is_owned_by(*claim, &uid))
         .filter_map(|claim| claim.labels().get(POOL_LABEL));
     // The watch does not show an owner yet that this run has written.
-    let applied = valid.filter(|_| world.left_over.is_empty());
-    let asked = applied.into_iter().flat_map(owning_pools);
+    let asked = valid.into_iter().flat_map(owning_pools);
     seen.chain(asked).cloned().collect()
+}
+
+/// Returns the pools that the status names so far.
+fn named_so_far(cluster: &KVCluster) -> impl Iterator<Item = &String> {
+    let status = cluster.status.iter();
+    status.flat_map(|it| &it.pools_with_owned_claims)
 }
 
 /// Returns the pools whose claims are to be deleted with the cluster.
@@ -55,11 +64,7 @@ pub(super) async fn name_before_owning(
     valid: &mut ValidCluster,
     client: &Client,
 ) -> Result<(), WriteError> {
-    let named = cluster
-        .status
-        .iter()
-        .flat_map(|it| &it.pools_with_owned_claims);
-    let named: BTreeSet<&String> = named.collect();
+    let named: BTreeSet<&String> = named_so_far(cluster).collect();
     let lacking = owning_pools(valid).filter(|pool| !named.contains(pool));
     let lacking: BTreeSet<String> = lacking.cloned().collect();
     if lacking.is_empty() {
@@ -74,12 +79,10 @@ pub(super) async fn name_before_owning(
     let Err(error) = write_status(cluster, with_them, client).await else {
         return Ok(());
     };
-    for (_, pool) in valid
-        .pools
-        .iter_mut()
-        .filter(|(name, _)| lacking.contains(*name))
-    {
-        pool.storage.when_deleted = RetentionPolicy::Retain;
+    for (name, pool) in &mut valid.pools {
+        if lacking.contains(name) {
+            pool.storage.when_deleted = RetentionPolicy::Retain;
+        }
     }
     Err(WriteError::of(cluster, &error))
 }
@@ -92,12 +95,7 @@ pub(super) async fn name_until_released(
     world: &ObservedCluster,
     client: &Client,
 ) {
-    let before = cluster.status.iter();
-    let before: Vec<_> = before.flat_map(|it| &it.pools_with_owned_claims).collect();
-    if !world.left_over.is_empty() {
-        named.extend(before.into_iter().cloned()); // this run has seen no claim, and released none
-        return;
-    }
+    let before: Vec<_> = named_so_far(cluster).collect();
     let namespace = cluster.namespace().unwrap_or_default();
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
     let uid = cluster.uid().unwrap_or_default();
@@ -128,8 +126,7 @@ pub(super) async fn release_kept_claims(
         let Some(claim) = view.claim.as_deref().filter(|_| is_kept) else {
             continue;
         };
-        let seat = cluster.seat_of(name);
-        let pool = seat.and_then(|seat| cluster.pools.get(&seat.pool));
+        let pool = cluster.pool_of(name);
         let outlives = pool.is_none_or(|it| it.storage.when_deleted == RetentionPolicy::Retain);
         if outlives && is_owned_by(claim, &cluster.uid) {
             let mut owners = claim.owner_references().to_vec();

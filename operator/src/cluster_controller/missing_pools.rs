@@ -48,7 +48,6 @@ pub(super) fn missing_pools(
         }
     }
     members.sort_unstable();
-    let pools: Vec<String> = pools.into_iter().collect();
     (!members.is_empty()).then(|| {
         let text = format!(
             "the ring has members that are not started, because the spec lacks their pools: {}. Add {} to spec.pools: \

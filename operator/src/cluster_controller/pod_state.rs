@@ -31,12 +31,18 @@ pub(crate) const OUT_OF_MEMORY: &str = "it was killed for lack of memory (OOMKil
 
 /// Whether the pod serves: it runs, is ready, and is not being deleted.
 pub(crate) fn serves(pod: &Pod) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|it| it.conditions.iter().flatten());
-    let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
-    is_ready && pod.metadata.deletion_timestamp.is_none()
+    condition(pod, "Ready", "True").is_some() && pod.metadata.deletion_timestamp.is_none()
+}
+
+/// Returns the pod's condition of this type, if it has this status.
+pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str, status: &str) -> Option<&'a PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|it| it.type_ == kind && it.status == status)
+}
+
+/// Returns the pod's phase, such as `Running`.
+pub(crate) fn phase(pod: &Pod) -> Option<&str> {
+    pod.status.as_ref()?.phase.as_deref()
 }
 
 /// Returns the revision that the pod was made from.
@@ -47,8 +53,7 @@ pub(crate) fn revision(pod: &Pod) -> Option<&str> {
 /// Whether the pod was evicted or has ended: it never runs again, and has to be deleted before the next one can be
 /// made.
 pub(crate) fn is_over(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
-    matches!(phase, Some("Failed" | "Succeeded")) && pod.metadata.deletion_timestamp.is_none()
+    matches!(phase(pod), Some("Failed" | "Succeeded")) && pod.metadata.deletion_timestamp.is_none()
 }
 
 /// Whether a machine refused the pod as soon as it got it, so that nothing has run in it.
@@ -96,11 +101,8 @@ pub(crate) fn may_yet_start(pod: &Pod, now: Timestamp) -> bool {
 /// For example, its image cannot be pulled, its process ends at once, or its machine refuses it. Containers that a
 /// webhook has added may run all the same.
 pub(crate) fn is_idle(pod: &Pod) -> bool {
-    let Some(status) = &pod.status else {
-        return false;
-    };
-    let pending = status.phase.as_deref() == Some("Pending");
-    let mut containers = containers(status).iter();
+    let pending = phase(pod) == Some("Pending");
+    let mut containers = pod.status.iter().flat_map(containers);
     let waiting = containers.any(|it| it.name == names::CONTAINER && waits_for(it).is_some());
     (pending || waiting || is_refused(pod)) && pod.metadata.deletion_timestamp.is_none()
 }
@@ -128,8 +130,7 @@ pub(crate) fn not_started(pod: &Pod, now: Timestamp) -> Option<String> {
 pub(crate) fn dead_machine(pod: &Pod, now: Timestamp) -> Option<&str> {
     let due = pod.metadata.deletion_timestamp.as_ref()?;
     let machine = pod.spec.as_ref()?.node_name.as_deref()?;
-    let phase = pod.status.as_ref()?.phase.as_deref();
-    let stays = matches!(phase, Some("Pending" | "Running"));
+    let stays = matches!(phase(pod), Some("Pending" | "Running"));
     (stays && now.duration_since(due.0) >= ENDS_WITHIN).then_some(machine)
 }
 
@@ -179,14 +180,7 @@ pub(crate) fn last_start(pod: &Pod) -> Option<Timestamp> {
 
 /// Whether Kubernetes has tried and found no machine for the pod.
 pub(crate) fn is_unscheduled(pod: &Pod) -> bool {
-    pod.status
-        .as_ref()
-        .is_some_and(|it| unscheduled(it).is_some())
-}
-
-fn unscheduled(status: &PodStatus) -> Option<&PodCondition> {
-    let mut conditions = status.conditions.iter().flatten();
-    conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False")
+    condition(pod, "PodScheduled", "False").is_some()
 }
 
 /// Returns the reason why the pod does not run, for people to read; `None` if Kubernetes reports none. The text stays
@@ -197,7 +191,7 @@ pub(crate) fn problem(pod: &Pod) -> Option<String> {
         let words = status.message.as_deref().unwrap_or_default();
         return Some(with_words(reason.to_owned(), words));
     }
-    if let Some(unscheduled) = unscheduled(status) {
+    if let Some(unscheduled) = condition(pod, "PodScheduled", "False") {
         let why = unscheduled.message.as_deref().unwrap_or_default();
         return Some(format!("no machine takes its pod: {}", quoted(why)));
     }
@@ -220,20 +214,15 @@ fn problem_of(container: &ContainerStatus, is_kept: bool) -> Option<String> {
     }
     let reason = waits_for(container)?;
     let words = message(container).unwrap_or_default();
+    let image = &container.image;
+    let unpulled = |reason| format!("{reason}: its image {image} cannot be pulled");
     match reason {
         "ContainerCreating" | "PodInitializing" => None,
         // Kubernetes alternates between these two reasons, so both get the same text.
-        "ErrImagePull" | "ImagePullBackOff" => Some(with_words(
-            format!(
-                "ImagePullBackOff: its image {} cannot be pulled",
-                container.image
-            ),
-            pull_error(words),
-        )),
-        "InvalidImageName" | "ErrImageNeverPull" => Some(format!(
-            "{reason}: its image {} cannot be pulled",
-            container.image
-        )),
+        "ErrImagePull" | "ImagePullBackOff" => {
+            Some(with_words(unpulled("ImagePullBackOff"), pull_error(words)))
+        }
+        "InvalidImageName" | "ErrImageNeverPull" => Some(unpulled(reason)),
         "CrashLoopBackOff" => Some(last_end(end_in(container.last_state.as_ref()))),
         other => Some(with_words(other.to_owned(), words)),
     }

@@ -18,7 +18,7 @@ pub(super) fn reach<'a>(
     serving: &BTreeSet<NodeId>,
     quorum: impl Fn(usize) -> usize,
 ) -> Reach {
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
+    let reports = world.reports();
     let running = reports.filter(|it| it.phase == NodePhase::Serving && serving.contains(&it.id));
     let missed = |it: &'a NodeReport| (it.id, &it.health.disconnected);
     let settled = running.clone().filter(|it| it.health.has_settled);

@@ -16,16 +16,15 @@ const MENDED_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
 
 /// Returns how many comparisons of partitions a node's repair still needs, as the nodes report that have to make them.
 pub(crate) fn repairs_needed(node: NodeId, world: &ObservedCluster) -> u64 {
-    let reports = world.nodes.values().filter_map(|view| view.report.as_ref());
+    let reports = world.reports();
     let needed = reports.filter_map(|report| report.health.repairs.get(&node));
     needed.map(|needed| u64::from(*needed)).sum()
 }
 
 /// Returns whether a node that may know of repairs does not answer. One that is no member of the ring knows of none.
 pub(crate) fn is_any_member_unheard(world: &ObservedCluster) -> bool {
-    let ring = world.ring.placement();
-    let is_member =
-        |name: &String| ring.is_none_or(|ring| ring.nodes().iter().any(|it| it.name == *name));
+    let ring = &world.ring;
+    let is_member = |name: &str| ring.placement().is_none() || ring.member(name).is_some();
     let mut nodes = world.nodes.iter();
     nodes.any(|(name, view)| view.report.is_none() && is_member(name))
 }
@@ -47,7 +46,7 @@ pub(crate) fn repairs_awaited(
 ) -> u64 {
     // A node can miss writes without ever being unready: behind a cut, or with a slow disk.
     let since = view.and_then(|view| {
-        let status = view.node.as_deref()?.status.as_ref()?;
+        let status = view.status()?;
         Some(view.serves_since()?.max(status.repairs_since.as_ref()?.0))
     });
     if since.is_some_and(|since| world.has_passed(MENDED_WITHIN, since)) {

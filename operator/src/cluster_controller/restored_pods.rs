@@ -6,6 +6,7 @@
 use kube::ResourceExt as _;
 
 use crate::cluster_controller::dereference::NodeView;
+use crate::cluster_controller::pod_state::phase;
 
 /// Whether the pod is to go in its turn, like one of an earlier revision.
 pub(super) fn waits_for_its_turn(view: &NodeView) -> bool {
@@ -20,8 +21,7 @@ pub(super) fn is_locked_out(view: &NodeView) -> bool {
 
 fn runs_unowned(view: &NodeView) -> bool {
     view.pod.as_deref().is_some_and(|pod| {
-        let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
         let stays = pod.metadata.deletion_timestamp.is_none();
-        pod.owner_references().is_empty() && phase == Some("Running") && stays
+        pod.owner_references().is_empty() && phase(pod) == Some("Running") && stays
     })
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster_controller::adoption::check_adoption;
 use crate::cluster_controller::apply::{Created, create, delete, merge, refuse_foreign};
 use crate::cluster_controller::build::{Revision, cluster_owner, revision, revision_id};
-use crate::cluster_controller::dereference::{ObservedCluster, belongs};
+use crate::cluster_controller::dereference::{ObservedCluster, of_cluster};
 use crate::cluster_controller::pod_state;
 use crate::cluster_controller::rollout::Rollout;
 use crate::cluster_controller::validate::ValidCluster;
@@ -31,9 +31,8 @@ impl Revisions {
         context: &Context<N>,
         errors: &mut Vec<WriteError>,
     ) -> Self {
-        let kept = context.cache.config_maps.state_filter(|map| {
-            belongs(map, &cluster.name, &cluster.namespace) && map.data.is_some()
-        });
+        let maps = &context.cache.config_maps;
+        let kept = of_cluster(maps, &cluster.name, &cluster.namespace);
         let mut all = Self(BTreeMap::new());
         for map in &kept {
             all.add(map);

@@ -33,14 +33,10 @@ pub(super) fn ring_facts(
     let writes = |owners| copies_among(write, owners);
     let quorum = |owners| copies_among(read, owners).max(writes(owners));
     let copies = valid.map_or(ring.replication_factor().get(), |it| it.replication_factor);
-    let pending = members
-        .filter(|node| {
-            !world
-                .nodes
-                .get(&node.name)
-                .is_some_and(|view| holds(ring, node.id, view))
-        })
-        .map(|node| node.name.clone());
+    let pending = members.filter(|node| {
+        let view = world.nodes.get(&node.name);
+        !view.is_some_and(|view| holds(ring, node.id, view))
+    });
     let is_full = |name: &str| {
         let ailments = ailments.get(name);
         ailments.is_some_and(|all| all.contains(&Ailment::DiskFull))
@@ -48,17 +44,13 @@ pub(super) fn ring_facts(
     let with_room = ring.nodes().iter().filter(|node| !is_full(&node.name));
     let with_room = with_room.map(|node| node.id);
     let with_room: BTreeSet<NodeId> = with_room.filter(|id| serving.contains(id)).collect();
-    let is_overdue = |name: &String| {
-        let report = world.nodes.get(name).and_then(|view| view.report.as_ref());
+    let is_overdue = |name: &&String| {
+        let report = world.report(name);
         report.is_some_and(|report| report.comparisons_overdue > 0)
     };
     let without_zone = ring.nodes().iter().filter(|node| node.zone.0 == NO_ZONE);
     RingFacts {
-        overdue: ready
-            .iter()
-            .filter(|name| is_overdue(name))
-            .cloned()
-            .collect(),
+        overdue: ready.iter().filter(is_overdue).cloned().collect(),
         unheard: unheard(ring, world),
         epoch: ring.epoch(),
         availability: availability(ring, &serving, quorum, copies),
@@ -69,7 +61,7 @@ pub(super) fn ring_facts(
         without_zone: without_zone.map(|node| node.name.clone()).collect(),
         machines: machine_spread(ring, |name| world.nodes.get(name)?.machine()),
         zones_away: zones_away(ring, world, &serving),
-        pending: pending.collect(),
+        pending: pending.map(|node| node.name.clone()).collect(),
     }
 }
 
@@ -88,12 +80,7 @@ fn zones_away(
     for member in members.clone().filter(|node| !is_displaced(node)) {
         *zones.entry(member.zone.0.clone()).or_default() += 1;
     }
-    let answers = |node: &Node| {
-        world
-            .nodes
-            .get(&node.name)
-            .is_some_and(|view| view.report.is_some())
-    };
+    let answers = |node: &Node| world.report(&node.name).is_some();
     for member in members.filter(|node| serving.contains(&node.id) || answers(node)) {
         zones.remove(&member.zone.0);
     }
@@ -115,8 +102,7 @@ fn doubtful(
         if !serving.contains(&node.id) || silent.contains_key(&node.name) {
             return None;
         }
-        let view = world.nodes.get(&node.name);
-        let Some(report) = view.and_then(|view| view.report.as_ref()) else {
+        let Some(report) = world.report(&node.name) else {
             return Some(&none);
         };
         // An earlier version only says how many.

@@ -219,13 +219,13 @@ impl<'a> Nodes<'a> {
 
     /// Whether the node answers or serves with this revision.
     fn has_started_with(&self, name: &str, id: &str) -> bool {
-        let answers = self.view(name).is_some_and(|view| view.report.is_some());
+        let answers = self.world.report(name).is_some();
         self.runs(name) == Some(id) && (answers || self.serves(name))
     }
 
     /// Whether the node answers with this revision from an empty disk. Its copies may have to wait for the other nodes.
     fn awaits_copies_with(&self, name: &str, id: &str) -> bool {
-        let report = self.view(name).and_then(|view| view.report.as_ref());
+        let report = self.world.report(name);
         self.runs(name) == Some(id) && report.is_some_and(|report| report.holds.is_none())
     }
 
@@ -315,7 +315,7 @@ impl<'a> Nodes<'a> {
         // No node is restarted while data moves, unless it may be what the moves wait for.
         let may_be_awaited = !self.serves(name) || holds_up_moves(name, self.world);
         self.others_serve(name)
-            && (may_be_awaited || !self.world.moves())
+            && (may_be_awaited || !self.world.ring.moves())
             && ((self.rules.can_spare)(name) || self.may_have_cut_all_off(name))
     }
 
@@ -324,10 +324,7 @@ impl<'a> Nodes<'a> {
     /// In a ring of two, a change that cuts one node off does so to both. The node's revision must be younger than the
     /// wanted one: otherwise the node is the last without the change, and would get it, too.
     fn may_have_cut_all_off(&self, name: &str) -> bool {
-        let is_alone = |member: &str| {
-            let report = self.view(member).and_then(|view| view.report.as_ref());
-            report.is_some_and(is_cut_off)
-        };
+        let is_alone = |member: &str| self.world.report(member).is_some_and(is_cut_off);
         let is_as_wanted =
             |member: &str| self.runs(member) == self.rules.wanted.get(member).map(String::as_str);
         let present = self.runs(name).and_then(self.rules.made);
@@ -344,7 +341,7 @@ impl<'a> Nodes<'a> {
         let is_late = self
             .pod(name)
             .is_some_and(|pod| is_late(pod, self.world.seen));
-        let report = self.view(name).and_then(|view| view.report.as_ref());
+        let report = self.world.report(name);
         let wanted = &self.rules.wanted[name];
         let is_proven = |other: &String| {
             other != name && self.serves(other) && self.runs(other) == Some(wanted.as_str())

@@ -20,12 +20,12 @@ pub(super) fn rules(cluster: &ValidCluster, world: &ObservedCluster) -> Rules {
     });
     let asked = &cluster.consistency;
     let mut levels = vec![[asked.read.as_str(), asked.write.as_str()]];
-    let reports = || world.nodes.values().filter_map(|view| view.report.as_ref());
-    levels.extend(reports().map(|report| report.levels.each_ref().map(String::as_str)));
+    let reports = world.reports();
+    levels.extend(reports.map(|report| report.levels.each_ref().map(String::as_str)));
     // A keyspace's own level counts only for writes, which may be lost. If its reads at `one` counted, no lost disk of
     // the whole cluster would be replaced without a person.
     let read_min = smallest(&levels, [fewest, wanted]).read_min;
-    let of_keyspaces = reports().flat_map(|report| &report.keyspace_levels);
+    let of_keyspaces = world.reports().flat_map(|report| &report.keyspace_levels);
     levels.extend(of_keyspaces.map(|levels| levels.each_ref().map(String::as_str)));
     Rules {
         read_min,

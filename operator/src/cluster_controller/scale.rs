@@ -5,6 +5,7 @@
 //! the pool later has another number than the annotation, the pool was changed last, and its number counts. Number and
 //! annotation are written together: until that succeeds, each run decides the same.
 
+use itertools::Itertools as _;
 use kube::ResourceExt;
 use serde_json::json;
 
@@ -34,10 +35,8 @@ pub(crate) async fn scaled<N>(cluster: &KVCluster, context: &Context<N>) -> KVCl
 /// Returns the valid number of nodes, and the number in the pool. `None` if several pools have nodes: then each pool's
 /// own number counts.
 fn in_step(cluster: &KVCluster) -> Option<(i32, i32)> {
-    let mut with_nodes = cluster.spec.pools.iter().filter(|pool| pool.nodes > 0);
-    let (Some(pool), None) = (with_nodes.next(), with_nodes.next()) else {
-        return None;
-    };
+    let with_nodes = cluster.spec.pools.iter().filter(|pool| pool.nodes > 0);
+    let pool = with_nodes.exactly_one().ok()?;
     let is_unchanged = noted(cluster).is_none_or(|noted| noted == pool.nodes);
     let scaled = cluster.spec.nodes.filter(|_| is_unchanged);
     Some((scaled.unwrap_or(pool.nodes), pool.nodes))

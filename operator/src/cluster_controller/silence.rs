@@ -37,15 +37,14 @@ pub(crate) fn unheard(ring: &Placement, world: &ObservedCluster) -> Vec<String> 
 /// The pod of a dead machine stays ready for most of a minute, but the other nodes notice within seconds. Fewer than
 /// most are no evidence, because they may be cut off themselves.
 pub(crate) fn is_down(name: &str, world: &ObservedCluster) -> bool {
-    let report = |name: &str| world.nodes.get(name)?.report.as_ref();
-    if report(name).is_some() {
+    if world.report(name).is_some() {
         return false;
     }
-    let members = world.ring.placement().map_or(&[][..], Placement::nodes);
-    let Some(member) = members.iter().find(|it| it.name == name) else {
+    let Some(member) = world.ring.member(name) else {
         return false;
     };
-    let reports = members.iter().filter_map(|it| report(&it.name));
+    let members = world.ring.members();
+    let reports = members.iter().filter_map(|it| world.report(&it.name));
     let missing_it = reports.filter(|it| it.health.disconnected.contains(&member.id));
     missing_it.count() * 2 > members.len()
 }

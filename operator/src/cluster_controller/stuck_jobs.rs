@@ -14,6 +14,7 @@ use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::if_unchanged;
 use crate::cluster_controller::ownership::is_owned_by;
+use crate::cluster_controller::pod_state::phase;
 use crate::lookup::Lookup as _;
 use crate::names;
 use crate::status::Reason;
@@ -124,8 +125,7 @@ fn fails_to_start(job: &Job, pods: &[Pod], now: Timestamp) -> bool {
         return failed.unwrap_or(0) == 0 && is_long_ago(made, now);
     }
     pods.iter().any(|pod| {
-        let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
-        phase == Some("Pending") && is_long_ago(pod.metadata.creation_timestamp.as_ref(), now)
+        phase(pod) == Some("Pending") && is_long_ago(pod.metadata.creation_timestamp.as_ref(), now)
     })
 }
 

@@ -1,6 +1,6 @@
 //! Writes what a run has found and done into the statuses, if it has changed.
 
-use annulus_ring::Placement;
+use annulus_ring::Node;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -69,8 +69,7 @@ pub(crate) async fn update_status<N: NodeClient>(
     if let Some(text) = unknown_disks {
         publish(cluster, Reason::UnknownDisk, text, context).await;
     }
-    let operation = old.and_then(|old| old.operation.as_ref());
-    for (reason, message) in milestones(operation, new.operation.as_ref()) {
+    for (reason, message) in milestones(cluster.operation(), new.operation.as_ref()) {
         publish(cluster, reason, &message, context).await;
     }
     for change in changes_to_tell(old, &new) {
@@ -102,8 +101,7 @@ async fn publish_kills<N>(
     context: &Context<N>,
 ) {
     for (name, view) in &world.nodes {
-        let status = view.node.as_deref().and_then(|node| node.status.as_ref());
-        let before = status.and_then(|status| status.problem.as_ref());
+        let before = view.status().and_then(|status| status.problem.as_ref());
         if tells_kill(facts.problems.get(name)) && !tells_kill(before) {
             let text = format!("{name}: {OUT_OF_MEMORY}");
             publish(cluster, Reason::OutOfMemory, &text, context).await;
@@ -167,7 +165,8 @@ async fn update_nodes<N>(
         let address = names::node_host(&cluster, &namespace, name);
         let old = node.status.clone().unwrap_or_default();
         let mut new = node_status(old.clone(), address, view);
-        let is_missing = is_missing(name, view, world.ring.placement(), &old);
+        let member = world.ring.member(name);
+        let is_missing = member.is_some_and(|it| is_missing(it, view, &old));
         // A time in the future was written before a clock was set back. One from before the clock was set forward would
         // make seconds look like hours.
         let lasts = |is_so: bool, since: Option<&Time>| {
@@ -216,7 +215,7 @@ async fn update_nodes<N>(
 /// Returns the parts of a node's status that are written at once: everything but figures and the text of a problem.
 /// While data moves, epochs and vnodes count as figures, too.
 fn without_figures(status: &KVNodeStatus, world: &ObservedCluster) -> KVNodeStatus {
-    let moves = world.moves();
+    let moves = world.ring.moves();
     KVNodeStatus {
         data_bytes: 0,
         disk_free_bytes: 0,
@@ -237,12 +236,8 @@ fn machine_gone_since(view: &NodeView, old: &KVNodeStatus, now: Timestamp) -> Op
     }
 }
 
-/// Whether the ring's member of this name is missing. A node that serves and did not answer a single request is not.
-fn is_missing(name: &str, view: &NodeView, ring: Option<&Placement>, old: &KVNodeStatus) -> bool {
-    let members = ring.map_or_default(Placement::nodes);
-    let Some(member) = members.iter().find(|node| node.name == name) else {
-        return false;
-    };
+/// Whether a member of the ring is missing. A node that serves and did not answer a single request is not.
+fn is_missing(member: &Node, view: &NodeView, old: &KVNodeStatus) -> bool {
     match &view.report {
         Some(report) => report.id != member.id,
         None => !view.serves() || old.missing_since.is_some(),
@@ -252,7 +247,7 @@ fn is_missing(name: &str, view: &NodeView, ring: Option<&Placement>, old: &KVNod
 /// Returns the node's status. A node that serves but did not answer this time keeps its last status.
 fn node_status(old: KVNodeStatus, address: String, view: &NodeView) -> KVNodeStatus {
     match &view.report {
-        Some(report) => reported(address, report, &old),
+        Some(report) => reported(address, report, old),
         None if view.serves() => KVNodeStatus { address, ..old },
         None => KVNodeStatus {
             address,
@@ -262,7 +257,8 @@ fn node_status(old: KVNodeStatus, address: String, view: &NodeView) -> KVNodeSta
     }
 }
 
-fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeStatus {
+/// Returns the status with the fields that a node reports about itself.
+fn reported(address: String, report: &NodeReport, old: KVNodeStatus) -> KVNodeStatus {
     KVNodeStatus {
         address,
         phase: report.phase,
@@ -273,17 +269,7 @@ fn reported(address: String, report: &NodeReport, old: &KVNodeStatus) -> KVNodeS
         disk_free_bytes: coarse(report.disk_free_bytes, old.disk_free_bytes, GIB),
         generation: int64(report.generation),
         version: report.version.clone(),
-        disk_bytes: None,
-        served_revision: None,
-        machine_gone_since: None,
-        missing_since: None,
-        silent_since: None,
-        problem: None,
-        repairs_needed: 0,
-        repairs_since: None,
-        repairs_fewest: None,
-        certificates: None,
-        certificates_used: None,
+        ..old
     }
 }
 

@@ -192,6 +192,11 @@ impl ValidCluster {
         })
     }
 
+    /// Returns the pool of the node with this name; `None` if it belongs to none.
+    pub(crate) fn pool_of(&self, node: &str) -> Option<&Pool> {
+        self.pools.get(&self.seat_of(node)?.pool)
+    }
+
     /// Returns the name of the Secret with the certificate for connections of clients, if users provide one.
     pub(crate) fn client_secret(&self) -> Option<&str> {
         let secret = self.tls.client_secret.as_deref();
@@ -236,10 +241,7 @@ pub(crate) fn validate(
         certified_as: uid.clone(),
         replacing_sizes: BTreeMap::new(),
         uid,
-        founded_before: cluster
-            .status
-            .as_ref()
-            .is_some_and(|old| old.ring_epoch.is_some()),
+        founded_before: cluster.was_founded(),
         image,
         default_image,
         image_pull_policy: spec.image_pull_policy.unwrap_or(defaults.pull_policy),

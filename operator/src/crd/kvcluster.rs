@@ -22,7 +22,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::crd::auto_grow::AutoGrow;
 use crate::crd::backups::Backups;
 use crate::crd::client_service::ClientService;
-use crate::crd::kvcluster_status::KVClusterStatus;
+use crate::crd::kvcluster_status::{KVClusterStatus, Operation};
 use crate::crd::pod_template::{Marks, PodTemplate};
 use crate::crd::redis::Redis;
 use crate::crd::sites::Sites;
@@ -516,5 +516,15 @@ impl KVCluster {
     pub(crate) fn accepted_spec(&self) -> Option<KVClusterSpec> {
         let spec = self.status.as_ref()?.accepted_spec.clone()?;
         serde_json::from_value(spec).ok()
+    }
+
+    /// Whether the status says that a ring was founded for the cluster.
+    pub(crate) fn was_founded(&self) -> bool {
+        self.status.iter().any(|status| status.ring_epoch.is_some())
+    }
+
+    /// Returns the operation that the status says is in progress.
+    pub(crate) fn operation(&self) -> Option<&Operation> {
+        self.status.as_ref()?.operation.as_ref()
     }
 }

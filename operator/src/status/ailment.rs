@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
+
 use crate::status::reason::Reason;
 
 /// Problems of each node, by its name, the most serious first. A node without an entry has none, or does not answer.
@@ -69,6 +71,5 @@ impl Ailment {
 /// Describes some problems of one node, for people. There are no figures in the text, so it stays the same while
 /// nothing changes.
 pub(crate) fn in_words(ailments: &[Ailment]) -> String {
-    let words: Vec<&str> = ailments.iter().map(|ailment| ailment.words()).collect();
-    words.join("; ")
+    ailments.iter().map(|ailment| ailment.words()).join("; ")
 }

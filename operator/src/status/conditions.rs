@@ -426,15 +426,13 @@ fn topology(facts: &Facts) -> Verdict {
 /// Describes how many partitions have several copies on one machine, and on which machines.
 fn on_one_machine(ring: &RingFacts) -> String {
     let machines = ring.machines.machines.iter();
-    let machines: Vec<String> = machines
-        .map(|(machine, nodes)| format!("{machine} ({})", listed(nodes)))
-        .collect();
+    let machines = machines.map(|(machine, nodes)| format!("{machine} ({})", listed(nodes)));
     format!(
         "{} of {} partitions have several copies on one machine, {} of them all: {}",
         ring.machines.shared,
         ring.availability.partitions,
         ring.machines.whole,
-        listed(&machines)
+        listed(machines)
     )
 }
 

@@ -1,9 +1,11 @@
 //! The facts that a cluster's status is made from.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use annulus_ring::RingEpoch;
 use annulus_ring_control::{Availability, MachineSpread, Moving, Phase, ZoneSpread};
+use itertools::Itertools as _;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -155,10 +157,7 @@ impl Facts {
     /// Lists the nodes that do not serve, for a message: only a few of them, each with the reason if it is known.
     pub(crate) fn missing(&self) -> String {
         let missing = self.missing_names();
-        let missing: Vec<String> = missing
-            .map(|name| explained(name, self.problems.get(name)))
-            .collect();
-        listed(&missing)
+        listed(missing.map(|name| explained(name, self.problems.get(name))))
     }
 
     /// Returns why nodes do not serve, as exactly as is known, with a text that lists them.
@@ -177,11 +176,8 @@ impl Facts {
         } else {
             Reason::NodesNotReady
         };
-        let zones: Vec<String> = away.keys().map(|zone| format!("zone {zone}")).collect();
-        (
-            reason,
-            format!("no node serves in {}; {text}", listed(&zones)),
-        )
+        let zones = listed(away.keys().map(|zone| format!("zone {zone}")));
+        (reason, format!("no node serves in {zones}; {text}"))
     }
 
     /// Returns the most serious problem that keeps a node from serving; `None` unless each missing node has one.
@@ -198,8 +194,7 @@ impl Facts {
     /// Returns all problems of disks that are lost or in the wrong place, under the reason of the first.
     pub(crate) fn lost_disks(&self) -> Option<(Reason, String)> {
         let (reason, _) = self.disks.first()?;
-        let messages: Vec<&String> = self.disks.iter().map(|(_, message)| message).collect();
-        Some((*reason, listed(&messages)))
+        Some((*reason, listed(self.disks.iter().map(|(_, text)| text))))
     }
 
     /// Returns the most serious problem of those that `counts` selects, with a text that lists the nodes that have any
@@ -222,13 +217,11 @@ impl Facts {
     pub(crate) fn silence(&self) -> Option<String> {
         let since = self.silent.values().min()?;
         let names = self.silent.keys();
-        let silent: Vec<String> = names
-            .map(|name| explained(name, self.problems.get(name)))
-            .collect();
+        let silent = names.map(|name| explained(name, self.problems.get(name)));
         Some(format!(
             "the operator has had no answer since {since} from {}. Their pods are ready, so requests may go on. Does a \
              NetworkPolicy or a service mesh keep the operator from port 9603?",
-            listed(&silent)
+            listed(silent)
         ))
     }
 
@@ -279,12 +272,12 @@ pub(crate) fn explained(name: &str, problem: Option<&String>) -> String {
 }
 
 /// Joins names for a message. After a few it only gives the number of the others, because a status must stay small.
-pub(crate) fn listed<T: AsRef<str>>(names: &[T]) -> String {
+pub(crate) fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
     const SHOWN: usize = 8;
-    let shown: Vec<&str> = names.iter().take(SHOWN).map(AsRef::as_ref).collect();
-    let shown = shown.join(", ");
-    match names.len().checked_sub(SHOWN) {
-        Some(more) if more > 0 => format!("{shown} and {more} more"),
-        _ => shown,
+    let mut names = names.into_iter();
+    let shown = names.by_ref().take(SHOWN).join(", ");
+    match names.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
     }
 }

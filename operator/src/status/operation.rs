@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_ring_control::{Kind, Moving, Phase, PlanSummary};
+use itertools::Itertools as _;
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -129,8 +130,7 @@ fn started_without_wait(waited: &Operation, now: &Time) -> Option<Time> {
 }
 
 fn waiting_for(waits: &[String]) -> Option<String> {
-    let shown = waits.iter().take(SHOWN_WAITS);
-    let mut text = shown.cloned().collect::<Vec<_>>().join("; ");
+    let mut text = waits.iter().take(SHOWN_WAITS).join("; ");
     if waits.len() > SHOWN_WAITS {
         text = format!("{text}; and {} more", waits.len() - SHOWN_WAITS);
     }
