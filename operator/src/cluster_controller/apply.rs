@@ -21,8 +21,8 @@ use crate::cluster_controller::adoption::check_adoption;
 use crate::cluster_controller::backups::apply_backups;
 use crate::cluster_controller::blank_claims::asks_in_vain;
 use crate::cluster_controller::build::{
-    NodeSource, Revision, authority_map, cluster_objects, fitted, for_ring, node_objects, pod,
-    revision_id, with_families, without_growth,
+    self, NodeSource, Revision, authority_map, clients_service, fitted, for_ring, pdb,
+    peers_service, pod, revision_id, service_account, with_families, without_growth,
 };
 use crate::cluster_controller::certify::Issuing;
 use crate::cluster_controller::clashes::apply_over;
@@ -172,18 +172,17 @@ async fn apply_cluster<N: NodeClient>(
 ) -> Vec<WriteError> {
     let cache = &context.cache;
     let to = Applier::new(cluster, context);
-    let objects = cluster_objects(cluster, evictions);
-    let [clients, peers] = &objects.services;
-    let account = &objects.service_account;
+    let (clients, peers) = (clients_service(cluster), peers_service(cluster));
+    let (account, budget) = (service_account(cluster), pdb(cluster, evictions));
     let mut errors = Vec::new();
     let told = &mut errors;
-    to.apply(&cache.service_accounts, account, told).await;
-    to.apply_service(cache, clients, told).await;
-    to.apply(&cache.services, peers, told).await;
+    to.apply(&cache.service_accounts, &account, told).await;
+    to.apply_service(cache, &clients, told).await;
+    to.apply(&cache.services, &peers, told).await;
     // The watch may still show the budget closed, although an earlier run has opened it since.
     let unwatched = evictions.refused.is_some().then(|| store().0);
     let budgets = unwatched.as_ref().unwrap_or(&cache.budgets);
-    to.apply(budgets, &objects.pdb, told).await;
+    to.apply(budgets, &budget, told).await;
     if let Some(authorities) = published {
         let map = authority_map(cluster, authorities);
         to.apply(&cache.config_maps, &map, told).await;
@@ -201,14 +200,15 @@ async fn apply_node<N: NodeClient>(
     context: &Context<N>,
 ) -> Vec<WriteError> {
     let mut errors = Vec::new();
-    let Some(source) = source(cluster, name, seat, view, revision) else {
+    let Some(source) = NodeSource::of(cluster, name, seat) else {
         return errors;
     };
-    let objects = node_objects(cluster, &source);
+    let node = build::node(cluster, &source, record(cluster, &source, view, revision));
+    let claim = build::claim(cluster, &source);
     let to = Applier::new(cluster, context);
     let cache = &context.cache;
-    let node = to.apply(&cache.nodes, &objects.node, &mut errors).await;
-    let claim = to.apply_claim(cache, objects.claim, &mut errors).await;
+    let node = to.apply(&cache.nodes, &node, &mut errors).await;
+    let claim = to.apply_claim(cache, claim, &mut errors).await;
     let Some(node) = node else {
         return errors;
     };
@@ -237,21 +237,6 @@ async fn apply_node<N: NodeClient>(
     errors
 }
 
-fn source<'a>(
-    cluster: &'a ValidCluster,
-    name: &'a str,
-    seat: &'a NodeSeat,
-    view: &NodeView,
-    revision: Option<&Revision>,
-) -> Option<NodeSource<'a>> {
-    Some(NodeSource {
-        name,
-        seat,
-        pool: cluster.pools.get(&seat.pool)?,
-        record: record(cluster, name, view, revision),
-    })
-}
-
 /// Returns the pod that a node would get from a revision; `None` before the node has a KVNode.
 pub(super) fn next_pod(
     cluster: &ValidCluster,
@@ -259,7 +244,7 @@ pub(super) fn next_pod(
     view: &NodeView,
     revision: &Revision,
 ) -> Option<Pod> {
-    let source = source(cluster, name, seat, view, Some(revision))?;
+    let source = NodeSource::of(cluster, name, seat)?;
     Some(pod(cluster, &source, view.node.as_deref()?, revision))
 }
 
@@ -375,8 +360,13 @@ impl<'a> Applier<'a> {
         desired: &K,
         errors: &mut Vec<WriteError>,
     ) -> Option<Arc<K>> {
-        let live = self.find(seen, desired).await;
-        let live = live.map_err(|error| errors.push(error)).ok()?;
+        let live = match self.find(seen, desired).await {
+            Ok(live) => live,
+            Err(error) => {
+                errors.push(error);
+                return None;
+            }
+        };
         self.write(live, desired, errors).await
     }
 
@@ -388,8 +378,13 @@ impl<'a> Applier<'a> {
         desired: PersistentVolumeClaim,
         errors: &mut Vec<WriteError>,
     ) -> Option<Arc<PersistentVolumeClaim>> {
-        let live = self.find(&cache.claims, &desired).await;
-        let live = live.map_err(|error| errors.push(error)).ok()?;
+        let live = match self.find(&cache.claims, &desired).await {
+            Ok(live) => live,
+            Err(error) => {
+                errors.push(error);
+                return None;
+            }
+        };
         let desired = fitted(desired, live.as_deref());
         if let Some(old) = live.as_deref().filter(|old| asks_in_vain(old, &desired)) {
             errors.extend(delete_unchanged(&self.api(), old).await.err());

@@ -37,11 +37,8 @@ impl Connections {
             Encryption::Optional | Encryption::Disabled => ClientEncryption::Disabled,
         });
         if clients == ClientEncryption::Authenticated && nodes != Encryption::Required {
-            return Err(InvalidSpec::Text {
-                field: "tls.clients",
-                value: "Authenticated".to_owned(),
-                expected: "something else unless tls.nodes is Required: write both, for what is left out stays as it is",
-            });
+            let expected = "something else unless tls.nodes is Required: write both, for what is left out stays as it is";
+            return Err(InvalidSpec::text("tls.clients", "Authenticated", expected));
         }
         Ok(Self {
             nodes,

@@ -2,27 +2,31 @@
 
 use kube::ResourceExt;
 
-use crate::cluster_controller::build::{NodeRecord, Revision};
+use crate::cluster_controller::build::{NodeSource, Revision};
 use crate::cluster_controller::dereference::NodeView;
 use crate::cluster_controller::validate::ValidCluster;
-use crate::crd::DesiredNodeState;
+use crate::crd::{DesiredNodeState, KVNodeSpec, int32};
 
 /// Returns what the node's KVNode is to record: what is known now, and otherwise what it has recorded before.
 pub(super) fn record(
     cluster: &ValidCluster,
-    name: &str,
+    source: &NodeSource<'_>,
     view: &NodeView,
     revision: Option<&Revision>,
-) -> NodeRecord {
-    let is_wanted = cluster.nodes.contains_key(name);
+) -> KVNodeSpec {
+    let is_wanted = cluster.nodes.contains_key(source.name);
     let recorded = view.node.as_deref().map(|node| &node.spec);
     let reported = view.report.as_ref().map(|report| report.id.to_string());
     let claim = match &reported {
         Some(_) => view.claim.as_deref().and_then(ResourceExt::uid),
         None => recorded.and_then(|spec| spec.claim.clone()),
     };
-    NodeRecord {
-        revision: revision.map_or_default(|it| it.id.clone()),
+    KVNodeSpec {
+        cluster: cluster.name.clone(),
+        pool: source.seat.pool.clone(),
+        ordinal: source.seat.ordinal,
+        capacity: int32(source.seat.capacity),
+        revision: revision.map(|it| it.id.clone()).filter(|id| !id.is_empty()),
         image: revision
             .map(|it| it.image.clone())
             .or_else(|| recorded.map(|spec| spec.image.clone()))

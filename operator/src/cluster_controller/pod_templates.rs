@@ -32,11 +32,7 @@ fn check(template: &PodTemplate) -> Result<(), InvalidSpec> {
         check_marks("podTemplate.metadata", marks)?;
     }
     let refused = |field, expected| {
-        move |value: &serde_json::Value| InvalidSpec::Text {
-            field,
-            value: value.to_string(),
-            expected,
-        }
+        move |value: &serde_json::Value| InvalidSpec::text(field, &value.to_string(), expected)
     };
     let expected = "what `kubectl explain pod.spec.affinity --recursive` lists";
     template

@@ -26,11 +26,9 @@ pub(super) fn valid_sites(
     nodes: Encryption,
 ) -> Result<Option<Sites>, InvalidSpec> {
     if sites.is_some() && nodes == Encryption::Disabled {
-        return Err(InvalidSpec::Text {
-            field: "tls.nodes",
-            value: "Disabled".to_owned(),
-            expected: "Optional or Required beside spec.sites: other sites know nodes by certificates",
-        });
+        let expected =
+            "Optional or Required beside spec.sites: other sites know nodes by certificates";
+        return Err(InvalidSpec::text("tls.nodes", "Disabled", expected));
     }
     sites.map(check_others).transpose()?;
     sites.map(check_homes).transpose()?;
@@ -39,19 +37,9 @@ pub(super) fn valid_sites(
 
 /// Checks what nodes would refuse to start with.
 fn check_others(sites: &Sites) -> Result<(), InvalidSpec> {
-    let refuse = |field, value: &str, expected| {
-        let value = value.to_owned();
-        Err(InvalidSpec::Text {
-            field,
-            value,
-            expected,
-        })
-    };
-    if let Some(name) = sites
-        .keyspaces
-        .iter()
-        .find(|it| KeyspaceName::new(it).is_err())
-    {
+    let refuse = |field, value: &str, expected| Err(InvalidSpec::text(field, value, expected));
+    let mut keyspaces = sites.keyspaces.iter();
+    if let Some(name) = keyspaces.find(|it| KeyspaceName::new(it).is_err()) {
         return refuse("sites.keyspaces", name, "the name of one keyspace");
     }
     for (at, other) in sites.others.iter().enumerate() {
@@ -62,11 +50,8 @@ fn check_others(sites: &Sites) -> Result<(), InvalidSpec> {
             return refuse("sites.others", &other.name, "a site that is named once");
         }
         if let Some(wrong) = other.addresses.iter().find(|it| !is_address(it)) {
-            return refuse(
-                "sites.others",
-                wrong,
-                "an address such as orders.example:9606",
-            );
+            let expected = "an address such as orders.example:9606";
+            return refuse("sites.others", wrong, expected);
         }
         if !are_authorities(&other.authority) {
             let expected =
@@ -79,6 +64,7 @@ fn check_others(sites: &Sites) -> Result<(), InvalidSpec> {
 
 /// Checks that each keyspace with a home has one, at a site that is named, and is not shared.
 fn check_homes(sites: &Sites) -> Result<(), InvalidSpec> {
+    let refuse = |value: &str, expected| Err(InvalidSpec::text("sites.homes", value, expected));
     for (at, home) in sites.homes.iter().enumerate() {
         let is_known =
             home.site == sites.name || sites.others.iter().any(|it| it.name == home.site);
@@ -86,26 +72,17 @@ fn check_homes(sites: &Sites) -> Result<(), InvalidSpec> {
             .iter()
             .any(|it| it.keyspace == home.keyspace);
         let is_name = KeyspaceName::new(&home.keyspace).is_ok();
-        let (value, expected) = if !is_known {
-            (
-                &home.site,
-                "the name of this site or of one in sites.others",
-            )
-        } else if !is_name || has_another || sites.keyspaces.contains(&home.keyspace) {
-            (
-                &home.keyspace,
-                "a keyspace that has no other home and is not in sites.keyspaces",
-            )
-        } else if !is_address(&home.address) {
-            (&home.address, "an address such as orders.example:9600")
-        } else {
-            continue;
-        };
-        return Err(InvalidSpec::Text {
-            field: "sites.homes",
-            value: value.clone(),
-            expected,
-        });
+        if !is_known {
+            let expected = "the name of this site or of one in sites.others";
+            return refuse(&home.site, expected);
+        }
+        if !is_name || has_another || sites.keyspaces.contains(&home.keyspace) {
+            let expected = "a keyspace that has no other home and is not in sites.keyspaces";
+            return refuse(&home.keyspace, expected);
+        }
+        if !is_address(&home.address) {
+            return refuse(&home.address, "an address such as orders.example:9600");
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! CEL rules in the CRD have refused most mistakes already. This step repeats the checks that the other steps rely on,
 //! because an older CRD may be installed, and adds those that no rule on a single object can make.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_ring::NodeId;
@@ -87,6 +87,17 @@ pub(crate) enum InvalidSpec {
         /// Description of the valid form.
         expected: &'static str,
     },
+}
+
+impl InvalidSpec {
+    /// Returns the error for a text that does not have the expected form.
+    pub(super) fn text(field: &'static str, value: &str, expected: &'static str) -> Self {
+        Self::Text {
+            field,
+            value: value.to_owned(),
+            expected,
+        }
+    }
 }
 
 /// Defaults from the operator's installation, for nodes whose cluster does not specify them.
@@ -263,10 +274,9 @@ pub(crate) fn validate(
         nodes,
         bytes_per_second: rate(&spec.rebalance.max_bytes_per_second)?,
         streams_per_node: spec.rebalance.streams_per_node,
-        replace_after: duration(&spec.replace_after).ok_or_else(|| InvalidSpec::Text {
-            field: "replaceAfter",
-            value: spec.replace_after.clone(),
-            expected: "a number and s, m, h or d, such as 15m",
+        replace_after: duration(&spec.replace_after).ok_or_else(|| {
+            let expected = "a number and s, m, h or d, such as 15m";
+            InvalidSpec::text("replaceAfter", &spec.replace_after, expected)
         })?,
         approval: spec.approval,
         approved: cluster
@@ -279,22 +289,16 @@ pub(crate) fn validate(
 
 fn rate(text: &str) -> Result<u64, InvalidSpec> {
     let rate = bytes(text).filter(|bytes| *bytes > 0);
-    rate.ok_or_else(|| InvalidSpec::Text {
-        field: "rebalance.maxBytesPerSecond",
-        value: text.to_owned(),
-        expected: "bytes above 0, such as 50Mi",
-    })
+    let expected = "bytes above 0, such as 50Mi";
+    rate.ok_or_else(|| InvalidSpec::text("rebalance.maxBytesPerSecond", text, expected))
 }
 
 fn valid_traces(traces: &Traces) -> Result<Traces, InvalidSpec> {
-    let parsed = traces.endpoint.parse::<http::Uri>();
-    parsed
-        .map(|_| traces.clone())
-        .map_err(|_| InvalidSpec::Text {
-            field: "traces.endpoint",
-            value: traces.endpoint.clone(),
-            expected: "an address such as http://collector:4317",
-        })
+    let (endpoint, expected) = (&traces.endpoint, "an address such as http://collector:4317");
+    match endpoint.parse::<http::Uri>() {
+        Ok(_) => Ok(traces.clone()),
+        Err(_) => Err(InvalidSpec::text("traces.endpoint", endpoint, expected)),
+    }
 }
 
 /// Returns the disks that a person has named as destroyed.
@@ -303,14 +307,9 @@ pub(super) fn destroyed(cluster: &KVCluster) -> Result<BTreeSet<NodeId>, Invalid
         return Ok(BTreeSet::new());
     };
     let ids = text.split(',').map(str::trim).filter(|id| !id.is_empty());
-    let read = |id: &str| {
-        id.parse().map_err(|_| InvalidSpec::Text {
-            field: names::DESTROYED_ANNOTATION,
-            value: id.to_owned(),
-            expected: "identities of nodes (spec.nodes of the KVRing), separated by commas",
-        })
-    };
-    ids.map(read).collect()
+    let expected = "identities of nodes (spec.nodes of the KVRing), separated by commas";
+    let invalid = |id| InvalidSpec::text(names::DESTROYED_ANNOTATION, id, expected);
+    ids.map(|id| id.parse().map_err(|_| invalid(id))).collect()
 }
 
 fn check_name(name: &str, max: usize) -> Result<(), InvalidSpec> {
@@ -325,31 +324,23 @@ fn check_name(name: &str, max: usize) -> Result<(), InvalidSpec> {
 }
 
 /// Returns the pools by name. If only one pool has nodes and `spec.nodes` is set, that number counts.
-fn valid_pools(pools: &[Pool], nodes: Option<i32>) -> Result<BTreeMap<String, Pool>, InvalidSpec> {
-    let mut seen = HashSet::new();
-    for pool in pools {
+fn valid_pools(asked: &[Pool], nodes: Option<i32>) -> Result<BTreeMap<String, Pool>, InvalidSpec> {
+    let mut pools = BTreeMap::new();
+    for pool in asked {
         check_name(&pool.name, MAX_POOL_NAME)?;
-        if !seen.insert(pool.name.as_str()) {
+        if pools.insert(pool.name.clone(), pool.clone()).is_some() {
             return Err(InvalidSpec::DuplicatePool(pool.name.clone()));
         }
     }
-    let mut pools: BTreeMap<String, Pool> = pools
-        .iter()
-        .map(|pool| (pool.name.clone(), pool.clone()))
-        .collect();
     let mut with_nodes = pools.values_mut().filter(|pool| pool.nodes > 0);
     if let (Some(nodes), Some(pool), None) = (nodes, with_nodes.next(), with_nodes.next()) {
         pool.nodes = nodes;
     }
     for pool in pools.values() {
-        in_range(
-            "pools[].nodes",
-            pool.nodes,
-            0,
-            MAX_NODES_PER_POOL,
-            "from 0 to 1000",
-        )?;
-        in_range("pools[].capacity", pool.capacity, 1, 1000, "from 1 to 1000")?;
+        let fits = (0..=MAX_NODES_PER_POOL).contains(&pool.nodes);
+        require(fits, "pools[].nodes", pool.nodes, "from 0 to 1000")?;
+        let fits = (1..=1000).contains(&pool.capacity);
+        require(fits, "pools[].capacity", pool.capacity, "from 1 to 1000")?;
     }
     Ok(pools)
 }
@@ -357,59 +348,38 @@ fn valid_pools(pools: &[Pool], nodes: Option<i32>) -> Result<BTreeMap<String, Po
 fn valid_ring(cluster: &KVCluster, nodes: usize) -> Result<(u8, u32), InvalidSpec> {
     let spec = &cluster.spec;
     let (factor, partitions) = (spec.replication_factor, spec.partitions);
-    in_range("replicationFactor", factor, 1, 9, "from 1 to 9")?;
-    in_range(
-        "partitions",
-        partitions,
-        1,
-        MAX_PARTITIONS,
-        "a power of two from 1 to 16384",
-    )?;
-    let (factor_u8, partitions_u32) = (
-        u8::try_from(factor).expect("checked to be from 1 to 9"),
-        u32::try_from(partitions).expect("checked to be positive"),
-    );
-    if !partitions_u32.is_power_of_two() {
-        return Err(InvalidSpec::Number {
-            field: "partitions",
-            value: i64::from(partitions),
-            expected: "a power of two from 1 to 16384",
-        });
-    }
+    let fits = (1..=9).contains(&factor);
+    require(fits, "replicationFactor", factor, "from 1 to 9")?;
+    let fits =
+        (1..=MAX_PARTITIONS).contains(&partitions) && partitions.cast_unsigned().is_power_of_two();
+    let expected = "a power of two from 1 to 16384";
+    require(fits, "partitions", partitions, expected)?;
+    let factor_u8 = u8::try_from(factor).expect("checked to be from 1 to 9");
     if nodes < usize::from(factor_u8) {
         return Err(InvalidSpec::TooFewNodes { factor, nodes });
     }
-    if nodes > MAX_NODES {
-        return Err(InvalidSpec::Number {
-            field: "pools[].nodes",
-            value: int64(nodes),
-            expected: "at most 1024 in all pools together",
-        });
-    }
+    let expected = "at most 1024 in all pools together";
+    require(nodes <= MAX_NODES, "pools[].nodes", nodes, expected)?;
     // From some 250 nodes on, the text of all owners would not fit into the KVRing.
-    if factor == 9 && partitions == MAX_PARTITIONS && nodes > 200 {
-        return Err(InvalidSpec::Number {
-            field: "pools[].nodes",
-            value: int64(nodes),
-            expected: "at most 200 in all pools together, with 9 copies of 16384 partitions",
-        });
-    }
-    Ok((factor_u8, partitions_u32))
+    let is_too_long = factor == 9 && partitions == MAX_PARTITIONS && nodes > 200;
+    let expected = "at most 200 in all pools together, with 9 copies of 16384 partitions";
+    require(!is_too_long, "pools[].nodes", nodes, expected)?;
+    Ok((factor_u8, partitions.cast_unsigned()))
 }
 
-fn in_range(
+/// Refuses a number unless it fits.
+fn require(
+    fits: bool,
     field: &'static str,
-    value: i32,
-    least: i32,
-    most: i32,
+    value: impl TryInto<i64>,
     expected: &'static str,
 ) -> Result<(), InvalidSpec> {
-    if (least..=most).contains(&value) {
+    if fits {
         return Ok(());
     }
     Err(InvalidSpec::Number {
         field,
-        value: i64::from(value),
+        value: int64(value),
         expected,
     })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::Display;
 
 /// The Service for clients. Each field is as in a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
@@ -29,7 +30,9 @@ pub struct ClientService {
 }
 
 /// From where clients reach the nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display,
+)] // displayed as Kubernetes spells it
 pub enum ServiceType {
     /// From within the Kubernetes cluster.
     #[default]
@@ -38,15 +41,4 @@ pub enum ServiceType {
     NodePort,
     /// Through a load balancer.
     LoadBalancer,
-}
-
-impl ServiceType {
-    /// As Kubernetes spells it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::ClusterIP => "ClusterIP",
-            Self::NodePort => "NodePort",
-            Self::LoadBalancer => "LoadBalancer",
-        }
-    }
 }

@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::Display;
 
 use crate::crd::kvcluster::{copies, name_or_number};
 
@@ -135,8 +136,9 @@ pub struct KVKeyspaceSpec {
 }
 
 /// What becomes of concurrent writes. Immutable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum ConflictPolicy {
     /// All are kept until a client merges them.
     Siblings,
@@ -149,8 +151,9 @@ pub enum ConflictPolicy {
 }
 
 /// What an acknowledgement promises.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum Durability {
     /// The write is on disks.
     Sync,
@@ -159,45 +162,14 @@ pub enum Durability {
 }
 
 /// Which keys of a cache go first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum Eviction {
     /// Those that nobody has read for the longest time.
     Lru,
     /// Those that are read seldom.
     Lfu,
-}
-
-impl Eviction {
-    /// As nodes spell it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Lru => "lru",
-            Self::Lfu => "lfu",
-        }
-    }
-}
-
-impl ConflictPolicy {
-    /// As nodes spell it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Siblings => "siblings",
-            Self::Lww => "lww",
-            Self::Types => "types",
-            Self::Strong => "strong",
-        }
-    }
-}
-
-impl Durability {
-    /// As nodes spell it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Sync => "sync",
-            Self::Async => "async",
-        }
-    }
 }
 
 /// What the operator says of a keyspace.

@@ -93,67 +93,57 @@ pub enum DesiredNodeState {
 
 /// What the operator saw of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub struct KVNodeStatus {
     /// Stable DNS name of the node.
-    #[serde(default)]
     pub address: String,
     /// What the node is doing.
-    #[serde(default)]
     pub phase: NodePhase,
     /// Epoch of the placement that the node holds; 0 for none.
-    #[serde(default)]
     pub ring_epoch: i64,
     /// Partitions that it holds a copy of.
-    #[serde(default)]
     pub vnodes: i64,
     /// Bytes of data on its disk, rounded to whole 64 MiB.
-    #[serde(default)]
     pub data_bytes: i64,
     /// Free bytes of its disk, rounded to whole GiB.
-    #[serde(default)]
     pub disk_free_bytes: i64,
     /// Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow` makes the next one as large.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<i64>,
     /// Its restart count: it rises each time that its data directory is opened, and by much after a lost or restored disk.
-    #[serde(default)]
     pub generation: i64,
     /// Version of the program that it runs.
-    #[serde(default)]
     pub version: String,
     /// The revision with which it served last; empty once it has tried another. A rollout is not over while `spec.revision` differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub served_revision: Option<String>,
     /// Since when Kubernetes has not had the machine that the node's disk is on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub machine_gone_since: Option<Time>,
     /// Since when the ring's node of this name has not answered, or another disk has in its place.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Time>,
     /// Of its copies, those that are being filled or mended, and do not answer for all of their keys.
-    #[serde(default)]
     pub vnodes_unsound: i64,
     /// Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
-    #[serde(default)]
     pub repairs_needed: i64,
     /// Since when it has needed such comparisons, or since when their number has not fallen to a new low.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs_since: Option<Time>,
     /// The lowest that their number has fallen to; absent until it falls.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub repairs_fewest: Option<i64>,
     /// What is wrong with it, in words. Absent where nothing is known to be.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// Since when it has not answered the operator, though its pod is ready.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<Time>,
     /// The certificate and the terms that it was given last: how it connects, whom it believes, and since when, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates: Option<String>,
     /// The certificate and the terms that it last reported to use, in the same form as `certificates`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_used: Option<String>,
 }
 

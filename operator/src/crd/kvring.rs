@@ -11,13 +11,14 @@
     reason = "KubeSchema copies each struct into a function"
 )]
 
-use std::fmt::Write as _;
+use std::fmt::Display;
 use std::num::NonZeroU32;
 
 use annulus_ring::{
     Capacity, HashSeed, Move, Node, NodeAddresses, NodeId, NodeIndex, NodeState, PartitionCount,
     Placement, PlacementDocument, PlacementError, ReplicationFactor, RingEpoch, Zone,
 };
+use itertools::Itertools as _;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -194,11 +195,7 @@ impl TryFrom<&KVRingSpec> for Placement {
 
     fn try_from(spec: &KVRingSpec) -> Result<Self, Self::Error> {
         let number = |field, value: i32| u32::try_from(value).map_err(|_| bad(field, value));
-        let nodes = spec
-            .nodes
-            .iter()
-            .map(Node::try_from)
-            .collect::<Result<_, _>>()?;
+        let nodes = spec.nodes.iter().map(Node::try_from).try_collect()?;
         let factor = u8::try_from(spec.replication_factor)
             .ok()
             .and_then(|factor| ReplicationFactor::new(factor).ok())
@@ -212,11 +209,7 @@ impl TryFrom<&KVRingSpec> for Placement {
             replication_factor: factor,
             nodes,
             owners: owners_parsed(&spec.owners, factor)?,
-            moves: spec
-                .moves
-                .iter()
-                .map(Move::try_from)
-                .collect::<Result<_, _>>()?,
+            moves: spec.moves.iter().map(Move::try_from).try_collect()?,
             format: 1, // the record does not name it: the fingerprint tells a later one
             fingerprint: Some(hex("fingerprint", &spec.fingerprint)?),
         };
@@ -271,18 +264,8 @@ impl TryFrom<&RingNode> for Node {
 }
 
 fn owners_text(placement: &Placement) -> String {
-    let mut text = String::new();
-    for partition in placement.partitions().ids() {
-        for (at, owner) in placement.owners(partition).iter().enumerate() {
-            let separator = match (at, text.is_empty()) {
-                (_, true) => "",
-                (0, false) => " ",
-                (_, false) => ",",
-            };
-            write!(text, "{separator}{}", owner.0).expect("writing to a string cannot fail");
-        }
-    }
-    text
+    let row = |id| placement.owners(id).iter().map(|it| it.0).format(",");
+    placement.partitions().ids().map(row).join(" ")
 }
 
 /// Rows with fewer owners than `factor` are filled with vacant places.
@@ -345,11 +328,7 @@ fn parsed<T: std::str::FromStr>(field: &'static str, text: &str) -> Result<T, Ri
     text.parse().map_err(|_| bad(field, text))
 }
 
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "callers hand over numbers as they are"
-)]
-fn bad(field: &'static str, value: impl ToString) -> RingDocumentError {
+fn bad(field: &'static str, value: impl Display) -> RingDocumentError {
     RingDocumentError::Field {
         field,
         value: value.to_string(),

@@ -93,18 +93,16 @@ pub enum UserRight {
 
 /// What became of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub struct KVUserStatus {
     /// The `metadata.generation` that this status speaks of.
-    #[serde(default)]
     pub observed_generation: i64,
     /// The Secret is there, and all nodes that serve know the user as the spec has it.
-    #[serde(default)]
     pub ready: bool,
     /// What is missing, in words.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// What the Secret was made from: with something else it is written anew.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }

@@ -59,26 +59,19 @@ pub struct PodTemplate {
 impl PodTemplate {
     /// Lays another template over this one: what that one says counts. Labels and annotations come together.
     pub(crate) fn under(&self, over: &Self) -> Self {
-        let over = over.clone();
-        let metadata = match (&self.metadata, over.metadata) {
-            (Some(under), Some(over)) => Some(under.under(over)),
-            (under, over) => over.or_else(|| under.clone()),
-        };
+        let (under, over) = (self.clone(), over.clone());
         Self {
-            metadata,
-            image_pull_secrets: over
-                .image_pull_secrets
-                .or_else(|| self.image_pull_secrets.clone()),
-            node_selector: over.node_selector.or_else(|| self.node_selector.clone()),
-            tolerations: over.tolerations.or_else(|| self.tolerations.clone()),
-            affinity: over.affinity.or_else(|| self.affinity.clone()),
-            priority_class_name: over
-                .priority_class_name
-                .or_else(|| self.priority_class_name.clone()),
-            scheduler_name: over.scheduler_name.or_else(|| self.scheduler_name.clone()),
-            security_context: over
-                .security_context
-                .or_else(|| self.security_context.clone()),
+            metadata: match (under.metadata, over.metadata) {
+                (Some(under), Some(over)) => Some(under.under(over)),
+                (under, over) => over.or(under),
+            },
+            image_pull_secrets: over.image_pull_secrets.or(under.image_pull_secrets),
+            node_selector: over.node_selector.or(under.node_selector),
+            tolerations: over.tolerations.or(under.tolerations),
+            affinity: over.affinity.or(under.affinity),
+            priority_class_name: over.priority_class_name.or(under.priority_class_name),
+            scheduler_name: over.scheduler_name.or(under.scheduler_name),
+            security_context: over.security_context.or(under.security_context),
         }
     }
 

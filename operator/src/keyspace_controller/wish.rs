@@ -3,7 +3,7 @@
 use annulus_proto::kv::v1::{Keyspace, KeyspaceRules};
 use kube::ResourceExt;
 
-use crate::crd::{ConflictPolicy, Durability, Eviction, KVCluster, KVKeyspace};
+use crate::crd::{ConflictPolicy, Durability, KVCluster, KVKeyspace};
 use crate::names::SUCCEEDS_ANNOTATION;
 
 /// Default limit of a value's size in bytes.
@@ -83,27 +83,17 @@ pub(super) fn wanted(keyspace: &KVKeyspace, cluster: &KVCluster, managed_by: Str
     } else {
         (0, Durability::Sync)
     };
-    let max_value_bytes = spec
-        .max_value_bytes
-        .and_then(|bytes| u64::try_from(bytes).ok());
+    let bytes = |asked: Option<i64>| u64::try_from(asked?).ok();
     let rules = KeyspaceRules {
-        conflict: spec.conflict.map(ConflictPolicy::as_str).map(str::to_owned),
+        conflict: spec.conflict.map(|it| it.to_string()),
         read: level(spec.read.as_deref(), &usual.read),
         write: level(spec.write.as_deref(), &usual.write),
         default_ttl: Some(spec.default_ttl_seconds.unwrap_or(usual_ttl)),
-        durability: Some(
-            spec.durability
-                .unwrap_or(usual_durability)
-                .as_str()
-                .to_owned(),
-        ),
-        max_value_bytes: Some(max_value_bytes.unwrap_or(MAX_VALUE_BYTES)),
+        durability: Some(spec.durability.unwrap_or(usual_durability).to_string()),
+        max_value_bytes: Some(bytes(spec.max_value_bytes).unwrap_or(MAX_VALUE_BYTES)),
         allow_sloppy: Some(spec.allow_sloppy),
-        evict: spec.evict.map(Eviction::as_str).map(str::to_owned),
-        max_bytes: is_cache.then(|| {
-            let bytes = spec.max_bytes.and_then(|bytes| u64::try_from(bytes).ok());
-            bytes.unwrap_or_default()
-        }),
+        evict: spec.evict.map(|it| it.to_string()),
+        max_bytes: is_cache.then(|| bytes(spec.max_bytes).unwrap_or_default()),
     };
     Keyspace {
         name: name(keyspace),

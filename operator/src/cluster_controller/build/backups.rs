@@ -3,14 +3,15 @@
 use annulus_tls::SITE_HOST;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, EnvFromSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec,
-    PodTemplateSpec, SecretEnvSource, Volume, VolumeMount,
+    Affinity, Container, EnvFromSource, EnvVar, PodSpec, PodTemplateSpec, SecretEnvSource,
 };
 use kube::api::ObjectMeta;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster_controller::build::pod::{container_security, pod_security, requirements};
+use crate::cluster_controller::build::pod::{
+    claim_volume, container_security, mount, pod_security, requirements, variable,
+};
 use crate::cluster_controller::build::{annotations, cluster_meta, with};
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
@@ -96,10 +97,10 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
         restart_policy: Some("Never".to_owned()),
         security_context: Some(pod_security(&template)),
         containers: vec![Container {
-            volume_mounts: claim.map(|_| vec![mount()]),
+            volume_mounts: claim.map(|_| vec![mount("backups", MOUNT, false)]),
             ..container(cluster, asked, (image, &place))
         }],
-        volumes: claim.map(|(name, _)| vec![volume(name)]),
+        volumes: claim.map(|(name, _)| vec![claim_volume("backups", name)]),
         affinity: machines.map(|machines| Affinity {
             node_affinity: Some(machines),
             ..Affinity::default()
@@ -143,11 +144,7 @@ fn container(cluster: &ValidCluster, asked: &Backups, (image, place): (&str, &st
 ///
 /// One that users provide need not have the Service's name: no public authority signs that. Earlier images ignore the variable.
 fn issued_certificate() -> EnvVar {
-    EnvVar {
-        name: "ANNULUS_TLS_HOST".to_owned(),
-        value: Some(SITE_HOST.to_owned()),
-        ..EnvVar::default()
-    }
+    variable("ANNULUS_TLS_HOST", SITE_HOST)
 }
 
 /// Returns the sources of environment variables: first the user that asks the nodes, where clients may be users, then
@@ -164,23 +161,4 @@ fn environment(cluster: &ValidCluster) -> Vec<EnvFromSource> {
         ..EnvFromSource::default()
     });
     sources.collect()
-}
-
-fn mount() -> VolumeMount {
-    VolumeMount {
-        name: "backups".to_owned(),
-        mount_path: MOUNT.to_owned(),
-        ..VolumeMount::default()
-    }
-}
-
-fn volume(claim: &str) -> Volume {
-    Volume {
-        name: "backups".to_owned(),
-        persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: claim.to_owned(),
-            read_only: None,
-        }),
-        ..Volume::default()
-    }
 }

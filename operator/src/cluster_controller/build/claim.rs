@@ -18,7 +18,8 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::RetentionPolicy;
 use crate::names;
 
-pub(super) fn claim(cluster: &ValidCluster, source: &NodeSource<'_>) -> PersistentVolumeClaim {
+/// Returns the node's volume claim.
+pub(crate) fn claim(cluster: &ValidCluster, source: &NodeSource<'_>) -> PersistentVolumeClaim {
     let storage = &source.pool.storage;
     let mut metadata = node_meta(cluster, source);
     if storage.when_deleted == RetentionPolicy::Delete {

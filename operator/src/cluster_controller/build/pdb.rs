@@ -14,7 +14,8 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::crd::int32;
 use crate::names;
 
-pub(super) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptionBudget {
+/// Returns the budget, which limits how many nodes voluntary evictions may take away.
+pub(crate) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptionBudget {
     let stay = int32(evictions.must_stay());
     let members = LabelSelectorRequirement {
         key: names::NODE_LABEL.to_owned(),

@@ -73,7 +73,7 @@ pub(crate) fn pod(
         variables.push(from_metadata("ANNULUS_NODE_CLUSTER_ID", &field));
     }
     let volumes = spec.volumes.get_or_insert_default();
-    volumes.insert(0, data_volume(source.name));
+    volumes.insert(0, claim_volume("data", source.name));
     let mut mounts = spec.containers.iter().flat_map(|it| &it.volume_mounts);
     if mounts.any(|all| all.iter().any(|mount| mount.name == CERTIFICATES)) {
         let uid = node.metadata.uid.as_deref().unwrap_or_default();
@@ -202,11 +202,6 @@ fn variables(cluster: &ValidCluster) -> Vec<EnvVar> {
         from_metadata("POD_NAMESPACE", "metadata.namespace"),
         cluster_name_variable(cluster),
     ];
-    let variable = |name: &str, value: &str| EnvVar {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..EnvVar::default()
-    };
     all.push(if cluster.is_certified {
         variable("ANNULUS_NODE_TLS_DIR", CERTIFICATES_DIRECTORY)
     } else {
@@ -238,6 +233,14 @@ fn mounts(cluster: &ValidCluster) -> Vec<VolumeMount> {
     all
 }
 
+pub(super) fn variable(name: &str, value: &str) -> EnvVar {
+    EnvVar {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+        ..EnvVar::default()
+    }
+}
+
 fn from_metadata(name: &str, field: &str) -> EnvVar {
     EnvVar {
         name: name.to_owned(),
@@ -255,11 +258,8 @@ fn from_metadata(name: &str, field: &str) -> EnvVar {
 /// Returns the variable with the cluster's name, which tells the node from one that runs on a copy of its disk
 /// elsewhere. The namespace is the pod's, even if all objects were copied with the disks.
 fn cluster_name_variable(cluster: &ValidCluster) -> EnvVar {
-    EnvVar {
-        name: "ANNULUS_NODE_CLUSTER_NAME".to_owned(),
-        value: Some(format!("$(POD_NAMESPACE)/{}", cluster.name)),
-        ..EnvVar::default()
-    }
+    let name = format!("$(POD_NAMESPACE)/{}", cluster.name);
+    variable("ANNULUS_NODE_CLUSTER_NAME", &name)
 }
 
 fn port(name: &str, number: i32) -> ContainerPort {
@@ -309,7 +309,7 @@ fn leave_first() -> Lifecycle {
     }
 }
 
-fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
+pub(super) fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
     VolumeMount {
         name: name.to_owned(),
         mount_path: path.to_owned(),
@@ -325,13 +325,13 @@ fn volume(name: &str) -> Volume {
     }
 }
 
-fn data_volume(claim: &str) -> Volume {
+pub(super) fn claim_volume(name: &str, claim: &str) -> Volume {
     Volume {
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
             claim_name: claim.to_owned(),
             read_only: None,
         }),
-        ..volume("data")
+        ..volume(name)
     }
 }
 

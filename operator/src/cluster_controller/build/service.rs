@@ -11,13 +11,13 @@ use crate::names;
 
 /// Returns the Service for clients, which leads to any node that serves. Fields that the user does not specify are left
 /// to Kubernetes.
-pub(super) fn clients(cluster: &ValidCluster) -> Service {
+pub(crate) fn clients_service(cluster: &ValidCluster) -> Service {
     let (name, ports) = (cluster.name.clone(), client_ports(cluster).into());
     to_nodes(cluster, name, ports, cluster.service.as_ref())
 }
 
 /// Returns the Service for nodes of other sites; `None` if there are none.
-pub(crate) fn sites(cluster: &ValidCluster) -> Option<Service> {
+pub(crate) fn sites_service(cluster: &ValidCluster) -> Option<Service> {
     let sites = cluster.linked_sites()?;
     let name = names::sites_service(&cluster.name);
     let ports = vec![port("sites", names::SITES_PORT, None)];
@@ -41,7 +41,7 @@ fn to_nodes(
             let annotations = metadata.annotations.get_or_insert_default();
             annotations.extend(asked.annotations);
         }
-        spec.type_ = Some(asked.r#type.as_str().to_owned());
+        spec.type_ = Some(asked.r#type.to_string());
         spec.load_balancer_class = asked.load_balancer_class;
         spec.ip_family_policy = asked.ip_family_policy;
         spec.ip_families = Some(asked.ip_families).filter(|it| !it.is_empty());
@@ -69,7 +69,7 @@ pub(crate) fn with_families(mut desired: Service, live: Option<&Service>) -> Ser
 
 /// Returns the Service for traffic between nodes. It gives each pod a stable DNS name even before the pod is ready,
 /// because nodes must find each other to become ready.
-pub(super) fn peers(cluster: &ValidCluster) -> Service {
+pub(crate) fn peers_service(cluster: &ValidCluster) -> Service {
     let mut ports = Vec::from(client_ports(cluster));
     ports.push(port("peer", names::PEER_PORT, None));
     ports.push(port("admin", names::ADMIN_PORT, None));

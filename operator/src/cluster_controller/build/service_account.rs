@@ -6,7 +6,8 @@ use crate::cluster_controller::build::cluster_meta;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::names;
 
-pub(super) fn service_account(cluster: &ValidCluster) -> ServiceAccount {
+/// Returns the service account of the nodes, which has no rights in Kubernetes.
+pub(crate) fn service_account(cluster: &ValidCluster) -> ServiceAccount {
     ServiceAccount {
         metadata: cluster_meta(cluster, names::service_account(&cluster.name)),
         automount_service_account_token: Some(false),

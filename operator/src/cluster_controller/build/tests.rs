@@ -1,20 +1,22 @@
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
 use super::pod::pod_template;
 use super::*;
+use crate::cluster_controller::dereference::NodeView;
+use crate::cluster_controller::node_record::record;
 use crate::cluster_controller::validate::validate;
 use crate::crd::{ClientEncryption, KVCluster, RetentionPolicy, Tls};
 use crate::fixtures;
 
 struct Built {
     cluster: ValidCluster,
-    objects: NodeObjects,
+    claim: PersistentVolumeClaim,
     pod: Pod,
     config: String,
 }
 
-fn built(cluster: &KVCluster, record: NodeRecord) -> Built {
+fn built(cluster: &KVCluster) -> Built {
     let cluster = validate(cluster, &fixtures::defaults()).unwrap();
     let seat = cluster.nodes["orders-default-0"].clone();
     let pool = cluster.pools["default"].clone();
@@ -22,19 +24,25 @@ fn built(cluster: &KVCluster, record: NodeRecord) -> Built {
         name: "orders-default-0",
         seat: &seat,
         pool: &pool,
-        record,
     };
-    let mut objects = node_objects(&cluster, &source);
-    objects.node.metadata.uid = Some("node-uid".into());
+    let claim = claim(&cluster, &source);
+    let mut node = unseen_node(&cluster, &source);
+    node.metadata.uid = Some("node-uid".into());
     let kept = revision(&cluster, &pool, "node:1");
     let revision = Revision::read(&kept).unwrap();
-    let pod = pod(&cluster, &source, &objects.node, &revision);
+    let pod = pod(&cluster, &source, &node, &revision);
     Built {
         cluster,
-        objects,
+        claim,
         pod,
         config: kept.data.unwrap().remove("config.yaml").unwrap(),
     }
+}
+
+/// Returns the KVNode of a node of which nothing is known yet.
+fn unseen_node(cluster: &ValidCluster, source: &NodeSource<'_>) -> KVNode {
+    let spec = record(cluster, source, &NodeView::default(), None);
+    node(cluster, source, spec)
 }
 
 fn value<T: serde::Serialize>(object: &T) -> Value {
@@ -43,7 +51,7 @@ fn value<T: serde::Serialize>(object: &T) -> Value {
 
 #[test]
 fn a_pod_meets_the_restricted_standard() {
-    let pod = value(&built(&fixtures::cluster(3), NodeRecord::default()).pod);
+    let pod = value(&built(&fixtures::cluster(3)).pod);
     let spec = &pod["spec"];
     assert_eq!(spec["securityContext"]["runAsNonRoot"], true);
     assert_eq!(spec["securityContext"]["runAsUser"], 65532);
@@ -61,7 +69,7 @@ fn a_pod_meets_the_restricted_standard() {
 
 #[test]
 fn a_pod_has_a_stable_dns_name_and_its_own_disk() {
-    let built = built(&fixtures::cluster(3), NodeRecord::default());
+    let built = built(&fixtures::cluster(3));
     let pod = value(&built.pod);
     assert_eq!(pod["metadata"]["name"], "orders-default-0");
     assert_eq!(pod["spec"]["hostname"], "orders-default-0");
@@ -71,7 +79,7 @@ fn a_pod_has_a_stable_dns_name_and_its_own_disk() {
         "orders-default-0"
     );
     assert_eq!(
-        built.objects.claim.metadata.name.as_deref(),
+        built.claim.metadata.name.as_deref(),
         Some("orders-default-0")
     );
     assert_eq!(pod["metadata"]["ownerReferences"][0]["kind"], "KVNode");
@@ -81,19 +89,19 @@ fn a_pod_has_a_stable_dns_name_and_its_own_disk() {
 #[test]
 fn the_number_of_streams_is_told_where_it_is_another_than_usual() {
     let mut cluster = fixtures::cluster(3);
-    let usual = built(&cluster, NodeRecord::default()).config;
+    let usual = built(&cluster).config;
     assert!(!usual.contains("moves"));
     cluster.spec.rebalance.streams_per_node = 5;
-    let config = built(&cluster, NodeRecord::default()).config;
+    let config = built(&cluster).config;
     let config: Value = serde_yaml::from_str(&config).unwrap();
     assert_eq!(config["moves"], json!({"streams": 5}));
 }
 
 #[test]
 fn nodes_are_told_which_keyspaces_redis_clients_find() {
-    let usual = built(&fixtures::cluster(3), NodeRecord::default()).config;
+    let usual = built(&fixtures::cluster(3)).config;
     assert!(!usual.contains("redis"));
-    let config = built(&example("all-fields.yaml"), NodeRecord::default()).config;
+    let config = built(&example("all-fields.yaml")).config;
     let databases = "redis:\n  databases:\n    0: types\n    1: locks\n";
     assert!(config.contains(databases), "{config}");
 }
@@ -101,7 +109,7 @@ fn nodes_are_told_which_keyspaces_redis_clients_find() {
 #[test]
 fn nodes_are_told_who_collects_traces() {
     let told = |cluster: &KVCluster| {
-        let pod = value(&built(cluster, NodeRecord::default()).pod);
+        let pod = value(&built(cluster).pod);
         let variables = pod["spec"]["containers"][0]["env"].as_array().unwrap();
         let mut variables = variables.iter();
         let endpoint = variables.find(|it| it["name"] == "ANNULUS_NODE_TRACES_ENDPOINT");
@@ -114,7 +122,7 @@ fn nodes_are_told_who_collects_traces() {
 
 #[test]
 fn probes_ask_the_admin_port() {
-    let pod = value(&built(&fixtures::cluster(3), NodeRecord::default()).pod);
+    let pod = value(&built(&fixtures::cluster(3)).pod);
     let container = &pod["spec"]["containers"][0];
     assert_eq!(
         container["livenessProbe"]["httpGet"],
@@ -141,7 +149,7 @@ fn probes_ask_the_admin_port() {
 
 #[test]
 fn a_long_replay_is_no_reason_to_kill_a_node() {
-    let pod = value(&built(&fixtures::cluster(3), NodeRecord::default()).pod);
+    let pod = value(&built(&fixtures::cluster(3)).pod);
     let probe = &pod["spec"]["containers"][0]["startupProbe"];
     assert_eq!(probe["httpGet"], json!({"path": "/livez", "port": "admin"}));
     let seconds = |field: &str| probe[field].as_i64().unwrap();
@@ -150,7 +158,7 @@ fn a_long_replay_is_no_reason_to_kill_a_node() {
 
 #[test]
 fn a_node_leaves_the_services_before_it_stops() {
-    let pod = value(&built(&fixtures::cluster(3), NodeRecord::default()).pod);
+    let pod = value(&built(&fixtures::cluster(3)).pod);
     let leave = &pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"];
     let grace = &pod["spec"]["terminationGracePeriodSeconds"];
     assert_eq!((leave, grace), (&json!(3), &json!(63)));
@@ -160,7 +168,7 @@ fn a_node_leaves_the_services_before_it_stops() {
 fn zones_of_a_pool_bind_its_pods() {
     let mut cluster = fixtures::cluster(3);
     cluster.spec.pools[0].zones = vec!["a".into(), "b".into()];
-    let pod = value(&built(&cluster, NodeRecord::default()).pod);
+    let pod = value(&built(&cluster).pod);
     let term = &pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
         ["nodeSelectorTerms"][0];
     assert_eq!(
@@ -171,7 +179,7 @@ fn zones_of_a_pool_bind_its_pods() {
 
 #[test]
 fn the_configuration_says_where_everything_is() {
-    let config = built(&fixtures::cluster(3), NodeRecord::default()).config;
+    let config = built(&fixtures::cluster(3)).config;
     let config: Value = serde_yaml::from_str(&config).unwrap();
     assert_eq!(config["data_dir"], "/var/lib/annulus");
     assert_eq!(
@@ -190,7 +198,7 @@ fn the_block_cache_grows_with_the_memory_that_a_node_is_sure_of() {
     let mebibytes = |resources: Value| {
         let mut cluster = fixtures::cluster(3);
         cluster.spec.pools[0].resources = serde_json::from_value(resources).unwrap();
-        let config = built(&cluster, NodeRecord::default()).config;
+        let config = built(&cluster).config;
         let config: Value = serde_yaml::from_str(&config).unwrap();
         Some(config["storage"]["block_cache_bytes"].as_u64()? >> 20)
     };
@@ -204,7 +212,7 @@ fn the_block_cache_grows_with_the_memory_that_a_node_is_sure_of() {
 #[test]
 fn services_are_one_for_clients_and_one_between_nodes() {
     let cluster = validate(&fixtures::cluster(3), &fixtures::defaults()).unwrap();
-    let [clients, peers] = cluster_objects(&cluster, &Evictions::default()).services;
+    let [clients, peers] = [clients_service(&cluster), peers_service(&cluster)];
     let (clients, peers) = (value(&clients), value(&peers));
     assert_eq!(clients["metadata"]["name"], "orders");
     let ports: Vec<i64> = clients["spec"]["ports"]
@@ -230,7 +238,7 @@ fn the_service_for_clients_is_as_it_is_asked_for() {
     }))
     .unwrap();
     let cluster = validate(&cluster, &fixtures::defaults()).unwrap();
-    let [clients, peers] = cluster_objects(&cluster, &Evictions::default()).services;
+    let [clients, peers] = [clients_service(&cluster), peers_service(&cluster)];
     let service = value(&clients);
     assert_eq!(
         service["metadata"]["annotations"]["example.com/inner"],
@@ -254,8 +262,8 @@ fn the_service_for_clients_is_as_it_is_asked_for() {
 
 #[test]
 fn garbage_collection_never_takes_data_that_is_to_be_kept() {
-    let retained = built(&fixtures::cluster(3), NodeRecord::default());
-    assert_eq!(retained.objects.claim.metadata.owner_references, None);
+    let retained = built(&fixtures::cluster(3));
+    assert_eq!(retained.claim.metadata.owner_references, None);
     assert_eq!(
         context_key(&retained.cluster, [1; 32])
             .metadata
@@ -265,8 +273,8 @@ fn garbage_collection_never_takes_data_that_is_to_be_kept() {
 
     let mut cluster = fixtures::cluster(3);
     cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete;
-    let deleted = built(&cluster, NodeRecord::default());
-    let owners = deleted.objects.claim.metadata.owner_references.unwrap();
+    let deleted = built(&cluster);
+    let owners = deleted.claim.metadata.owner_references.unwrap();
     assert_eq!(
         owners[0].kind, "KVCluster",
         "a KVNode deleted by hand must not take its data"
@@ -314,9 +322,8 @@ fn a_certificate_is_for_one_node_and_only_where_it_is_asked_for() {
         name: "orders-default-0",
         seat: &seat,
         pool: &pool,
-        record: NodeRecord::default(),
     };
-    let mut node = node_objects(&cluster, &source).node;
+    let mut node = unseen_node(&cluster, &source);
     node.metadata.uid = Some("1a2b3c4d-0000".into());
     let kept = Revision::read(&revision(&cluster, &pool, "node:1")).unwrap();
     let made = pod(&cluster, &source, &node, &kept);
@@ -330,7 +337,7 @@ fn a_certificate_is_for_one_node_and_only_where_it_is_asked_for() {
     let volumes = made["spec"]["volumes"].as_array().unwrap();
     let secret = &volumes.last().unwrap()["secret"]["secretName"];
     assert_eq!(*secret, "orders-default-0-tls-1a2b3c4d");
-    let plain = built(&fixtures::cluster(3), NodeRecord::default()).pod;
+    let plain = built(&fixtures::cluster(3)).pod;
     assert!(!has_certificates(&plain));
     assert!(is_open(&value(&plain)), "it would not start otherwise");
 }
@@ -344,7 +351,7 @@ fn clients_are_shown_the_certificate_that_users_give() {
             client_secret: Some("orders-clients".into()),
             ..fixtures::plain()
         });
-        let pod = value(&built(&cluster, NodeRecord::default()).pod);
+        let pod = value(&built(&cluster).pod);
         let volumes = pod["spec"]["volumes"].as_array().unwrap();
         let mut secrets = volumes.iter().map(|it| &it["secret"]["secretName"]);
         secrets.any(|name| name == "orders-clients")
@@ -377,7 +384,7 @@ fn the_example_with_all_fields_can_be_carried_out() {
 fn the_example_for_production_reaches_the_pods() {
     let cluster = example("production.yaml");
     kube::core::cel::validate_cel(&cluster).unwrap();
-    let built = built(&cluster, NodeRecord::default());
+    let built = built(&cluster);
     let pod = value(&built.pod);
     let spec = &pod["spec"];
     assert_eq!(spec["imagePullSecrets"], json!([{"name": "registry"}]));
@@ -393,8 +400,8 @@ fn the_example_for_production_reaches_the_pods() {
     let metadata = &pod["metadata"];
     assert_eq!(metadata["annotations"]["example.com/scrape"], "true");
     assert_eq!(metadata["labels"]["annulus.dev/node"], "orders-default-0");
-    let [service, _] = cluster_objects(&built.cluster, &Evictions::default()).services;
-    for object in [&value(&service), &value(&built.objects.claim), &pod] {
+    let service = clients_service(&built.cluster);
+    for object in [&value(&service), &value(&built.claim), &pod] {
         assert_eq!(object["metadata"]["labels"]["example.com/team"], "shop");
     }
     for pool in built.cluster.pools.values() {
@@ -423,7 +430,7 @@ fn a_pod_template_never_takes_what_makes_a_pod_a_node() {
         "affinity": {"nodeAffinity": node},
     }))
     .unwrap();
-    let pod = value(&built(&cluster, NodeRecord::default()).pod);
+    let pod = value(&built(&cluster).pod);
     assert_eq!(
         pod["metadata"]["labels"]["annulus.dev/node"],
         "orders-default-0"
