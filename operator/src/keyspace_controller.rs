@@ -81,6 +81,16 @@ struct Verdict {
     message: String,
 }
 
+impl Verdict {
+    fn unready(reason: &'static str, message: String) -> Self {
+        Self {
+            status: "False",
+            reason,
+            message,
+        }
+    }
+}
+
 /// Returns whether the object has a say in this cluster. A deleted one has none once it was released, and none in a cluster
 /// that was created after its deletion, perhaps from the old disks.
 fn concerns(keyspace: &KVKeyspace, cluster: &KVCluster) -> bool {
@@ -135,19 +145,12 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
             set_finalizer(&keyspace, false, &context).await?;
             return Ok(Action::await_change());
         }
-        None => Verdict {
-            status: "False",
-            reason: "ClusterNotReady",
-            message: format!(
-                "there is no KVCluster {} that serves",
-                keyspace.spec.cluster
-            ),
-        },
-        Some(_) if waits => Verdict {
-            status: "False",
-            reason: DELETING,
-            message: why_kept(),
-        },
+        None => {
+            let cluster = &keyspace.spec.cluster;
+            let text = format!("there is no KVCluster {cluster} that serves");
+            Verdict::unready("ClusterNotReady", text)
+        }
+        Some(_) if waits => Verdict::unready(DELETING, why_kept()),
         Some(cluster) => {
             set_finalizer(&keyspace, true, &context).await?;
             let Some(addresses) = addresses(&keyspace, cluster, &context).await? else {
@@ -163,17 +166,9 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
                     reason: "AsWanted",
                     message: String::new(),
                 },
-                Err(failure) => Verdict {
-                    status: "False",
-                    reason: if is_to_go {
-                        DELETING
-                    } else if failure.is_final {
-                        "Refused"
-                    } else {
-                        "Retrying"
-                    },
-                    message: failure.message,
-                },
+                Err(failure) if is_to_go => Verdict::unready(DELETING, failure.message),
+                Err(failure) if failure.is_final => Verdict::unready("Refused", failure.message),
+                Err(failure) => Verdict::unready("Retrying", failure.message),
             }
         }
     };

@@ -69,11 +69,9 @@ pub(crate) async fn update_status<N: NodeClient>(
     if let Some(text) = unknown_disks {
         publish(cluster, Reason::UnknownDisk, text, context).await;
     }
-    for (reason, message) in milestones(cluster.operation(), new.operation.as_ref()) {
+    let milestones = milestones(cluster.operation(), new.operation.as_ref());
+    for (reason, message) in milestones.into_iter().chain(changes_to_tell(old, &new)) {
         publish(cluster, reason, &message, context).await;
-    }
-    for change in changes_to_tell(old, &new) {
-        publish(cluster, change.reason, &change.message, context).await;
     }
     nodes
 }
@@ -257,7 +255,7 @@ fn node_status(old: KVNodeStatus, address: String, view: &NodeView) -> KVNodeSta
     }
 }
 
-/// Returns the status with the fields that a node reports about itself.
+/// Returns the status with the fields that a node reports about itself. [`update_nodes`] sets all others.
 fn reported(address: String, report: &NodeReport, old: KVNodeStatus) -> KVNodeStatus {
     KVNodeStatus {
         address,

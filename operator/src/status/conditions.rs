@@ -55,8 +55,8 @@ fn if_told(facts: &Facts, news: Verdict) -> Verdict {
 /// Returns all conditions in their order. A condition whose status did not change keeps its time.
 pub(super) fn conditions(facts: &Facts, old: &[Condition], now: &Time) -> Vec<Condition> {
     ConditionType::ALL
-        .into_iter()
-        .map(|kind| {
+        .iter()
+        .map(|&kind| {
             let verdict = with_unknown_ring(kind, facts).unwrap_or_else(|| judge(kind, facts, old));
             let is_disconnected = verdict.reason == Reason::NodesDisconnected;
             let verdict = verdict.with(is_disconnected.then(why_disconnected).as_deref());
@@ -82,6 +82,9 @@ fn why_disconnected() -> String {
         "Does DNS resolve the nodes' names, and do NetworkPolicies and the network let them reach port {PEER_PORT}?"
     )
 }
+
+/// Why nothing can be said of a ring before its founding.
+const NO_RING: &str = "there is no ring yet";
 
 /// Why nothing can be said of a ring that was founded.
 const RING_UNKNOWN: &str = "the KVRing is missing or cannot be read";
@@ -111,17 +114,21 @@ fn with_unknown_ring(kind: ConditionType, facts: &Facts) -> Option<Verdict> {
 }
 
 fn judge(kind: ConditionType, facts: &Facts, old: &[Condition]) -> Verdict {
+    let of_ring = |rule: fn(&Facts, &RingFacts) -> Verdict| match &facts.ring {
+        Some(ring) => rule(facts, ring),
+        None => verdict(false, Reason::NotFounded, NO_RING),
+    };
     match kind {
         ConditionType::Ready => ready(facts),
         ConditionType::Reconciling => reconciling(facts),
         ConditionType::Stalled => stalled(facts),
-        ConditionType::Available => available(facts, old),
+        ConditionType::Available => available(of_ring(quorums), facts, old),
         ConditionType::Progressing => progressing(facts),
         ConditionType::Degraded => degraded(facts).with(facts.unknown_disks.as_deref()),
-        ConditionType::FullyReplicated => fully_replicated(facts),
-        ConditionType::TopologySatisfied => topology(facts),
-        ConditionType::MembershipConverged => converged(facts),
-        ConditionType::CopiesCompared => compared(facts),
+        ConditionType::FullyReplicated => of_ring(fully_replicated),
+        ConditionType::TopologySatisfied => of_ring(|_, ring| topology(ring)),
+        ConditionType::MembershipConverged => of_ring(converged),
+        ConditionType::CopiesCompared => of_ring(compared),
         ConditionType::DisruptionAllowed => disruption_allowed(facts),
         ConditionType::Encrypted => encrypted(facts),
         ConditionType::BackupsFailing => backups_failing(facts),
@@ -220,8 +227,7 @@ fn stalled(facts: &Facts) -> Verdict {
     }
 }
 
-fn available(facts: &Facts, old: &[Condition]) -> Verdict {
-    let quorums = quorums(facts);
+fn available(quorums: Verdict, facts: &Facts, old: &[Condition]) -> Verdict {
     match &facts.site_joining {
         Some(site) if !site.has_open_node && quorums.status != "False" => {
             verdict(false, Reason::SiteJoining, site.in_words())
@@ -243,43 +249,29 @@ fn still_connecting(facts: &Facts, old: &[Condition]) -> Option<Verdict> {
 }
 
 /// Tells whether every partition has its quorum.
-fn quorums(facts: &Facts) -> Verdict {
-    match &facts.ring {
-        None => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        Some(ring) if ring.availability.below_quorum > 0 => verdict(
-            false,
-            Reason::QuorumLost,
-            format!(
-                "{} of {} partitions are below their quorum; {}",
-                ring.availability.below_quorum,
-                ring.availability.partitions,
-                why_copies_lack(facts)
-            ),
-        ),
-        Some(ring) if ring.reach.below_quorum > 0 => {
-            let (below, all) = (ring.reach.below_quorum, ring.availability.partitions);
-            let apart = listed(&ring.reach.lasting);
-            let text = format!("{below} of {all} partitions are below their quorum: {apart}");
-            verdict(false, Reason::NodesDisconnected, text)
-        }
-        Some(ring) if ring.refusing > 0 => {
-            let (refusing, all) = (ring.refusing, ring.availability.partitions);
-            let full = facts.ailing(|ailment| ailment == Ailment::DiskFull);
-            let (reason, nodes) = full.unwrap_or((Reason::DiskFull, String::new()));
-            let text = format!("{refusing} of {all} partitions take no values: {nodes}");
-            verdict(false, reason, text)
-        }
-        Some(ring) if ring.doubtful > 0 => {
-            let (doubtful, all) = (ring.doubtful, ring.availability.partitions);
-            let (reason, why) = doubt(facts);
-            let text = format!("{doubtful} of {all} partitions may lack their quorum: {why}");
-            unknown(reason, text)
-        }
-        Some(_) => verdict(
-            true,
-            Reason::QuorumAvailable,
-            "every partition has its quorum",
-        ),
+fn quorums(facts: &Facts, ring: &RingFacts) -> Verdict {
+    let (below, all) = (ring.availability.below_quorum, ring.availability.partitions);
+    let (refusing, doubtful) = (ring.refusing, ring.doubtful);
+    if below > 0 {
+        let why = why_copies_lack(facts);
+        let text = format!("{below} of {all} partitions are below their quorum; {why}");
+        verdict(false, Reason::QuorumLost, text)
+    } else if ring.reach.below_quorum > 0 {
+        let (below, apart) = (ring.reach.below_quorum, listed(&ring.reach.lasting));
+        let text = format!("{below} of {all} partitions are below their quorum: {apart}");
+        verdict(false, Reason::NodesDisconnected, text)
+    } else if refusing > 0 {
+        let full = facts.ailing(|ailment| ailment == Ailment::DiskFull);
+        let (reason, nodes) = full.unwrap_or((Reason::DiskFull, String::new()));
+        let text = format!("{refusing} of {all} partitions take no values: {nodes}");
+        verdict(false, reason, text)
+    } else if doubtful > 0 {
+        let (reason, why) = doubt(facts);
+        let text = format!("{doubtful} of {all} partitions may lack their quorum: {why}");
+        unknown(reason, text)
+    } else {
+        let text = "every partition has its quorum";
+        verdict(true, Reason::QuorumAvailable, text)
     }
 }
 
@@ -325,7 +317,7 @@ fn degraded(facts: &Facts) -> Verdict {
     let apart = facts.ring.as_ref().and_then(|ring| ring.reach.fault());
     let apart = apart.filter(|_| grave.is_none());
     match (&facts.ring, apart.or_else(|| facts.ailing(|_| true))) {
-        (None, _) => verdict(false, Reason::NotFounded, "there is no ring yet"),
+        (None, _) => verdict(false, Reason::NotFounded, NO_RING),
         (Some(_), _) if !facts.all_ready() => {
             let (reason, message) = facts.not_serving();
             verdict(true, reason, message)
@@ -364,62 +356,38 @@ fn why_copies_lack(facts: &Facts) -> String {
     }
 }
 
-fn fully_replicated(facts: &Facts) -> Verdict {
-    match &facts.ring {
-        None => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        Some(ring) if ring.availability.below_full > 0 => verdict(
-            false,
-            Reason::CopiesMissing,
-            format!(
-                "{} of {} partitions lack a copy; {}",
-                ring.availability.below_full,
-                ring.availability.partitions,
-                why_copies_lack(facts)
-            ),
-        ),
-        Some(_) => {
-            let is_partial =
-                |it: Ailment| matches!(it, Ailment::MendsCopies | Ailment::LacksWrites);
-            match facts.ailing(is_partial) {
-                Some((reason, nodes)) => verdict(false, reason, nodes),
-                None => if_told(facts, verdict(true, Reason::AllCopies, "")),
-            }
-        }
+fn fully_replicated(facts: &Facts, ring: &RingFacts) -> Verdict {
+    let (below, all) = (ring.availability.below_full, ring.availability.partitions);
+    if below > 0 {
+        let why = why_copies_lack(facts);
+        let text = format!("{below} of {all} partitions lack a copy; {why}");
+        return verdict(false, Reason::CopiesMissing, text);
+    }
+    match facts.ailing(|it| matches!(it, Ailment::MendsCopies | Ailment::LacksWrites)) {
+        Some((reason, nodes)) => verdict(false, reason, nodes),
+        None => if_told(facts, verdict(true, Reason::AllCopies, "")),
     }
 }
 
-fn topology(facts: &Facts) -> Verdict {
-    match &facts.ring {
-        None => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        Some(ring) if ring.machines.shared > 0 => {
-            verdict(false, Reason::MachinesShared, on_one_machine(ring))
-        }
-        Some(ring) if ring.spread.crowded > 0 => verdict(
-            false,
-            Reason::ZonesCrowded,
-            format!(
-                "{} partitions are in fewer zones than possible",
-                ring.spread.crowded
-            ),
-        ),
-        Some(ring) if ring.spread.zones == 0 => unknown(Reason::NoZones, "no zone is known"),
-        Some(ring) if !ring.without_zone.is_empty() => {
-            let text = format!("no zone is known of {}", listed(&ring.without_zone));
-            unknown(Reason::NoZones, text)
-        }
+fn topology(ring: &RingFacts) -> Verdict {
+    let (zones, crowded, exposed) = (ring.spread.zones, ring.spread.crowded, ring.spread.exposed);
+    if ring.machines.shared > 0 {
+        verdict(false, Reason::MachinesShared, on_one_machine(ring))
+    } else if crowded > 0 {
+        let text = format!("{crowded} partitions are in fewer zones than possible");
+        verdict(false, Reason::ZonesCrowded, text)
+    } else if zones == 0 {
+        unknown(Reason::NoZones, "no zone is known")
+    } else if !ring.without_zone.is_empty() {
+        let text = format!("no zone is known of {}", listed(&ring.without_zone));
+        unknown(Reason::NoZones, text)
+    } else if zones > 1 && exposed > 0 {
         // Of a ring in a single zone, nobody expects that it outlasts the zone.
-        Some(ring) if ring.spread.zones > 1 && ring.spread.exposed > 0 => {
-            let (exposed, zones) = (ring.spread.exposed, ring.spread.zones);
-            let text = format!(
-                "{exposed} partitions would lose their majority with one of the {zones} zones"
-            );
-            verdict(false, Reason::TooFewZones, text)
-        }
-        Some(ring) => verdict(
-            true,
-            Reason::ZonesSpread,
-            format!("{} zones", ring.spread.zones),
-        ),
+        let text =
+            format!("{exposed} partitions would lose their majority with one of the {zones} zones");
+        verdict(false, Reason::TooFewZones, text)
+    } else {
+        verdict(true, Reason::ZonesSpread, format!("{zones} zones"))
     }
 }
 
@@ -436,38 +404,25 @@ fn on_one_machine(ring: &RingFacts) -> String {
     )
 }
 
-fn converged(facts: &Facts) -> Verdict {
-    match &facts.ring {
-        None => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        Some(ring) if ring.pending.is_empty() => {
-            let text = format!("epoch {}", ring.epoch);
-            if_told(facts, verdict(true, Reason::Converged, text))
-        }
-        Some(ring) => verdict(
-            false,
-            Reason::PlacementPending,
-            format!(
-                "not known to hold epoch {}: {}",
-                ring.epoch,
-                listed(&ring.pending)
-            ),
-        ),
+fn converged(facts: &Facts, ring: &RingFacts) -> Verdict {
+    let (epoch, pending) = (ring.epoch, &ring.pending);
+    if pending.is_empty() {
+        let text = format!("epoch {epoch}");
+        return if_told(facts, verdict(true, Reason::Converged, text));
     }
+    let text = format!("not known to hold epoch {epoch}: {}", listed(pending));
+    verdict(false, Reason::PlacementPending, text)
 }
 
-fn compared(facts: &Facts) -> Verdict {
-    match &facts.ring {
-        None => verdict(false, Reason::NotFounded, "there is no ring yet"),
-        Some(ring) if !ring.overdue.is_empty() => verdict(
-            false,
-            Reason::ComparisonsOverdue,
-            format!("at {}", listed(&ring.overdue)),
-        ),
-        Some(ring) if facts.silent.is_empty() && !ring.unheard.is_empty() => unknown(
-            facts.not_serving().0,
-            format!("not told by {}", listed(&ring.unheard)),
-        ),
-        Some(_) => if_told(facts, verdict(true, Reason::ComparedInTime, "")),
+fn compared(facts: &Facts, ring: &RingFacts) -> Verdict {
+    if !ring.overdue.is_empty() {
+        let text = format!("at {}", listed(&ring.overdue));
+        verdict(false, Reason::ComparisonsOverdue, text)
+    } else if facts.silent.is_empty() && !ring.unheard.is_empty() {
+        let text = format!("not told by {}", listed(&ring.unheard));
+        unknown(facts.not_serving().0, text)
+    } else {
+        if_told(facts, verdict(true, Reason::ComparedInTime, ""))
     }
 }
 
@@ -502,7 +457,7 @@ fn backups_failing(facts: &Facts) -> Verdict {
 fn disruption_allowed(facts: &Facts) -> Verdict {
     match (&facts.ring, &facts.eviction_refused) {
         (_, Some(why)) => verdict(false, Reason::NoCopyToSpare, why.clone()),
-        (None, None) => verdict(true, Reason::NotFounded, "there is no ring yet"),
+        (None, None) => verdict(true, Reason::NotFounded, NO_RING),
         (Some(_), None) if !facts.all_ready() => verdict(
             false,
             facts.not_serving().0,

@@ -14,30 +14,24 @@ const OF_EACH_NODE: [Reason; 5] = [
     Reason::DiskFull,
 ];
 
-/// A change of a condition that an event reports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Change {
-    /// The reason that a condition has taken up.
-    pub(crate) reason: Reason,
-    /// Text of the event.
-    pub(crate) message: String,
-}
-
 /// Returns the events for a change of the status. A cluster that is founded or restored has its ring before its pods
 /// are ready, and has lost nothing by that.
-pub(crate) fn changes_to_tell(old: Option<&KVClusterStatus>, new: &KVClusterStatus) -> Vec<Change> {
+pub(crate) fn changes_to_tell(
+    old: Option<&KVClusterStatus>,
+    new: &KVClusterStatus,
+) -> Vec<(Reason, String)> {
     let before = old.map_or_default(|old| old.conditions.as_slice());
     let mut all = changes(before, &new.conditions);
     if old.is_none_or(|old| old.ring_epoch.is_none()) {
-        all.retain(|it| !matches!(it.reason, Reason::QuorumLost | Reason::NodesNotReady));
+        all.retain(|(it, _)| !matches!(it, Reason::QuorumLost | Reason::NodesNotReady));
     }
     all
 }
 
 /// Returns the events for the change of conditions from `old` to `new`: one for each new reason, even if several
 /// conditions have it.
-fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
-    let mut changes: Vec<Change> = Vec::new();
+fn changes(old: &[Condition], new: &[Condition]) -> Vec<(Reason, String)> {
+    let mut changes: Vec<(Reason, String)> = Vec::new();
     for condition in new {
         let reason = Reason::ALL
             .iter()
@@ -45,19 +39,14 @@ fn changes(old: &[Condition], new: &[Condition]) -> Vec<Change> {
         let Some(reason) = reason.filter(|reason| reason.level() != EventLevel::Silent) else {
             continue;
         };
-        let is_told = changes.iter().any(|change| change.reason == *reason);
+        let is_told = changes.iter().any(|(told, _)| told == reason);
         if !is_told && is_news(*reason, condition, old) {
-            changes.push(Change {
-                reason: *reason,
-                message: condition.message.clone(),
-            });
+            changes.push((*reason, condition.message.clone()));
         }
     }
     if is_rolling_out(old) && !may_progress(new) {
-        changes.push(Change {
-            reason: Reason::RolloutFinished,
-            message: "all nodes run what the spec asks for".to_owned(),
-        });
+        let text = "all nodes run what the spec asks for";
+        changes.push((Reason::RolloutFinished, text.to_owned()));
     }
     changes
 }
@@ -117,7 +106,7 @@ mod tests {
 
     fn reasons(old: &[Condition], new: &[Condition]) -> Vec<Reason> {
         let changes = changes(old, new).into_iter();
-        changes.map(|change| change.reason).collect()
+        changes.map(|(reason, _)| reason).collect()
     }
 
     #[test]

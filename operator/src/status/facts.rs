@@ -243,6 +243,7 @@ impl Facts {
                 && ring.availability.below_full == 0
                 && ring.reach.missing.is_empty()
         });
+        let is_changing = |(reason, _): &(Reason, String)| Reason::TLS_CHANGES.contains(reason);
         settled
             && self.all_ready()
             && self.stalled.is_none()
@@ -251,15 +252,7 @@ impl Facts {
             && self.disks.is_empty()
             && self.outdated.is_empty()
             && self.growing.is_empty()
-            && !matches!(
-                self.encryption,
-                Some((
-                    Reason::EncryptionChanging
-                        | Reason::ClientsChanging
-                        | Reason::AuthorityChanging,
-                    _
-                ))
-            )
+            && !self.encryption.as_ref().is_some_and(is_changing)
     }
 }
 

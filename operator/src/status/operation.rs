@@ -64,11 +64,7 @@ fn founding(facts: &Facts, old: Option<&Operation>, now: &Time) -> Option<Operat
 /// While the change waits for an approval, `updated` says since when, and the amount left stays the same: it would only
 /// follow the amount of data.
 fn changing(moving: &Moving, old: Option<&Operation>, now: &Time) -> Operation {
-    let id = |operation: &&Operation| {
-        let plan = operation.plan.as_ref();
-        plan.is_some_and(|plan| plan.id == moving.plan_id)
-    };
-    let old = old.filter(id);
+    let old = old.filter(|old| has_plan_of(old, moving));
     let is_awaited = moving.phase == Phase::AwaitingApproval;
     let waited = old.filter(|old| awaits_approval(old));
     let still_waits = waited.filter(|_| is_awaited);
@@ -108,6 +104,10 @@ fn changing(moving: &Moving, old: Option<&Operation>, now: &Time) -> Operation {
         operation.updated = Some(now.clone());
     }
     operation
+}
+
+fn has_plan_of(operation: &Operation, moving: &Moving) -> bool {
+    operation.plan.iter().any(|plan| plan.id == moving.plan_id)
 }
 
 fn gets_further(old: &Operation, new: &Operation) -> bool {
@@ -199,11 +199,8 @@ fn kind(kind: Kind) -> OperationType {
 /// Returns the kind of a change as it was when the change began. Later it may not be recognisable: a member that has
 /// joined, for example, looks like the others while its vnodes arrive.
 pub(crate) fn lasting_kind(moving: &Moving, old: Option<&Operation>) -> Kind {
-    let is_same = |old: &&Operation| {
-        let plan = old.plan.as_ref();
-        plan.is_some_and(|plan| plan.id == moving.plan_id)
-    };
-    match old.filter(is_same).map(|old| old.r#type) {
+    let old = old.filter(|old| has_plan_of(old, moving));
+    match old.map(|old| old.r#type) {
         Some(OperationType::Replace) => Kind::Replace,
         Some(OperationType::ChangeReplicationFactor) => Kind::ChangeReplicationFactor,
         Some(OperationType::ScaleIn) => Kind::ScaleIn,

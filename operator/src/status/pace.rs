@@ -49,12 +49,8 @@ fn without_words(status: &KVClusterStatus) -> KVClusterStatus {
 
 /// Whether the condition's message tells the steps of a change of `spec.tls`, for which there is no operation.
 fn tells_steps(condition: &Condition) -> bool {
-    let changes = [
-        Reason::EncryptionChanging,
-        Reason::ClientsChanging,
-        Reason::AuthorityChanging,
-    ];
-    changes.iter().any(|it| it.as_str() == condition.reason)
+    let mut changes = Reason::TLS_CHANGES.iter();
+    changes.any(|it| it.as_str() == condition.reason)
 }
 
 fn step(operation: &Operation) -> (String, &str, bool, Option<&str>) {

@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
+use strum::{IntoStaticStr, VariantArray};
+
 /// Types of conditions, in the order in which a status lists them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, IntoStaticStr, VariantArray)]
 pub(crate) enum ConditionType {
     /// The cluster is as the spec asks.
     Ready,
@@ -34,39 +36,11 @@ pub(crate) enum ConditionType {
 }
 
 impl ConditionType {
-    pub(crate) const ALL: [Self; 13] = [
-        Self::Ready,
-        Self::Reconciling,
-        Self::Stalled,
-        Self::Available,
-        Self::Progressing,
-        Self::Degraded,
-        Self::FullyReplicated,
-        Self::TopologySatisfied,
-        Self::MembershipConverged,
-        Self::CopiesCompared,
-        Self::DisruptionAllowed,
-        Self::Encrypted,
-        Self::BackupsFailing,
-    ];
+    pub(crate) const ALL: &'static [Self] = Self::VARIANTS;
 
     /// Returns the name of the type as it is written in a status.
     pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "Ready",
-            Self::Reconciling => "Reconciling",
-            Self::Stalled => "Stalled",
-            Self::Available => "Available",
-            Self::Progressing => "Progressing",
-            Self::Degraded => "Degraded",
-            Self::FullyReplicated => "FullyReplicated",
-            Self::TopologySatisfied => "TopologySatisfied",
-            Self::MembershipConverged => "MembershipConverged",
-            Self::CopiesCompared => "CopiesCompared",
-            Self::DisruptionAllowed => "DisruptionAllowed",
-            Self::Encrypted => "Encrypted",
-            Self::BackupsFailing => "BackupsFailing",
-        }
+        self.into()
     }
 
     fn meaning(self) -> &'static str {
@@ -239,6 +213,15 @@ reasons! {
     BackupJobDeleted, Warning, "A scheduled Job of backups would never have ended, and kept the next one from beginning. The operator has deleted it.", "See with `annulus backup list` whether its backup is there. The next one [begins by itself](backups.md#on-kubernetes).";
     ObjectRefused, Warning, "An object of the cluster is refused. It stays as it is; healing, moves and all other objects go on.", "The message says who refuses it and why: a quota, an admission policy, an invalid value, a storage class that cannot grow, or an object of the same name that belongs to somebody else. Mend that, or set the spec back.";
     Retrying, Silent, "Something failed for the moment and is being tried again.", "Wait; if it lasts, see the message.";
+}
+
+impl Reason {
+    /// Reasons of a change of `spec.tls` that is under way.
+    pub(crate) const TLS_CHANGES: [Self; 3] = [
+        Self::EncryptionChanging,
+        Self::ClientsChanging,
+        Self::AuthorityChanging,
+    ];
 }
 
 /// Returns the text of the page `docs/operations/conditions.md`.
