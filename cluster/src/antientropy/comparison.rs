@@ -10,21 +10,19 @@ use std::time::Duration;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, RequestError};
-use annulus_replica::clock::Clock;
 use annulus_replica::hash_tree::{Block, Leaf, LeafKeys, MOST_OF_PART, PartRange, Way};
-use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{KeyAddress, Merge, Replica, ReplicaError};
+use annulus_replica::replica::{KeyAddress, Merge, ReplicaError};
 use annulus_ring::{NodeId, PartitionId, Placement};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::exchange::{Exchange, KeyMove, Name, Outcome, Pair, RoundLimit, Step};
+use super::exchange::{Exchange, KeyMove, Name, Outcome, Pair, RoundLimit, Step, way_of};
 use super::metrics::{AntiEntropyMetrics, WayLabels};
 use super::parts::{Ahead, Parts};
 use crate::overload::Throttle;
+use crate::parts::NodeParts;
 use crate::peer::{PeerFailure, Peers};
-use crate::site_notes::SiteNotes;
 
 /// Timeout for one request to the other owner, or for one repair.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
@@ -84,21 +82,20 @@ struct Crowded {
 }
 
 /// A comparison of two replicas of a partition.
-pub struct Comparison<'a> {
+pub struct Comparison<'a, T> {
+    pub parts: &'a NodeParts,
     pub partition: PartitionId,
     pub peer: NodeId,
     pub purpose: Purpose,
     pub placement: Arc<Placement>,
-    pub replica: &'a Replica,
+    /// The other nodes. Requests for a move carry its id.
     pub peers: &'a Peers,
-    pub keyspaces: &'a Keyspaces,
-    /// Tells which keyspaces are shared with other sites. Only [`Purpose::Upkeep`] asks for them.
-    pub site_notes: &'a SiteNotes,
-    pub clock: &'a dyn Clock,
+    /// Limits the rate of all messages.
+    pub throttle: &'a T,
     pub metrics: &'a AntiEntropyMetrics,
 }
 
-impl Comparison<'_> {
+impl<T: Throttle> Comparison<'_, T> {
     /// Compares the replicas from the leaf with the number `first` on, and repairs the differences.
     ///
     /// After each step, `note` gets the number of the first leaf that no finished round has covered, and what was found
@@ -108,11 +105,10 @@ impl Comparison<'_> {
         first: u32,
         mut note: impl FnMut(u32, Outcome),
         (limit, confirm_after): (RoundLimit, Duration),
-        throttle: &impl Throttle,
     ) -> Result<Outcome, ComparisonError> {
         let (exchange, mut step) = Exchange::begin(limit, confirm_after);
         let exchange = exchange.starting_at(first);
-        let mut exchange = exchange.by_ballot_in(self.keyspaces.strong());
+        let mut exchange = exchange.by_ballot_in(self.parts.keyspaces.strong());
         // No writes are being sent to a replica that is given up, so whatever only it has must be copied to the others.
         if self.purpose == Purpose::Leave {
             exchange = exchange.at_once();
@@ -125,16 +121,13 @@ impl Comparison<'_> {
         };
         loop {
             step = match step {
-                Step::Compare(blocks) => self.compare(&mut exchange, blocks, throttle).await?,
-                Step::List(leaves) => {
-                    self.list(&mut exchange, leaves, &mut crowded, throttle)
-                        .await?
-                }
+                Step::Compare(blocks) => self.compare(&mut exchange, blocks).await?,
+                Step::List(leaves) => self.list(&mut exchange, leaves, &mut crowded).await?,
                 Step::Wait(pause) => {
                     sleep(pause).await;
                     exchange.waited()
                 }
-                Step::Move(moves) => exchange.moved(self.move_keys(moves, &full, throttle).await),
+                Step::Move(moves) => exchange.moved(self.move_keys(moves, &full).await),
                 Step::End(outcome) => return Ok(outcome),
             };
             let (next_leaf, found) = exchange.so_far();
@@ -143,33 +136,30 @@ impl Comparison<'_> {
     }
 
     fn deadline(&self) -> Instant {
-        self.clock.now() + PATIENCE
+        self.parts.clock.now() + PATIENCE
     }
 
     async fn compare(
         &self,
         exchange: &mut Exchange,
         blocks: Vec<Block>,
-        throttle: &impl Throttle,
     ) -> Result<Step, ComparisonError> {
+        let (peers, replica, partition) = (self.peers, &self.parts.replica, self.partition);
         let unless = if blocks == [Block::ROOT] {
-            Some(here(self.deadline(), self.replica.tree_root(self.partition)).await?)
+            Some(here(self.deadline(), replica.tree_root(partition)).await?)
         } else {
             None
         };
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
-        let asked =
-            self.peers
-                .to(self.peer, epoch, deadline)
-                .tree_blocks(self.partition, &blocks, unless);
+        let peer = peers.to(self.peer, epoch, deadline);
+        let asked = peer.tree_blocks(partition, &blocks, unless);
         let theirs = asked.await?;
-        self.pay(theirs.bytes, throttle).await;
+        self.pay(theirs.bytes).await;
         self.metrics.blocks.inc_by(blocks.len() as u64);
         let Some(theirs) = theirs.answer else {
             return Ok(exchange.same_roots());
         };
-        let mine = self.replica.tree_blocks(self.partition, blocks);
-        let mine = here(self.deadline(), mine).await?;
+        let mine = here(self.deadline(), replica.tree_blocks(partition, blocks)).await?;
         Ok(exchange.compared(&mine, &theirs))
     }
 
@@ -179,17 +169,14 @@ impl Comparison<'_> {
         exchange: &mut Exchange,
         leaves: Vec<Leaf>,
         crowded: &mut Crowded,
-        throttle: &impl Throttle,
     ) -> Result<Step, ComparisonError> {
+        let (peers, replica, partition) = (self.peers, &self.parts.replica, self.partition);
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
-        let asked = self
-            .peers
-            .to(self.peer, epoch, deadline)
-            .leaf_keys(self.partition, &leaves);
+        let peer = peers.to(self.peer, epoch, deadline);
+        let asked = peer.leaf_keys(partition, &leaves);
         let theirs = asked.await?;
-        self.pay(theirs.bytes, throttle).await;
-        let partitions = self.placement.partitions();
-        let mine = self.replica.leaf_keys(partitions, self.partition, leaves);
+        self.pay(theirs.bytes).await;
+        let mine = replica.leaf_keys(self.placement.partitions(), partition, leaves);
         let mut mine = here(self.deadline(), mine).await?;
         let mut theirs = theirs.answer;
         let is_again = exchange.looks_again();
@@ -202,7 +189,7 @@ impl Comparison<'_> {
             if is_intact && (mine.is_crowded || theirs.is_crowded) {
                 let leaf = mine.leaf;
                 let mut parts = Parts::begin(leaf, begun.remove(&leaf), crowded.most_keys);
-                self.list_by_parts(&mut parts, throttle).await?;
+                self.list_by_parts(&mut parts).await?;
                 crowded.suspect.insert(leaf, parts.differing());
                 if !is_again && let Some(rest) = parts.take_rest() {
                     crowded.rests.insert(leaf, rest);
@@ -215,36 +202,24 @@ impl Comparison<'_> {
     }
 
     /// Lists what differs in a leaf with very many keys, such as the members of one set.
-    async fn list_by_parts(
-        &self,
-        parts: &mut Parts,
-        throttle: &impl Throttle,
-    ) -> Result<(), ComparisonError> {
+    async fn list_by_parts(&self, parts: &mut Parts) -> Result<(), ComparisonError> {
+        let (peers, replica, partition) = (self.peers, &self.parts.replica, self.partition);
         let (epoch, partitions) = (self.placement.epoch(), self.placement.partitions());
-        let strong = self.keyspaces.strong();
-        let matters = |(keyspace, ..): &Name, (mine, theirs): &Pair| {
-            let way = if strong.contains(keyspace) {
-                Way::by_ballot
-            } else {
-                Way::between
-            };
+        let strong = self.parts.keyspaces.strong();
+        let matters = |name: &Name, pair: &Pair| {
             let is_left_behind =
-                self.purpose == Purpose::Leave && way(mine.as_ref(), theirs.as_ref()) == Way::Pull;
-            !is_left_behind && !self.keyspaces.is_deleted(keyspace)
+                self.purpose == Purpose::Leave && way_of(name, pair, &strong) == Way::Pull;
+            !is_left_behind && !self.parts.keyspaces.is_deleted(&name.0)
         };
         while let Some(range) = parts.next() {
-            let (replica, partition) = (self.replica, self.partition);
             let mine = replica.leaf_part(partitions, partition, &range, MOST_OF_PART);
             let mine = here(self.deadline(), mine).await?;
             let through = mine.last.clone().or_else(|| range.through.clone());
             let range = PartRange { through, ..range };
-            let deadline = self.deadline();
-            let theirs = self
-                .peers
-                .to(self.peer, epoch, deadline)
-                .leaf_part(partition, &range, mine.sum);
+            let peer = peers.to(self.peer, epoch, self.deadline());
+            let theirs = peer.leaf_part(partition, &range, mine.sum);
             let theirs = theirs.await?;
-            self.pay(theirs.bytes, throttle).await;
+            self.pay(theirs.bytes).await;
             parts.compared(mine, theirs.answer, matters);
         }
         Ok(())
@@ -254,16 +229,16 @@ impl Comparison<'_> {
     /// difference.
     fn wanted(&self, mut leaves: Vec<LeafKeys>) -> Vec<LeafKeys> {
         for keys in leaves.iter_mut().filter_map(|leaf| leaf.keys.as_mut()) {
-            keys.retain(|key| !self.keyspaces.is_deleted(&key.keyspace));
+            keys.retain(|key| !self.parts.keyspaces.is_deleted(&key.keyspace));
         }
         leaves
     }
 
     /// Repairs keys, and returns how many could not be repaired.
-    async fn move_keys(&self, moves: Vec<KeyMove>, full: &Full, throttle: &impl Throttle) -> usize {
+    async fn move_keys(&self, moves: Vec<KeyMove>, full: &Full) -> usize {
         let results = stream::iter(moves)
             .map(|each| async move {
-                let moved = self.move_key(&each, full, throttle).await;
+                let moved = self.move_key(&each, full).await;
                 moved.inspect_err(|error| {
                     let KeyMove { keyspace, key, .. } = each;
                     tracing::debug!(%keyspace, ?key, %error, "a key could not be repaired");
@@ -274,25 +249,16 @@ impl Comparison<'_> {
         failed.count().await
     }
 
-    async fn move_key(
-        &self,
-        each: &KeyMove,
-        full: &Full,
-        throttle: &impl Throttle,
-    ) -> Result<(), ComparisonError> {
-        let keyspace = self.keyspaces.get(&each.keyspace)?;
+    async fn move_key(&self, each: &KeyMove, full: &Full) -> Result<(), ComparisonError> {
+        let keyspace = self.parts.keyspaces.get(&each.keyspace)?;
         let address = KeyAddress::of(&self.placement, keyspace, each.key.clone())
             .with_member(each.member.clone());
         let mut changed = false;
         if each.way != Way::Push && self.purpose != Purpose::Leave {
-            changed |= self
-                .pull(&address, each.is_absent, &full.here, throttle)
-                .await?;
+            changed |= self.pull(&address, each.is_absent, &full.here).await?;
         }
         if each.way != Way::Pull {
-            changed |= self
-                .push(&address, each.is_absent, &full.there, throttle)
-                .await?;
+            changed |= self.push(&address, each.is_absent, &full.there).await?;
         }
         let way = match each.way {
             Way::Pull => "pull",
@@ -312,30 +278,28 @@ impl Comparison<'_> {
         address: &KeyAddress,
         is_absent: bool,
         is_full: &AtomicBool,
-        throttle: &impl Throttle,
     ) -> Result<bool, ComparisonError> {
         // The state of a key that this node has may be a tombstone, which makes room.
         if is_absent && is_full.load(Ordering::Relaxed) {
             return Err(ReplicaError::DiskFull.into());
         }
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
-        let theirs = self.peers.to(self.peer, epoch, deadline).read(address);
-        let theirs = theirs.await?;
-        let Some(state) = theirs else {
+        let peer = self.peers.to(self.peer, epoch, deadline);
+        let Some(state) = peer.read(address).await? else {
             return Ok(false); // gone since it was listed
         };
         if is_absent && self.is_being_reaped(address, &state) {
             return Ok(false);
         }
         let bytes = MOVE_BYTES + state.value_bytes();
-        if state.value_bytes() > 0 && !self.replica.has_room_for_background() {
+        if state.value_bytes() > 0 && !self.parts.replica.has_room_for_background() {
             is_full.store(true, Ordering::Relaxed);
-            self.pay(bytes, throttle).await;
+            self.pay(bytes).await;
             return Err(ReplicaError::DiskFull.into());
         }
         if mistake::is_made(Mistake::ExchangeMints) {
-            let (deadline, epoch) = (self.deadline(), self.placement.epoch());
-            self.replica
+            let (replica, deadline) = (&self.parts.replica, self.deadline());
+            replica
                 .mint_as_its_own(address, &state, deadline, epoch)
                 .await;
         }
@@ -345,8 +309,8 @@ impl Comparison<'_> {
             deadline,
             fence: epoch,
         };
-        let merged = self.replica.merge(merge).await;
-        self.pay(bytes, throttle).await;
+        let merged = self.parts.replica.merge(merge).await;
+        self.pay(bytes).await;
         Ok(merged?.changed)
     }
 
@@ -356,11 +320,9 @@ impl Comparison<'_> {
         address: &KeyAddress,
         is_absent: bool,
         is_full: &AtomicBool,
-        throttle: &impl Throttle,
     ) -> Result<bool, ComparisonError> {
         let (epoch, deadline) = (self.placement.epoch(), self.deadline());
-        let mine = here(deadline, self.replica.read(address)).await?;
-        let Some(state) = mine else {
+        let Some(state) = here(deadline, self.parts.replica.read(address)).await? else {
             return Ok(false); // gone since it was listed
         };
         if is_absent && self.is_being_reaped(address, &state) {
@@ -379,7 +341,7 @@ impl Comparison<'_> {
         if matches!(&repaired, Err(PeerFailure::Refused(why)) if why.code == ErrorCode::DiskFull) {
             is_full.store(true, Ordering::Relaxed);
         }
-        self.pay(bytes, throttle).await;
+        self.pay(bytes).await;
         Ok(repaired?)
     }
 
@@ -388,20 +350,20 @@ impl Comparison<'_> {
     /// other sites may stay for long, so all owners need them. So may that of a collection, which stays as long as any
     /// record of a member: an owner without it would keep the deleted members, and that would keep the tombstone.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
-        let now_ms = self.clock.wall_ms();
+        let now_ms = self.parts.clock.wall_ms();
         let leaves = self.purpose == Purpose::Upkeep { is_reaping: true }
             && !address.may_have_members()
-            && self.site_notes.obstacle(address.keyspace()).is_none()
-            && self.replica.tombstone_rule().is_due(state, now_ms);
+            && self.parts.site_notes.obstacle(address.keyspace()).is_none()
+            && self.parts.replica.tombstone_rule().is_due(state, now_ms);
         if leaves {
             self.metrics.left_to_reaping.inc();
         }
         leaves
     }
 
-    async fn pay(&self, bytes: usize, throttle: &impl Throttle) {
+    async fn pay(&self, bytes: usize) {
         self.metrics.bytes.inc_by(bytes as u64);
-        throttle.spend(bytes).await;
+        self.throttle.spend(bytes).await;
     }
 }
 

@@ -352,18 +352,16 @@ impl Exchange {
     }
 
     fn move_keys(&mut self, differing: impl Iterator<Item = (Name, Pair)>) -> Step {
-        let moves = differing.map(|((keyspace, key, member), (mine, theirs))| {
-            let (mine, theirs) = (mine.as_ref(), theirs.as_ref());
+        let moves = differing.map(|(name, pair)| {
+            let way = way_of(&name, &pair, &self.by_ballot);
+            let ((keyspace, key, member), (mine, theirs)) = (name, pair);
+            let is_absent = mine.is_none() || theirs.is_none();
             KeyMove {
-                way: if self.by_ballot.contains(&keyspace) {
-                    Way::by_ballot(mine, theirs)
-                } else {
-                    Way::between(mine, theirs)
-                },
                 keyspace,
                 key,
                 member,
-                is_absent: mine.is_none() || theirs.is_none(),
+                way,
+                is_absent,
             }
         });
         let moves: Vec<KeyMove> = moves.collect();
@@ -396,6 +394,19 @@ pub(super) fn differences(
     pairs
 }
 
+/// Returns in which direction a differing key has to be copied. `by_ballot`: see [`Exchange::by_ballot_in`].
+pub(super) fn way_of(
+    (keyspace, ..): &Name,
+    (mine, theirs): &Pair,
+    by_ballot: &BTreeSet<KeyspaceName>,
+) -> Way {
+    if by_ballot.contains(keyspace) {
+        Way::by_ballot(mine.as_ref(), theirs.as_ref())
+    } else {
+        Way::between(mine.as_ref(), theirs.as_ref())
+    }
+}
+
 /// Returns whether one side still lacks what the other had the first time.
 fn persists(first: &Pair, now: &Pair, by_ballot: bool) -> bool {
     let lacks = |had: &Option<KeySummary>, has: &Option<KeySummary>| {
@@ -411,14 +422,8 @@ fn persists(first: &Pair, now: &Pair, by_ballot: bool) -> bool {
     first == now || lacks(&first.0, &now.1) || lacks(&first.1, &now.0)
 }
 
-fn name_of(summary: &KeySummary) -> Name {
-    let KeySummary {
-        keyspace,
-        key,
-        member,
-        ..
-    } = summary;
-    (keyspace.clone(), key.clone(), member.clone())
+fn name_of(it: &KeySummary) -> Name {
+    (it.keyspace.clone(), it.key.clone(), it.member.clone())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use super::runner::{AntiEntropy, Lag};
+use super::runner::AntiEntropy;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ComparisonLabels {
@@ -62,33 +62,14 @@ pub struct LagCollector(pub(super) AntiEntropy);
 
 impl Collector for LagCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        let Lag {
-            longest,
-            bound,
-            overdue,
-            pairs,
-        } = self.0.lag();
-        let seconds = |time: std::time::Duration| time.as_secs_f64();
-        for (name, help, figure) in [
-            (
-                "anti_entropy_lag_seconds",
-                "The longest time that a pair of copies was not compared, of those whose comparisons this node begins",
-                seconds(longest),
-            ),
-            (
-                "anti_entropy_bound_seconds",
-                "How long that may be",
-                seconds(bound),
-            ),
-            (
-                "anti_entropy_overdue_pairs",
-                "Pairs over the bound",
-                overdue as f64,
-            ),
-            ("anti_entropy_pairs", "Pairs of copies", pairs as f64),
-        ] {
-            report_gauge(&mut encoder, name, help, figure)?;
-        }
-        Ok(())
+        let lag = self.0.lag();
+        let mut report = |name, help, value: f64| report_gauge(&mut encoder, name, help, value);
+        let help = "The longest time that a pair of copies was not compared, of those whose comparisons this node begins";
+        report("anti_entropy_lag_seconds", help, lag.longest.as_secs_f64())?;
+        let help = "How long that may be";
+        report("anti_entropy_bound_seconds", help, lag.bound.as_secs_f64())?;
+        let help = "Pairs over the bound";
+        report("anti_entropy_overdue_pairs", help, lag.overdue as f64)?;
+        report("anti_entropy_pairs", "Pairs of copies", lag.pairs as f64)
     }
 }

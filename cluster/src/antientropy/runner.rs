@@ -77,16 +77,11 @@ pub struct Lag {
 impl AntiEntropy {
     /// Creates anti-entropy, which does nothing until [`Self::run`].
     pub fn new(parts: &NodeParts, settings: Settings, metrics: AntiEntropyMetrics) -> Self {
-        let Settings {
-            interval, outage, ..
-        } = settings;
+        let (interval, outage) = (settings.interval, settings.outage);
+        let rate = settings.bytes_per_second;
         Self(Arc::new(Inner {
             schedule: Mutex::new(Schedule::new(Timing { interval, outage })),
-            pacer: parts.pacer(
-                BackgroundClass::AntiEntropy,
-                settings.bytes_per_second,
-                SAVES,
-            ),
+            pacer: parts.pacer(BackgroundClass::AntiEntropy, rate, SAVES),
             asked: Notify::new(),
             marked: Mutex::default(),
             parts: parts.clone(),
@@ -246,14 +241,7 @@ impl AntiEntropy {
         let parts = &self.0.parts;
         let mark = parts.hints.mark(pair.0, pair.1);
         let began = parts.clock.now();
-        let result = match mark {
-            Some(mark) => self.forget_caches(pair, mark).await,
-            None => Ok(()),
-        };
-        let result = match result {
-            Ok(()) => self.compare_pair(pair).await,
-            Err(error) => Err(error),
-        };
+        let result = self.compare_pair(pair, mark).await;
         let took = parts.clock.now().saturating_duration_since(began);
         self.0.metrics.seconds.observe(took.as_secs_f64());
         let (well, outcome) = match &result {
@@ -265,7 +253,7 @@ impl AntiEntropy {
             }
         };
         let labels = ComparisonLabels {
-            reason: reason.as_str(),
+            reason: reason.into(),
             outcome,
         };
         self.0.metrics.comparisons.get_or_create(&labels).inc();
@@ -285,7 +273,7 @@ impl AntiEntropy {
         metrics.suspects.inc_by(outcome.suspects as u64);
         metrics.unreadable_leaves.inc_by(outcome.unreadable as u64);
         if outcome.keys > 0 || outcome.unreadable > 0 {
-            let reason = reason.as_str();
+            let reason: &str = reason.into();
             tracing::info!(%partition, %peer, reason, ?outcome, "copies differed");
         }
         match outcome {
@@ -318,23 +306,28 @@ impl AntiEntropy {
         Ok(())
     }
 
-    async fn compare_pair(&self, (partition, peer): PairId) -> Result<Outcome, ComparisonError> {
-        let parts = &self.0.parts;
-        let settings = &self.0.settings;
+    /// Compares a partition with one peer. With a mark, the peer first forgets its caches.
+    async fn compare_pair(
+        &self,
+        pair @ (partition, peer): PairId,
+        mark: Option<MarkNumber>,
+    ) -> Result<Outcome, ComparisonError> {
+        if let Some(mark) = mark {
+            self.forget_caches(pair, mark).await?;
+        }
+        let (parts, settings) = (&self.0.parts, &self.0.settings);
         let placement = parts.placement.require()?;
         // While the reaper waits, old tombstones that nobody copies could hide all differences behind them.
         let is_reaping = placement.move_of(partition).is_none()
             && placement.owner_ids(partition).all(|it| parts.is_live(it));
         let comparison = Comparison {
+            parts,
             partition,
             peer,
             purpose: Purpose::Upkeep { is_reaping },
             placement,
-            replica: &parts.replica,
             peers: &parts.peers,
-            keyspaces: &parts.keyspaces,
-            site_notes: &parts.site_notes,
-            clock: parts.clock.as_ref(),
+            throttle: &self.0.pacer,
             metrics: &self.0.metrics,
         };
         let limit = RoundLimit {
@@ -344,8 +337,7 @@ impl AntiEntropy {
         let draw = parts.randomness.fraction();
         let share = SHORTEST_CONFIRM + (1.0 - SHORTEST_CONFIRM) * draw;
         let confirm_after = settings.confirm_after.mul_f64(share);
-        let rounds = (limit, confirm_after);
-        comparison.run(0, |_, _| {}, rounds, &self.0.pacer).await
+        comparison.run(0, |_, _| {}, (limit, confirm_after)).await
     }
 }
 

@@ -16,8 +16,9 @@ use crate::backoff::Backoff;
 /// A pair of replicas: this node's of a partition, and that of another owner.
 pub(super) type PairId = (PartitionId, NodeId);
 
-/// Why a comparison is made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+/// Why a comparison is made. It converts into its name in metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Reason {
     /// The regular interval has passed.
     Interval,
@@ -31,20 +32,6 @@ pub enum Reason {
     HintsDropped,
     /// A scrub found that the hash tree did not match the data.
     Scrubbed,
-}
-
-impl Reason {
-    /// Returns its name in metrics.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Interval => "interval",
-            Self::Returned => "returned",
-            Self::Again => "again",
-            Self::Asked => "asked",
-            Self::HintsDropped => "hints_dropped",
-            Self::Scrubbed => "scrubbed",
-        }
-    }
 }
 
 /// The times that determine when comparisons are made.

@@ -100,13 +100,11 @@ impl Scrub {
     /// Scrubs vnodes until it is dropped, which is safe at any moment.
     pub async fn run(mut self) {
         loop {
-            if let Some((placement, partition)) = self.next_due().await {
-                let scrubbed = self.scrub(&placement, partition).await;
-                if let Err(error) = scrubbed {
+            while let Some((placement, partition)) = self.next_due().await {
+                if let Err(error) = self.scrub(&placement, partition).await {
                     tracing::warn!(%partition, %error, "a scrub ended early");
                     self.put_off(partition, LOOK_EVERY);
                 }
-                continue;
             }
             sleep(LOOK_EVERY).await;
         }
@@ -115,13 +113,8 @@ impl Scrub {
     async fn next_due(&mut self) -> Option<(Arc<Placement>, PartitionId)> {
         let placement = self.parts.placement.current()?;
         let now_ms = self.parts.clock.wall_ms();
-        let owned: BTreeSet<PartitionId> = self
-            .parts
-            .replica
-            .vnodes()
-            .iter()
-            .map(|vnode| vnode.partition)
-            .collect();
+        let vnodes = self.parts.replica.vnodes().into_iter();
+        let owned: BTreeSet<PartitionId> = vnodes.map(|vnode| vnode.partition).collect();
         let interval = milliseconds(self.settings.interval);
         let latest_ms = (now_ms + MOST_AHEAD_MS).saturating_add(interval);
         self.due_ms

@@ -1,5 +1,7 @@
 //! Comparisons for a move: of a joining replica with its sources, and of a leaving one with those that stay.
 
+use std::collections::BTreeSet;
+
 use annulus_replica::mistake::{self, Mistake};
 use annulus_ring::{NodeId, Stage};
 
@@ -9,10 +11,34 @@ use super::findings::Findings;
 use super::{Direction, Obstacle};
 use crate::antientropy::exchange::{Outcome, RoundLimit};
 use crate::antientropy::{AntiEntropyMetrics, Comparison, Purpose};
-use crate::site_notes::SiteNotes;
 
 /// Most comparisons of one pair in one attempt, as long as each finds differences.
 const ROUNDS: usize = 8;
+
+/// What the comparisons with a node have to achieve.
+struct Goal {
+    purpose: Purpose,
+    direction: Direction,
+    is_reached: fn(&Outcome) -> bool,
+    /// Where the nodes are noted that have reached it.
+    reached_by: fn(&mut Findings) -> &mut BTreeSet<NodeId>,
+}
+
+/// The other node's replica equals this one.
+const EQUAL: Goal = Goal {
+    purpose: Purpose::Join,
+    direction: Direction::In,
+    is_reached: |outcome| outcome.keys == 0 && outcome.is_complete(),
+    reached_by: |found| &mut found.verified,
+};
+
+/// The other node lacks nothing of this replica.
+const DRAINED: Goal = Goal {
+    purpose: Purpose::Leave,
+    direction: Direction::Out,
+    is_reached: |outcome| outcome.pushes == 0 && outcome.is_complete(),
+    reached_by: |found| &mut found.drained,
+};
 
 impl Moves {
     /// Compares this node's replica with that of each source until they are equal, and repairs differences.
@@ -21,21 +47,7 @@ impl Moves {
         if job.mv.add.is_some() && job.mv.stage == Stage::Verify {
             self.make_whole(job, sources).await?;
         }
-        let is_equal = |outcome: &Outcome| outcome.keys == 0 && outcome.is_complete();
-        let mut obstacle = None;
-        let known = self.known(job, |found| found.verified.clone());
-        for node in sources.nodes.iter().filter(|node| !known.contains(node)) {
-            match self
-                .compare_until(job, *node, Purpose::Join, is_equal)
-                .await
-            {
-                Ok(()) => self.found(job, |found| {
-                    found.verified.insert(*node);
-                }),
-                Err(error) => obstacle = Some(error),
-            }
-        }
-        obstacle.map_or(Ok(()), Err)
+        self.compare_with_each(job, &sources.nodes, &EQUAL).await
     }
 
     /// Copies to the new owners whatever they lack of the replica that this node is about to delete.
@@ -44,24 +56,30 @@ impl Moves {
         if self.0.parts.placement.acknowledged() < job.mv.since {
             return Err(Obstacle::NotSettled);
         }
-        let lacks_nothing = |outcome: &Outcome| outcome.pushes == 0 && outcome.is_complete();
-        let mut obstacle = None;
         if mistake::is_made(Mistake::NoDrain) {
             self.found(job, |found| found.drained.extend(to));
         }
-        let known = self.known(job, |found| found.drained.clone());
-        for node in to.iter().filter(|node| !known.contains(node)) {
-            match self
-                .compare_until(job, *node, Purpose::Leave, lacks_nothing)
-                .await
-            {
-                Ok(()) => self.found(job, |found| {
-                    found.drained.insert(*node);
-                }),
-                Err(error) => obstacle = Some(error),
+        self.compare_with_each(job, to, &DRAINED).await
+    }
+
+    /// Compares with each node that has not reached the goal yet. If some fail, the others are still tried.
+    async fn compare_with_each(
+        &self,
+        job: &Job,
+        nodes: &[NodeId],
+        goal: &Goal,
+    ) -> Result<(), Obstacle> {
+        let mut result = Ok(());
+        let known = self.found(job, |found| (goal.reached_by)(found).clone());
+        for node in nodes.iter().filter(|node| !known.contains(node)) {
+            match self.compare_until(job, *node, goal).await {
+                Ok(()) => {
+                    self.found(job, |found| (goal.reached_by)(found).insert(*node));
+                }
+                Err(obstacle) => result = Err(obstacle),
             }
         }
-        obstacle.map_or(Ok(()), Err)
+        result
     }
 
     /// Returns the progress that all comparisons have made.
@@ -70,15 +88,8 @@ impl Moves {
         self.0.metrics.comparison_progress.get()
     }
 
-    fn found(&self, job: &Job, note: impl FnOnce(&mut Findings)) {
-        let Inner { parts, table, .. } = &*self.0;
-        if let Some(copy) = parts.replica.vnode(job.mv.partition()) {
-            table.about(&job.mv, copy.vnode_id, note);
-        }
-    }
-
-    /// Reads what was found so far about this node's present replica.
-    fn known<T: Default>(&self, job: &Job, what: impl FnOnce(&mut Findings) -> T) -> T {
+    /// Reads or changes what was found so far about this node's present replica.
+    fn found<T: Default>(&self, job: &Job, what: impl FnOnce(&mut Findings) -> T) -> T {
         let Inner { parts, table, .. } = &*self.0;
         let copy = parts.replica.vnode(job.mv.partition());
         copy.map_or_else(T::default, |copy| table.about(&job.mv, copy.vnode_id, what))
@@ -88,56 +99,40 @@ impl Moves {
     ///
     /// Differences that nobody repairs, such as the writes that a leaver no longer gets, can be in every leaf. A
     /// comparison then reads the whole partition, and might never end if each failed request made it begin again.
-    async fn compare_until(
-        &self,
-        job: &Job,
-        node: NodeId,
-        purpose: Purpose,
-        wanted: fn(&Outcome) -> bool,
-    ) -> Result<(), Obstacle> {
+    async fn compare_until(&self, job: &Job, node: NodeId, goal: &Goal) -> Result<(), Obstacle> {
         let Inner { parts, metrics, .. } = &*self.0;
         let (replica, partition) = (&parts.replica, job.mv.partition());
         let vnode = replica.vnode(partition).map(|copy| copy.vnode_id);
-        let reach = self.known(job, |found| found.reaches.get(&node).copied());
+        let reach = self.found(job, |found| found.reaches.get(&node).copied());
         let mut reach = reach.unwrap_or_default();
-        let peers = parts.peers.in_session(job.mv.id);
-        let direction = match purpose {
-            Purpose::Leave => Direction::Out,
-            Purpose::Join | Purpose::Upkeep { .. } => Direction::In,
-        };
         let comparison = Comparison {
+            parts,
             partition,
             peer: node,
-            purpose,
+            purpose: goal.purpose,
             placement: job.placement.clone(),
-            replica,
-            peers: &peers,
-            keyspaces: &parts.keyspaces,
-            site_notes: &SiteNotes::default(),
-            clock: parts.clock.as_ref(),
+            peers: &parts.peers.in_session(job.mv.id),
+            throttle: &self.0.pace.towards(goal.direction),
             metrics: &AntiEntropyMetrics::default(),
         };
         let rounds = ROUNDS;
         let mut compared = Err(Obstacle::StillDiffers { node, rounds });
         for _ in 0..ROUNDS {
-            let pace = self.0.pace.towards(direction);
             let rounds = (RoundLimit::default(), self.0.options.confirm_after);
             let first = reach.next_leaf;
             let note = |leaf: u32, found: Outcome| {
-                let progress = reach.advance(leaf, wanted(&found));
+                let progress = reach.advance(leaf, (goal.is_reached)(&found));
                 metrics.comparison_progress.inc_by(u64::from(progress));
             };
-            compared = match comparison.run(first, note, rounds, &pace).await {
-                Ok(outcome) if wanted(&outcome) => Ok(()),
+            compared = match comparison.run(first, note, rounds).await {
+                Ok(outcome) if (goal.is_reached)(&outcome) => Ok(()),
                 Ok(_) => continue,
                 Err(error) => Err(Obstacle::Comparison { node, error }),
             };
             break;
         }
         if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
-            self.found(job, |found| {
-                found.reaches.insert(node, reach);
-            });
+            self.found(job, |found| found.reaches.insert(node, reach));
         }
         compared
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use annulus_replica::metrics::gauged;
 use annulus_ring::{Move, MoveId, NodeIndex, PartitionId, Placement, RingEpoch};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -12,7 +13,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::duty::{Duty, duty};
 use super::findings::MoveProgressTable;
-use super::report::{self, MoveReport};
 use super::space::Deleted;
 use super::{MoveMetrics, MoveOptions, MovePace};
 use crate::parts::NodeParts;
@@ -114,15 +114,6 @@ impl Moves {
         &self.0.pace
     }
 
-    /// Returns the results for each move that concerns this node, under the placement in use.
-    pub fn report(&self) -> Vec<MoveReport> {
-        let Some((placement, own)) = self.here() else {
-            return Vec::new();
-        };
-        let Inner { parts, table, .. } = &*self.0;
-        report::of_all(&placement, own, &parts.replica, table, parts.clock.now())
-    }
-
     /// Works on moves until it is dropped, which is safe at any moment.
     pub async fn run(self) {
         let Inner { parts, table, .. } = &*self.0;
@@ -134,9 +125,8 @@ impl Moves {
             let (seen, losses) = (parts.placement.epoch(), parts.replica.losses());
             if let Some(placement) = parts.placement.current() {
                 table.keep(&placement);
-                self.0
-                    .metrics
-                    .show(&placement, parts.placement.own_index(&placement));
+                let own = parts.placement.own_index(&placement);
+                self.0.metrics.show(&placement, own);
             }
             let jobs = self.jobs();
             resting.retain(|id, _| jobs.contains_key(id));
@@ -155,11 +145,8 @@ impl Moves {
                 }
             }
             // Work whose pause is over waits for a free slot, and the end of other work wakes this loop.
-            let next = resting
-                .values()
-                .filter(|until| **until > now)
-                .min()
-                .copied();
+            let ends = resting.values().copied();
+            let next = ends.filter(|until| *until > now).min();
             tokio::select! {
                 biased;
                 Some(id) = running.next(), if !running.is_empty() => {
@@ -179,11 +166,10 @@ impl Moves {
     fn space_waits_until(&self, deleted: &mut Deleted, now: Instant) -> Option<Instant> {
         let replica = &self.0.parts.replica;
         // A node that has left the ring gets no later placement, and no client waits for it.
-        let (has_moves, own) = self
-            .here()
-            .map_or((false, NodeIndex(0)), |(placement, own)| {
-                (!placement.moves().is_empty(), own)
-            });
+        let (has_moves, own) = match self.here() {
+            Some((placement, own)) => (!placement.moves().is_empty(), own),
+            None => (false, NodeIndex(0)),
+        };
         deleted.note(replica.taking_space(), has_moves, now);
         deleted.waits_until(own, replica.room(), now)
     }
@@ -208,7 +194,7 @@ impl Moves {
     }
 
     /// Returns the placement in use, and this node's index in it; `None`: this node is no member, so it has no duties.
-    fn here(&self) -> Option<(Arc<Placement>, NodeIndex)> {
+    pub(super) fn here(&self) -> Option<(Arc<Placement>, NodeIndex)> {
         let store = &self.0.parts.placement;
         let placement = store.current()?;
         let own = store.own_index(&placement)?;
@@ -224,15 +210,14 @@ impl Moves {
         let own = store.own_index(&placement);
         // While a placement is installed, replicas that it takes away are released before it is in use. The one before
         // says that this node has them, and its owners' answers would be no proof that the new ones have the data.
-        let is_own = |at: &PartitionId| own.is_some_and(|own| placement.owners(*at).contains(&own));
+        let is_own = |at: &PartitionId| own.is_some_and(|own| placement.is_owner(*at, own));
         // A node that is no longer a member has to delete its replicas too.
         let released = self.0.parts.replica.released().into_iter();
         let released = released.filter(|at| !is_own(at));
         let mut jobs: BTreeMap<_, _> = released
             .map(|at| (JobId::Erase(at), Work::Erase(placement.clone(), at)))
             .collect();
-        let aside = i64::try_from(jobs.len()).unwrap_or(i64::MAX);
-        self.0.metrics.aside.set(aside);
+        self.0.metrics.aside.set(gauged(jobs.len()));
         if self.0.parts.replica.taking_space() > 0 {
             jobs.insert(JobId::GiveSpaceBack, Work::GiveSpaceBack);
         }
@@ -265,11 +250,7 @@ impl Moves {
                 sources.nodes.iter().all(|node| rebuilding.is_read(*node))
             }),
             Duty::Verify(sources) => {
-                copy.is_serving
-                    && sources
-                        .nodes
-                        .iter()
-                        .all(|node| found.verified.contains(node))
+                copy.is_serving && sources.nodes.iter().all(|it| found.verified.contains(it))
             }
             Duty::Drain(to) => to.iter().all(|node| found.drained.contains(node)),
         })

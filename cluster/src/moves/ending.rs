@@ -63,11 +63,9 @@ impl Moves {
             return Err(Obstacle::OnlyCopy);
         }
         let owners: Vec<NodeId> = placement.owner_ids(partition).collect();
-        let asked = owners.iter().map(|owner| async {
-            let has_it = self.has_copy(placement, partition, *owner).await;
-            usize::from(has_it)
-        });
-        let found = join_all(asked).await.iter().sum();
+        let has_copy = |owner: &NodeId| self.has_copy(placement, partition, *owner);
+        let answers = join_all(owners.iter().map(has_copy)).await;
+        let found = answers.into_iter().filter(|has_it| *has_it).count();
         // A replica that is to be created anew on this node is filled from the owners that are left, however few.
         let joins = mv.and_then(|it| it.add).is_some_and(is_own);
         let needed = if joins { 1 } else { owners.len() / 2 + 1 };

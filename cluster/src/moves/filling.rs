@@ -17,21 +17,18 @@ impl Moves {
             return Ok(());
         };
         self.check_quiet(job, status.vnode_id, &rebuilding)?;
-        let Inner { parts, .. } = &*self.0;
-        let peers = parts.peers.in_session(job.mv.id);
+        let Inner { parts, pace, .. } = &*self.0;
         let fetcher = CopyFetcher {
-            own: parts.placement.node(),
-            replica: &parts.replica,
-            peers: &peers,
-            keyspaces: &parts.keyspaces,
-            clock: parts.clock.as_ref(),
-            page_bytes: self.0.pace.cap_page(self.0.options.page_bytes),
+            parts,
+            copy: &CopyId {
+                placement: job.placement.clone(),
+                partition: status.partition,
+                incarnation: status.incarnation,
+            },
+            peers: &parts.peers.in_session(job.mv.id),
+            throttle: &pace.towards(Direction::In),
+            page_bytes: pace.cap_page(self.0.options.page_bytes),
             counters: (&self.0.metrics.filled_keys, &self.0.metrics.filled_bytes),
-        };
-        let copy = CopyId {
-            placement: job.placement.clone(),
-            partition: status.partition,
-            incarnation: status.incarnation,
         };
         let mut obstacle = None;
         for node in &sources.nodes {
@@ -39,7 +36,7 @@ impl Moves {
                 continue;
             }
             // A source that does not answer this would not send its data either.
-            match fetcher.ask_about(&copy, *node).await {
+            match fetcher.ask_about(*node).await {
                 Ok(source) => self.note_source(job, (&status, &mut rebuilding), *node, &source),
                 Err(failure) => {
                     let why = failure.to_string();
@@ -47,9 +44,8 @@ impl Moves {
                     continue;
                 }
             }
-            let pace = self.0.pace.towards(Direction::In);
             if let Fetched::Part(why) | Fetched::Blocked(why) =
-                fetcher.fetch(&copy, *node, &mut rebuilding, &pace).await?
+                fetcher.fetch(*node, &mut rebuilding).await?
             {
                 obstacle = Some(Obstacle::Source { node: *node, why });
             }
@@ -71,11 +67,8 @@ impl Moves {
             sources.at_least
         };
         let is_enough = |rebuilding: &Rebuilding| {
-            let read = sources
-                .nodes
-                .iter()
-                .filter(|node| rebuilding.is_read(**node));
-            read.count() >= at_least
+            let nodes = sources.nodes.iter();
+            nodes.filter(|node| rebuilding.is_read(**node)).count() >= at_least
         };
         if !is_enough(&rebuilding) {
             self.fill(job, sources).await?;
@@ -87,11 +80,8 @@ impl Moves {
         let Inner { parts, table, .. } = &*self.0;
         let streamed = streamed(&rebuilding);
         table.about(&job.mv, status.vnode_id, |found| found.streamed = streamed);
-        parts
-            .replica
-            .serve(status.partition, status.incarnation)
-            .await?;
-        Ok(())
+        let served = parts.replica.serve(status.partition, status.incarnation);
+        Ok(served.await?)
     }
 
     /// Returns the replica that was created for the move. If it is damaged, it is emptied to start over: the old owners

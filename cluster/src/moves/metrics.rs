@@ -1,8 +1,7 @@
 //! Metrics of moves.
 
-use std::collections::BTreeMap;
-
 use annulus_replica::metrics;
+use annulus_replica::metrics::gauged;
 use annulus_ring::{NodeIndex, Placement, Stage};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -43,15 +42,10 @@ metrics! {
 impl MoveMetrics {
     /// Counts the moves that name this node, by stage.
     pub(super) fn show(&self, placement: &Placement, own: Option<NodeIndex>) {
-        let mut counts: BTreeMap<Stage, i64> = Stage::ALL.map(|stage| (stage, 0)).into();
-        let named = |own| move |mv: &&annulus_ring::Move| mv.names(own);
-        for mv in own
-            .into_iter()
-            .flat_map(|own| placement.moves().iter().filter(named(own)))
-        {
-            *counts.entry(mv.stage).or_default() += 1;
-        }
-        for (stage, count) in counts {
+        let moves = placement.moves().iter();
+        let named = moves.filter(|mv| own.is_some_and(|own| mv.names(own)));
+        for stage in Stage::ALL {
+            let count = gauged(named.clone().filter(|mv| mv.stage == stage).count());
             let stage = stage.name().to_ascii_lowercase();
             self.by_stage
                 .get_or_create(&StageLabels { stage })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_replica::clock::{Clock, milliseconds};
+use annulus_replica::metrics::gauged;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -97,7 +98,7 @@ impl MovePace {
     }
 
     fn show(&self) {
-        let rate = i64::try_from(self.bytes_per_second()).unwrap_or(i64::MAX);
+        let rate = gauged(self.bytes_per_second());
         self.0.metrics.bytes_per_second.set(rate);
     }
 

@@ -1,14 +1,13 @@
 //! Reports this node's part in moves, which the operator uses to decide whether they may proceed.
 
-use annulus_replica::replica::{Replica, VnodeStatus};
 use annulus_replica::storage::free_space::Room;
-use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Placement, Stage, Streamed};
+use annulus_ring::{Move, MoveId, NodeId, NodeIndex, Stage, Streamed};
 use tokio::time::Instant;
 
 use super::Obstacle;
+use super::driver::Moves;
 use super::duty::concerns;
 use super::filling::streamed;
-use super::findings::MoveProgressTable;
 
 /// The report on one move, under the placement in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,38 +30,57 @@ pub struct MoveReport {
     pub obstacle: Option<String>,
 }
 
-/// Returns the reports on all moves that concern this node.
-pub(super) fn of_all(
-    placement: &Placement,
-    own: NodeIndex,
-    replica: &Replica,
-    table: &MoveProgressTable,
-    now: Instant,
-) -> Vec<MoveReport> {
-    let released = replica.released();
-    let concerning = placement.moves().iter();
-    let concerning = concerning.filter(|it| concerns(placement, own, it));
-    let reports = concerning.map(|it| {
-        let copy = replica.vnode(it.partition());
-        let is_gone = copy.is_none() && !released.contains(&it.partition());
-        let cleaned = it.stage == Stage::Cleanup && it.remove == Some(own) && is_gone;
+impl Moves {
+    /// Returns the results for each move that concerns this node, under the placement in use.
+    pub fn report(&self) -> Vec<MoveReport> {
+        let Some((placement, own)) = self.here() else {
+            return Vec::new();
+        };
+        let (now, released) = (self.0.parts.clock.now(), self.0.parts.replica.released());
+        let moves = placement.moves().iter();
+        let concerning = moves.filter(|mv| concerns(&placement, own, mv));
+        let report = |mv: &Move| self.report_on(mv, own, released.contains(&mv.partition()), now);
+        concerning.map(report).collect()
+    }
+
+    /// Returns the report on one move. `is_released`: a replica of its partition waits here to be deleted.
+    fn report_on(&self, mv: &Move, own: NodeIndex, is_released: bool, now: Instant) -> MoveReport {
+        let (replica, table) = (&self.0.parts.replica, &self.0.table);
+        let copy = replica.vnode(mv.partition());
+        let is_gone = copy.is_none() && !is_released;
         let mut report = MoveReport {
-            id: it.id,
-            stage: it.stage,
+            id: mv.id,
+            stage: mv.stage,
             ready: false,
             streamed: Streamed::default(),
             expected_bytes: 0,
             verified: Vec::new(),
             drained: Vec::new(),
-            cleaned,
-            obstacle: table.obstacle(it, now),
+            cleaned: mv.stage == Stage::Cleanup && mv.remove == Some(own) && is_gone,
+            obstacle: table.obstacle(mv, now),
         };
-        if let Some(copy) = copy {
-            report.add_copy(it, own, &copy, (replica.room(), table));
+        let Some(copy) = copy else { return report };
+        let room = replica.room();
+        if mv.add == Some(own) && copy.joined == Some(mv.id) && !copy.is_damaged {
+            // Free space matters only at the first stage. Later the replica grows in any case, and only filling it
+            // waits for room.
+            report.ready = mv.stage > Stage::Prepare || is_enough(mv, room);
+            if !report.ready {
+                let room = room.as_str();
+                report.obstacle = Some(Obstacle::NoRoom { room }.to_string());
+            }
         }
+        table.about(mv, copy.vnode_id, |found| {
+            report.expected_bytes = sum(found.expected.values());
+            report.verified = found.verified.iter().copied().collect();
+            report.drained = found.drained.iter().copied().collect();
+            report.streamed = match &copy.rebuilding {
+                Some(rebuilding) => streamed(rebuilding),
+                None => found.streamed.clone(),
+            };
+        });
         report
-    });
-    reports.collect()
+    }
 }
 
 /// Returns whether there is room for a joining replica. To replace a lost one, less free space is enough: any that
@@ -74,37 +92,6 @@ fn is_enough(mv: &Move, room: Room) -> bool {
 /// Adds up numbers that other nodes reported. They may be arbitrarily large, so the sum is capped.
 fn sum<'a>(said: impl Iterator<Item = &'a u64>) -> u64 {
     said.copied().fold(0, u64::saturating_add)
-}
-
-impl MoveReport {
-    fn add_copy(
-        &mut self,
-        mv: &Move,
-        own: NodeIndex,
-        copy: &VnodeStatus,
-        (room, table): (Room, &MoveProgressTable),
-    ) {
-        if mv.add == Some(own) {
-            let was_made = copy.joined == Some(mv.id) && !copy.is_damaged;
-            // Free space matters only at the first stage. Later the replica grows in any case, and only filling it
-            // waits for room.
-            let has_room = mv.stage > Stage::Prepare || is_enough(mv, room);
-            self.ready = was_made && has_room;
-            if was_made && !has_room {
-                let room = room.as_str();
-                self.obstacle = Some(Obstacle::NoRoom { room }.to_string());
-            }
-        }
-        table.about(mv, copy.vnode_id, |found| {
-            self.expected_bytes = sum(found.expected.values());
-            self.verified = found.verified.iter().copied().collect();
-            self.drained = found.drained.iter().copied().collect();
-            self.streamed = match &copy.rebuilding {
-                Some(rebuilding) => streamed(rebuilding),
-                None => found.streamed.clone(),
-            };
-        });
-    }
 }
 
 #[cfg(test)]

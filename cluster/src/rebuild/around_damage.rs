@@ -10,8 +10,8 @@ use annulus_replica::replica::{Rebuilding, ReplicaError, StatesPage};
 use annulus_ring::NodeId;
 use bytes::Bytes;
 
+use super::CopyFetcher;
 use super::fetch::PAGE_TIMEOUT;
-use super::{CopyFetcher, CopyId};
 use crate::overload::Throttle;
 
 /// Factor by which a page that reaches into damage is made smaller.
@@ -32,34 +32,25 @@ enum Rest {
     DiffersFrom(Bytes),
 }
 
-impl CopyFetcher<'_> {
+impl<T: Throttle> CopyFetcher<'_, T> {
     /// Looks for a way past a page that the source has refused. `None`: damage was not the reason, or a request failed.
-    pub(super) async fn detour(
-        &self,
-        job: &CopyId,
-        from: NodeId,
-        mut refused: ScanStates,
-    ) -> Option<Detour> {
+    pub(super) async fn detour(&self, from: NodeId, mut refused: ScanStates) -> Option<Detour> {
         // Of the vnodes that say that they don't serve, only those that have met damage show their tree.
-        let source = self
-            .ask_about(job, from)
-            .await
-            .ok()
-            .filter(|it| !it.serving)?;
-        let last = match self.compare_rest(job, from, &refused.after).await? {
+        let source = self.ask_about(from).await.ok().filter(|it| !it.serving)?;
+        let last = match self.compare_rest(from, &refused.after).await? {
             Rest::Same => None,
             Rest::DiffersFrom(start) if start > refused.after => Some(start),
             Rest::DiffersFrom(_) => {
                 while refused.limit_bytes > 1 {
                     refused.limit_bytes = refused.limit_bytes.div_ceil(SMALLER_BY);
-                    if let Ok(page) = self.ask(job, from, refused.clone()).await {
+                    if let Ok(page) = self.ask(from, refused.clone()).await {
                         return Some(Detour::Page(page));
                     }
                 }
                 return Some(Detour::Blocked);
             }
         };
-        let is_same_vnode = self.ask_about(job, from).await.ok()?.vnode == source.vnode;
+        let is_same_vnode = self.ask_about(from).await.ok()?.vnode == source.vnode;
         is_same_vnode.then_some(Detour::Page(StatesPage {
             serving: true,
             last,
@@ -71,28 +62,27 @@ impl CopyFetcher<'_> {
     /// them the missing states since.
     pub(super) async fn read_others_again(
         &self,
-        job: &CopyId,
         rebuilding: &Rebuilding,
         mut place: ScanStates,
-        throttle: &impl Throttle,
     ) -> Result<(), ReplicaError> {
         place.limit_bytes = self.page_bytes.div_ceil(SMALLER_BY);
         for other in rebuilding.sources.keys() {
             if rebuilding.is_proven(*other)
-                && let Ok(page) = self.ask(job, *other, place.clone()).await
+                && let Ok(page) = self.ask(*other, place.clone()).await
                 && page.serving
             {
-                self.merge_page(job, &page).await?;
-                throttle.spend(page.bytes()).await;
+                self.merge_page(&page).await?;
+                self.throttle.spend(page.bytes()).await;
             }
         }
         Ok(())
     }
 
     /// Compares the leaves that may hold keys after this one, in their order. `None`: a tree can't be read.
-    async fn compare_rest(&self, job: &CopyId, from: NodeId, after: &[u8]) -> Option<Rest> {
-        let (partition, epoch) = (job.partition, job.placement.epoch());
-        let range = |leaf: Leaf| leaf.range(job.placement.partitions(), partition);
+    async fn compare_rest(&self, from: NodeId, after: &[u8]) -> Option<Rest> {
+        let (peers, replica, placement) = (self.peers, &self.parts.replica, &self.copy.placement);
+        let (partition, epoch) = (self.copy.partition, placement.epoch());
+        let range = |leaf: Leaf| leaf.range(placement.partitions(), partition);
         let is_ahead = |child: &Child| {
             range(child.last_leaf())
                 .end
@@ -104,17 +94,11 @@ impl CopyFetcher<'_> {
                 Child::Leaf(leaf) => return Some(Rest::DiffersFrom(range(leaf).start.into())),
                 Child::Block(block) => block,
             };
-            let (blocks, deadline) = ([block], self.clock.now() + PAGE_TIMEOUT);
-            let theirs = self
-                .peers
-                .to(from, epoch, deadline)
-                .tree_blocks(partition, &blocks, None);
+            let (blocks, deadline) = ([block], self.parts.clock.now() + PAGE_TIMEOUT);
+            let source = peers.to(from, epoch, deadline);
+            let theirs = source.tree_blocks(partition, &blocks, None);
             let theirs = theirs.await.ok()?.answer?.pop()?;
-            let own = self
-                .replica
-                .tree_block_so_far(partition, block)
-                .await
-                .ok()?;
+            let own = replica.tree_block_so_far(partition, block).await.ok()?;
             let children = own.differing(&theirs).map(|slot| block.child(slot));
             let children: Vec<_> = children.filter(is_ahead).collect();
             differing.extend(children.into_iter().rev());

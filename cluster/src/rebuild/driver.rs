@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::ErrorCode;
+use annulus_replica::metrics::gauged;
 use annulus_replica::replica::{
     Origin, Rebuilding, ReplicaError, StatesPage, UnsoundVnode, owners_needed,
 };
@@ -57,12 +58,9 @@ struct Job {
 impl Rebuilder {
     /// Creates a rebuilder.
     pub fn new(parts: &NodeParts, options: RebuildOptions, metrics: RebuildMetrics) -> Self {
+        let rate = options.bytes_per_second;
         Self {
-            pace: parts.pacer(
-                BackgroundClass::Stream,
-                options.bytes_per_second,
-                Duration::ZERO,
-            ),
+            pace: parts.pacer(BackgroundClass::Stream, rate, Duration::ZERO),
             lost_at: BTreeMap::new(),
             waits_since: BTreeMap::new(),
             given_up: BTreeSet::new(),
@@ -92,16 +90,13 @@ impl Rebuilder {
     /// Makes one attempt for each vnode that is damaged or incomplete. Returns whether another attempt could achieve
     /// more.
     async fn mend_all(&mut self) -> bool {
-        let mut unsound = self.parts.replica.unsound();
-        let count = |vnodes: &[UnsoundVnode]| i64::try_from(vnodes.len()).unwrap_or(i64::MAX);
-        self.metrics.unsound.set(count(&unsound));
+        let mut unsound = self.note_unsound();
         let Some(placement) = self.parts.placement.current() else {
             return false; // its coming wakes us up
         };
         if self.loses_disk(&placement, &unsound) {
             self.parts.replica.distrust_disk();
-            unsound = self.parts.replica.unsound();
-            self.metrics.unsound.set(count(&unsound));
+            unsound = self.note_unsound();
         }
         self.held_up
             .retain(|partition, _| unsound.iter().any(|it| it.partition == *partition));
@@ -114,10 +109,15 @@ impl Rebuilder {
         for vnode in unsound {
             left |= !self.mend(&placement, vnode).await;
         }
-        self.metrics
-            .unsound
-            .set(count(&self.parts.replica.unsound()));
+        self.note_unsound();
         left
+    }
+
+    /// Returns the vnodes that are damaged or incomplete, and shows their number in the metrics.
+    fn note_unsound(&self) -> Vec<UnsoundVnode> {
+        let unsound = self.parts.replica.unsound();
+        self.metrics.unsound.set(gauged(unsound.len()));
+        unsound
     }
 
     /// Returns whether so many vnodes are damaged that the disk counts as lost from now on. Vnodes without enough other
@@ -272,9 +272,9 @@ impl Rebuilder {
 
     /// Returns what the other owners say about their vnodes, without those that refuse or are silent.
     async fn ask_others(&self, job: &Job) -> Vec<StatesPage> {
-        let (fetcher, mut answers) = (self.fetcher(), Vec::new());
+        let (fetcher, mut answers) = (self.fetcher(job), Vec::new());
         for other in &job.others {
-            answers.extend(fetcher.ask_about(&job.copy, *other).await);
+            answers.extend(fetcher.ask_about(*other).await);
         }
         answers
     }
@@ -282,9 +282,9 @@ impl Rebuilder {
     /// Returns whether enough other owners served while they were read, and don't deny it now. One that was only away
     /// for a moment is no reason to keep old data.
     async fn others_suffice(&self, job: &Job, rebuilding: &Rebuilding) -> bool {
-        let (fetcher, mut sound) = (self.fetcher(), 0);
+        let (fetcher, mut sound) = (self.fetcher(job), 0);
         for other in job.others.iter().filter(|it| rebuilding.is_proven(**it)) {
-            sound += usize::from(match fetcher.ask_about(&job.copy, *other).await {
+            sound += usize::from(match fetcher.ask_about(*other).await {
                 Ok(who) => who.serving,
                 // An owner that has lost its data since needs this vnode to serve.
                 Err(PeerFailure::Refused(error)) => error.code != ErrorCode::Unavailable,
@@ -316,26 +316,23 @@ impl Rebuilder {
         now >= first_seen(&mut self.lost_at, &job.copy, now) + self.options.longest_request
     }
 
-    fn fetcher(&self) -> CopyFetcher<'_> {
-        let parts = &self.parts;
+    fn fetcher<'a>(&'a self, job: &'a Job) -> CopyFetcher<'a, Pacer> {
         CopyFetcher {
-            own: parts.placement.node(),
-            replica: &parts.replica,
-            peers: &parts.peers,
-            keyspaces: &parts.keyspaces,
-            clock: parts.clock.as_ref(),
+            parts: &self.parts,
+            copy: &job.copy,
+            peers: &self.parts.peers,
+            throttle: &self.pace,
             page_bytes: self.options.page_bytes,
             counters: (&self.metrics.keys, &self.metrics.bytes),
         }
     }
 
     async fn fill(&mut self, job: &Job, mut rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
-        let (fetcher, copy) = (self.fetcher(), &job.copy);
+        let (fetcher, copy) = (self.fetcher(job), &job.copy);
         let (partition, mut blocked) = (copy.partition, None);
         let has_read_any = job.others.iter().any(|it| rebuilding.is_read(*it));
         for other in &job.others {
-            let fetched = fetcher.fetch(copy, *other, &mut rebuilding, &self.pace);
-            match fetched.await? {
+            match fetcher.fetch(*other, &mut rebuilding).await? {
                 Fetched::All => {}
                 Fetched::Part(why) => {
                     tracing::debug!(%partition, %other, why, "not all was taken");
@@ -350,11 +347,11 @@ impl Rebuilder {
             return blocked.filter(|_| has_read_any).map_or(Ok(false), Err);
         }
         let is_older = rebuilding.origin == Origin::Older;
-        if let Some(leaver) = job.leaver.filter(|_| is_older) {
-            let fetched = fetcher.fetch(copy, leaver, &mut rebuilding, &self.pace);
-            if fetched.await? != Fetched::All {
-                return Ok(false);
-            }
+        if is_older
+            && let Some(leaver) = job.leaver
+            && fetcher.fetch(leaver, &mut rebuilding).await? != Fetched::All
+        {
+            return Ok(false);
         }
         if is_older && self.others_suffice(job, &rebuilding).await && self.is_patient(job).await {
             return Ok(false); // `renew` gives up the old data once they answer together

@@ -32,12 +32,7 @@ impl OtherCopies {
     /// Ends the node once its database has damage that no rebuild removes, and the others can do without it. Until
     /// then the node serves and delivers all that it can read.
     pub async fn end_when_spared(self) {
-        let NodeParts {
-            replica,
-            hints,
-            randomness,
-            ..
-        } = &self.0;
+        let (replica, hints, randomness) = (&self.0.replica, &self.0.hints, &self.0.randomness);
         let keeps_for_others = || {
             hints.backlog().iter().any(|(_, kept)| kept.sloppy > 0)
                 || !replica.released().is_empty()
@@ -69,13 +64,8 @@ impl OtherCopies {
         let asked: Vec<_> = held
             .map(|partition| self.serve(&placement, (partition, own), deadline))
             .collect();
-        let mut answers = stream::iter(asked).buffer_unordered(AT_ONCE);
-        while let Some(is_served) = answers.next().await {
-            if !is_served {
-                return false;
-            }
-        }
-        true
+        let answers = stream::iter(asked).buffer_unordered(AT_ONCE);
+        answers.all(std::future::ready).await
     }
 
     async fn serve(

@@ -47,20 +47,18 @@ pub(super) async fn compared(
     purpose: Purpose,
     limit: RoundLimit,
 ) -> (Outcome, usize) {
+    let spent = Spent::default();
     let comparison = Comparison {
+        parts: &node.parts,
         partition,
         peer: other.id,
         purpose,
         placement: node.placement.current().unwrap(),
-        replica: &node.replica,
         peers: &node.parts.peers,
-        keyspaces: &node.keyspaces,
-        site_notes: &node.parts.site_notes,
-        clock: node.parts.clock.as_ref(),
+        throttle: &spent,
         metrics: &AntiEntropyMetrics::default(),
     };
-    let (rounds, spent) = ((limit, Duration::ZERO), Spent::default());
-    let outcome = comparison.run(0, |_, _| {}, rounds, &spent).await;
+    let outcome = comparison.run(0, |_, _| {}, (limit, Duration::ZERO)).await;
     (outcome.unwrap(), spent.0.into_inner())
 }
 
