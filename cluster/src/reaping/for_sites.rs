@@ -13,7 +13,7 @@ use annulus_proto::site::v1::{
     RemoveTombstonesResponse, Tombstone, Vnode,
 };
 use annulus_replica::clock::milliseconds;
-use annulus_replica::replica::{KeyAddress, TombstoneFound};
+use annulus_replica::replica::KeyAddress;
 use annulus_ring::{NodeId, PartitionId, Placement, RingEpoch};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
@@ -97,7 +97,7 @@ impl ForSites {
             let vnodes = vnodes.map(|vnode| write_vnode(part.partition, vnode));
             receipt.vnodes.extend(vnodes);
         }
-        let members = self.owners().members_name_same_sites(&placement).await;
+        let members = self.owners(&placement).members_name_same_sites().await;
         members.map_err(|blocked| match blocked.reason {
             Reason::Site(obstacle) => obstacle,
             _ => Obstacle::NotReady,
@@ -120,13 +120,10 @@ impl ForSites {
         placement: &Placement,
         part: &Part,
     ) -> Result<Confirmation, Blocked> {
-        let (owners, named) = (self.owners(), &part.tombstones);
+        let (owners, named) = (self.owners(placement), &part.tombstones);
         let nodes = owners.needed(placement.owner_ids(part.partition));
-        if let Some(blocked) = owners.standing_block(placement, part.partition, &nodes) {
-            return Err(blocked);
-        }
-        owners.check_hints(placement, part.partition, named).await?;
-        confirm(named.len(), &owners.ask_all(placement, &nodes, named).await)
+        owners.check(part.partition, &nodes, named).await?;
+        confirm(named.len(), &owners.ask_all(&nodes, named).await)
     }
 
     /// Removes tombstones from the vnodes that confirmed them (phase 2), and says for each whether it is gone.
@@ -157,18 +154,17 @@ impl ForSites {
         part: &Part,
         receipt: &Receipt,
     ) -> Option<Vec<bool>> {
-        let (owners, named) = (self.owners(), &part.tombstones);
+        let (owners, named) = (self.owners(placement), &part.tombstones);
         let mut removals = Vec::new();
         for owner in owners.needed(placement.owner_ids(part.partition)) {
             let vnode = read_vnode(receipt, part.partition, owner)?;
-            removals.push(owners.remove_at(placement, (owner, vnode), named));
+            removals.push(owners.remove_at(owner, vnode, named));
         }
-        let hints = owners.check_hints(placement, part.partition, named);
-        hints.await.ok()?;
+        owners.check_hints(part.partition, named).await.ok()?;
         let mut gone = vec![true; named.len()];
         for answer in join_all(removals).await {
-            for (is_gone, found) in gone.iter_mut().zip(answer.ok()?) {
-                *is_gone &= matches!(found, TombstoneFound::Same | TombstoneFound::Absent);
+            for (is_gone, is_gone_there) in gone.iter_mut().zip(answer.ok()?) {
+                *is_gone &= is_gone_there;
             }
         }
         Some(gone)
@@ -202,9 +198,10 @@ impl ForSites {
         parts.into_values().collect()
     }
 
-    fn owners(&self) -> Owners<'_> {
+    fn owners<'a>(&'a self, placement: &'a Placement) -> Owners<'a> {
         Owners {
             parts: &self.parts,
+            placement,
             timeout: self.pace.request_timeout,
         }
     }

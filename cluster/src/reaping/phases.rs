@@ -40,26 +40,23 @@ pub(super) fn confirm(count: usize, answers: &[OwnerAnswer]) -> Result<Confirmat
     let mut confirmation = Confirmation::default();
     let mut all = Vec::with_capacity(answers.len());
     for (node, answer) in answers {
-        let answer = answer.as_ref().map_err(|reason| Blocked {
-            reason: *reason,
-            node: Some(*node),
-        })?;
+        let answer = answer.as_ref().map_err(|reason| reason.at(*node))?;
         confirmation
             .vnodes
             .extend(answer.vnode.map(|vnode| (*node, vnode)));
         all.push((*node, answer));
     }
     for place in 0..count {
-        let found = |answer: &TombstonesFound| answer.found.get(place).copied();
+        let finds = |answer: &TombstonesFound, what| answer.found.get(place) == Some(&what);
         let damaged = all
             .iter()
-            .find(|(_, answer)| found(answer) == Some(TombstoneFound::Damaged));
+            .find(|(_, answer)| finds(answer, TombstoneFound::Damaged));
         if let Some((node, _)) = damaged {
             confirmation.damaged.push((place, *node));
         } else if !all.is_empty()
             && all
                 .iter()
-                .all(|(_, answer)| found(answer) == Some(TombstoneFound::Same))
+                .all(|(_, answer)| finds(answer, TombstoneFound::Same))
         {
             confirmation.confirmed.push(place);
         } else {

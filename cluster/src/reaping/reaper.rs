@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::candidate::Candidate;
 use super::metrics::ReapingMetrics;
 use super::owners::Owners;
-use super::tally::{Blocked, PartitionTally, ReapingStatus};
+use super::tally::{Blocked, PartitionTally, ReapingStatus, Reason};
 use super::turn;
 use super::unfinished::{Progress, Unfinished};
 use super::waiting::Waiting;
@@ -276,7 +276,7 @@ impl Reaper {
         let Some(place) = turn::place(&owners, own, |owner| self.parts.is_live(owner)) else {
             return; // a newer placement is just being installed
         };
-        let blocked = self.owners().standing_block(&placement, partition, &owners);
+        let blocked = self.owners(&placement).standing_block(partition, &owners);
         let mut scan = Scan {
             placement,
             partition,
@@ -325,23 +325,17 @@ impl Reaper {
             if self.parts.keyspaces.has_restore_mark() {
                 self.spare_for_restore(&mut page, now_ms);
             }
-            let ScanPage {
-                findings,
-                emptied,
-                bytes,
-                next,
-                ..
-            } = page;
+            let bytes = page.bytes;
             self.metrics.scanned.inc_by(bytes as u64);
             self.rate.count(bytes);
             let begun = self.parts.clock.now();
-            for finding in findings {
+            for finding in page.findings {
                 self.look_at(scan, finding).await;
             }
             self.change_own_copy(scan).await;
             // While an owner is away or the partition moves, the new tombstones would have to stay, too.
             if scan.place == 0 && scan.blocked.is_none() {
-                self.delete_emptied(&emptied).await;
+                self.delete_emptied(&page.emptied).await;
             }
             let share = self.parts.overload.share(BackgroundClass::Scrub);
             let now = self.parts.clock.now();
@@ -352,7 +346,7 @@ impl Reaper {
                 .spend(garbage as u64 / FASTER_OVER_GARBAGE, configured, now);
             self.pause(self.scanning.owed(now)).await;
             self.finish_rounds().await;
-            scan.cursor = next;
+            scan.cursor = page.next;
             if scan.cursor.is_none() || changing >= self.pace.slice {
                 break;
             }
@@ -399,7 +393,7 @@ impl Reaper {
         };
         let is_shared = self.is_shared(&keyspace);
         let obstacle = self.parts.site_notes.obstacle(&keyspace);
-        let obstacle = obstacle.filter(|_| is_shared);
+        let obstacle = obstacle.filter(|_| is_shared).map(Reason::Site);
         if let Some(blocked) = obstacle.map(Blocked::from).or(scan.blocked) {
             return scan.tally.block(blocked, amount);
         }
@@ -463,10 +457,8 @@ impl Reaper {
     }
 
     async fn pause(&self, owed: Duration) {
-        self.parts
-            .overload
-            .pause(BackgroundClass::Scrub, owed)
-            .await;
+        let overload = &self.parts.overload;
+        overload.pause(BackgroundClass::Scrub, owed).await;
     }
 
     fn is_shared(&self, keyspace: &Keyspace) -> bool {
@@ -475,12 +467,13 @@ impl Reaper {
 
     /// Returns the deadline for a request that starts now.
     pub(super) fn deadline(&self) -> Instant {
-        self.owners().deadline()
+        self.parts.clock.now() + self.pace.request_timeout
     }
 
-    pub(super) fn owners(&self) -> Owners<'_> {
+    pub(super) fn owners<'a>(&'a self, placement: &'a Placement) -> Owners<'a> {
         Owners {
             parts: &self.parts,
+            placement,
             timeout: self.pace.request_timeout,
         }
     }

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use crate::site_notes::Obstacle;
 
 /// Why a tombstone that is old enough can't be removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Reason {
     /// An owner can't be reached.
     OwnerDown,
@@ -29,6 +30,7 @@ pub enum Reason {
     /// An owner's record is damaged and can't be read.
     Damaged,
     /// Other sites share the keyspace, and may still have the deleted value.
+    #[strum(transparent)]
     Site(Obstacle),
 }
 
@@ -54,23 +56,13 @@ impl Reason {
 
     /// Returns its name in metrics and the admin API.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::OwnerDown => "owner_down",
-            Self::MemberDown => "member_down",
-            Self::OwnerFailed => "owner_failed",
-            Self::PlacementChanging => "placement_changing",
-            Self::Moving => "moving",
-            Self::HintsUndelivered => "hints_undelivered",
-            Self::CopiesDiffer => "copies_differ",
-            Self::Damaged => "damaged",
-            Self::Site(Obstacle::Away) => "site_away",
-            Self::Site(Obstacle::Differs) => "site_differs",
-            Self::Site(Obstacle::NotReady) => "site_not_ready",
-            Self::Site(Obstacle::RefusesKeyspace) => "site_refuses_keyspace",
-            Self::Site(Obstacle::TooOld) => "site_too_old",
-            Self::Site(Obstacle::ListsDiffer) => "site_lists_differ",
-            Self::Site(Obstacle::Replaced) => "site_replaced",
-        }
+        self.into()
+    }
+
+    /// Names the node that causes it.
+    pub(super) fn at(self, node: NodeId) -> Blocked {
+        let (reason, node) = (self, Some(node));
+        Blocked { reason, node }
     }
 }
 
@@ -81,10 +73,9 @@ pub struct Blocked {
     pub node: Option<NodeId>,
 }
 
-impl From<Obstacle> for Blocked {
-    fn from(obstacle: Obstacle) -> Self {
-        let (reason, node) = (Reason::Site(obstacle), None);
-        Self { reason, node }
+impl From<Reason> for Blocked {
+    fn from(reason: Reason) -> Self {
+        Self { reason, node: None }
     }
 }
 
@@ -134,38 +125,29 @@ pub struct ReapingStatus(Arc<Mutex<Inner>>);
 #[derive(Debug, Default)]
 struct Inner {
     partitions: BTreeMap<PartitionId, PartitionTally>,
-    reaped: u64,
-    values_dropped: u64,
-    passes: u64,
+    /// The report without what the partitions add to it.
+    counts: ReapingReport,
 }
 
 impl ReapingStatus {
     /// Returns the present report.
     pub fn report(&self) -> ReapingReport {
         let inner = self.0.lock();
-        let mut report = ReapingReport {
-            reaped: inner.reaped,
-            values_dropped: inner.values_dropped,
-            passes: inner.passes,
-            ..ReapingReport::default()
-        };
-        let mut blocked: BTreeMap<Blocked, (u32, Amount)> = BTreeMap::new();
+        let mut report = inner.counts.clone();
+        let mut sums = BTreeMap::new();
         for tally in inner.partitions.values() {
             report.tombstones.add(tally.tombstones);
-            for (by, amount) in &tally.blocked {
-                let (partitions, sum) = blocked.entry(*by).or_default();
-                *partitions += 1;
-                sum.add(*amount);
+            for (&blocked, amount) in &tally.blocked {
+                let sum = sums.entry(blocked).or_insert(BlockedAmount {
+                    blocked,
+                    partitions: 0,
+                    amount: Amount::default(),
+                });
+                sum.partitions += 1;
+                sum.amount.add(*amount);
             }
         }
-        let blocked = blocked.into_iter();
-        report.blocked = blocked
-            .map(|(blocked, (partitions, amount))| BlockedAmount {
-                blocked,
-                partitions,
-                amount,
-            })
-            .collect();
+        report.blocked = sums.into_values().collect();
         report
     }
 
@@ -184,15 +166,15 @@ impl ReapingStatus {
         inner
             .partitions
             .retain(|known, _| partitions.contains(known));
-        inner.passes += 1;
+        inner.counts.passes += 1;
     }
 
     pub(super) fn reaped(&self, keys: u64) {
-        self.0.lock().reaped += keys;
+        self.0.lock().counts.reaped += keys;
     }
 
     pub(super) fn dropped(&self, values: u64) {
-        self.0.lock().values_dropped += values;
+        self.0.lock().counts.values_dropped += values;
     }
 }
 
@@ -207,6 +189,13 @@ mod tests {
             keys,
             bytes: 10 * keys,
         }
+    }
+
+    #[test]
+    fn reasons_keep_their_names_in_metrics() {
+        let names = "owner_down member_down owner_failed placement_changing moving hints_undelivered copies_differ damaged \
+                     site_away site_differs site_not_ready site_refuses_keyspace site_too_old site_lists_differ site_replaced";
+        assert_eq!(Reason::ALL.map(Reason::as_str).join(" "), names);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use annulus_ring::Placement;
 use super::phases::ReapRound;
 use super::reaper::Reaper;
 use super::site_phases::{pause, verdict, verdict_of};
-use super::tally::Blocked;
+use super::tally::{Blocked, Reason};
 use crate::peer::NamedTombstone;
 use crate::site_notes::Obstacle;
 use crate::sites::SiteAnswer;
@@ -22,7 +22,7 @@ impl Reaper {
         round: &mut ReapRound,
     ) -> Vec<Result<(), Blocked>> {
         let asked = std::mem::take(&mut round.tombstones);
-        if let Err(blocked) = self.owners().members_name_same_sites(placement).await {
+        if let Err(blocked) = self.owners(placement).members_name_same_sites().await {
             return vec![Err(blocked); asked.len()];
         }
         let own = (self.sites.own_name(), placement.cluster_id());
@@ -35,7 +35,7 @@ impl Reaper {
         for (place, named) in asked.into_iter().enumerate() {
             let verdict = verdict(place, &answers);
             round.tombstones.extend(verdict.is_ok().then_some(named));
-            verdicts.push(verdict.map_err(Blocked::from));
+            verdicts.push(verdict.map_err(|obstacle| Reason::Site(obstacle).into()));
         }
         let answers = answers.into_iter().flatten();
         round.receipts = answers.map(|answer| answer.receipt).collect();

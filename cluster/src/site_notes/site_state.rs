@@ -13,8 +13,9 @@ const ID_CHARS: usize = 36;
 /// All sites that share keyspaces, this one included: the id of each one's cluster, by the site's name.
 pub type Group = BTreeMap<String, String>;
 
-/// Why a tombstone has to be kept for another site.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// Why a tombstone has to be kept for another site. It converts into its name in metrics and the admin API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(prefix = "site_", serialize_all = "snake_case")]
 pub enum Obstacle {
     /// The site can't be reached.
     Away,

@@ -48,17 +48,11 @@ impl Reaper {
                 .map(|(address, step, _)| self.step(scan, address.clone(), *step));
             let results = join_all(steps).await;
             for ((_, step, record_bytes), result) in some.iter().zip(results) {
-                match (step, result) {
-                    (ReclaimStep::Forget, Some(_)) => {
+                match result {
+                    Some(_) if matches!(step, ReclaimStep::Forget) => {
                         self.metrics.forgotten.inc();
                     }
-                    (
-                        _,
-                        Some(Reclaimed::Dropped {
-                            values: values @ 1..,
-                            bytes,
-                        }),
-                    ) => {
+                    Some(Reclaimed::Dropped { values, bytes }) if values > 0 => {
                         self.metrics.values_dropped.inc_by(values as u64);
                         self.metrics.bytes_dropped.inc_by(bytes as u64);
                         self.status.dropped(values as u64);
@@ -103,11 +97,8 @@ impl Reaper {
         if let Some((_, is_sure)) = scan.expired.as_ref().filter(|(asked, _)| *asked == own) {
             return *is_sure;
         }
-        let owners = self.owners();
-        let is_sure = scan.blocked.is_none()
-            && owners
-                .know_no_more(&scan.placement, &scan.owners, (&key, &own))
-                .await;
+        let owners = self.owners(&scan.placement);
+        let is_sure = scan.blocked.is_none() && owners.know_no_more(&scan.owners, &key, &own).await;
         scan.expired = Some((own, is_sure));
         is_sure
     }

@@ -1,7 +1,6 @@
 //! Takes the tombstones that a scan has gathered through the two phases: all owners confirm them, and later remove them.
 
 use annulus_replica::metrics::gauged;
-use annulus_replica::replica::TombstoneFound;
 use annulus_ring::Placement;
 use tokio::time::sleep_until;
 
@@ -37,9 +36,8 @@ impl Reaper {
     /// Takes out the tombstones that hints may still contradict (rule T5). Those of other keyspaces go on.
     async fn spare_for_hints(&self, scan: &mut Scan, gathered: &mut Vec<Candidate>) {
         let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
-        let owners = self.owners();
-        let checked = owners.check_hints(&scan.placement, scan.partition, &named);
-        if let Err(blocked) = checked.await {
+        let owners = self.owners(&scan.placement);
+        if let Err(blocked) = owners.check_hints(scan.partition, &named).await {
             for spared in gathered.extract_if(.., |it| !owners.is_strict(it.places().0)) {
                 scan.tally.block(blocked, spared.amount());
             }
@@ -53,19 +51,16 @@ impl Reaper {
     ) -> Result<(), Blocked> {
         let placement = scan.placement.clone();
         let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
-        let owners = self.owners();
-        let answers = owners.ask_all(&placement, &scan.owners, &named).await;
+        let answers = self.owners(&placement).ask_all(&scan.owners, &named).await;
         let found = confirm(named.len(), &answers)?;
         for (place, node) in &found.damaged {
-            let (reason, node) = (Reason::Damaged, Some(*node));
             let amount = gathered[*place].amount();
-            scan.tally.block(Blocked { reason, node }, amount);
+            scan.tally.block(Reason::Damaged.at(*node), amount);
         }
         let mut are_prompt = true;
         for place in &found.different {
-            let (reason, node) = (Reason::CopiesDiffer, None);
             let amount = gathered[*place].amount();
-            scan.tally.block(Blocked { reason, node }, amount);
+            scan.tally.block(Reason::CopiesDiffer.into(), amount);
             are_prompt = are_prompt && self.mend_all(scan, &gathered[*place]).await;
         }
         let confirmed = found.confirmed.iter().map(|at| &gathered[*at]);
@@ -110,8 +105,9 @@ impl Reaper {
                 self.pay_for_changes(1).await; // for the first one it is done
             }
             if let Some(address) = self.address(&scan.placement, keyspace, (key, member)) {
-                let (owners, deadline) = (self.owners(), self.owners().deadline());
-                owners.mend(&scan.placement, &scan.owners, &address).await;
+                let owners = self.owners(&scan.placement);
+                let deadline = owners.deadline();
+                owners.mend(&scan.owners, &address).await;
                 if self.parts.clock.now() >= deadline {
                     return false;
                 }
@@ -144,18 +140,11 @@ impl Reaper {
     }
 
     async fn remove(&mut self, placement: &Placement, mut round: ReapRound) {
-        let owners = self.owners();
+        let owners = self.owners(placement);
         // A removal that only some owners make has to be undone, record by record.
         let holders: Vec<_> = round.vnodes.iter().map(|(owner, _)| *owner).collect();
-        let checked = match owners.standing_block(placement, round.partition, &holders) {
-            Some(blocked) => Err(blocked),
-            None => {
-                owners
-                    .check_hints(placement, round.partition, &round.tombstones)
-                    .await
-            }
-        };
-        if let Err(blocked) = checked {
+        let checked = owners.check(round.partition, &holders, &round.tombstones);
+        if let Err(blocked) = checked.await {
             tracing::debug!(?blocked, "reaping waits");
             return;
         }
@@ -167,25 +156,15 @@ impl Reaper {
             if left.is_empty() {
                 return;
             }
-            let found = match self
-                .owners()
-                .remove_at(placement, (owner, vnode), &left)
-                .await
-            {
-                Ok(found) => found,
+            let mut gone = match self.owners(placement).remove_at(owner, vnode, &left).await {
+                Ok(gone) => gone.into_iter(),
                 Err(reason) => {
                     tracing::debug!(%owner, ?reason, "reaping is left half done");
                     return;
                 }
             };
-            let mut found = found.into_iter();
             // If an owner's record has changed, the remaining owners keep theirs, since the key is live again.
-            left.retain(|_| {
-                matches!(
-                    found.next(),
-                    Some(TombstoneFound::Same | TombstoneFound::Absent)
-                )
-            });
+            left.retain(|_| gone.next() == Some(true));
         }
         let reaped: u64 = left.iter().map(|named| named.records as u64).sum();
         self.metrics.reaped.inc_by(reaped);
