@@ -45,7 +45,7 @@ struct Note {
 }
 
 /// The notes for one site.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Notes {
     most_bytes: usize,
     bytes: usize,
@@ -61,11 +61,7 @@ impl Notes {
     pub(super) fn new(most_bytes: usize) -> Self {
         Self {
             most_bytes,
-            bytes: 0,
-            next: 0,
-            by_key: BTreeMap::new(),
-            queue: BTreeMap::new(),
-            ages: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use super::call_size::MOST_BYTES;
 use super::due::{Begun, Copies, Due, Trouble, turn};
 use super::link::LONGEST_READING;
-use super::record::{record, shared_keyspace};
+use super::record::{record, record_state, shared_keyspace};
 use super::way::{Check, Way, WayError};
 use super::{MOST_RECORDS, SitesParts};
 use crate::overload::{BackgroundClass, Pacer, Throttle as _};
@@ -85,10 +85,8 @@ pub(super) struct Comparer {
 
 impl Comparer {
     pub(super) fn new(parts: SitesParts, site: Arc<SiteLacks>, way: Way) -> Self {
-        let (rate, now) = (
-            parts.settings.compare_bytes_per_second,
-            parts.node.clock.now(),
-        );
+        let rate = parts.settings.compare_bytes_per_second;
+        let now = parts.node.clock.now();
         // What was yet to be sent before this start is forgotten. The lag shows that even while no copy serves.
         for vnode in parts.node.replica.vnodes() {
             site.mark(vnode.partition, now);
@@ -110,6 +108,10 @@ impl Comparer {
             unwitnessed_start_ms: None,
             logged: None,
         }
+    }
+
+    fn now(&self) -> Instant {
+        self.parts.node.clock.now()
     }
 
     /// Compares partitions when they are due, until it is dropped.
@@ -147,7 +149,7 @@ impl Comparer {
                 )) => break,
                 Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
                     tracing::debug!(%partition, %error, "a copy is compared with another site later");
-                    self.due.postpone(partition, self.parts.node.clock.now());
+                    self.due.postpone(partition, self.now());
                     self.look_at_changes().await;
                 }
                 Err(error) => sleep(self.way.pause(&error)).await,
@@ -162,7 +164,7 @@ impl Comparer {
     ///
     /// A round may take hours, and people rely on the lag. One that began with a mark (`is_marked`) never gives way.
     fn gives_way(&mut self, is_marked: bool) -> bool {
-        let now = self.parts.node.clock.now();
+        let now = self.now();
         if now >= self.looked + LOOK_EVERY && self.parts.node.replica.vouches() {
             self.mark_lost();
         }
@@ -184,10 +186,7 @@ impl Comparer {
             let down = membership.is_down(owner).then_some(Trouble::Down);
             down.or(membership.is_mending(owner).then_some(Trouble::Mending))
         });
-        let (own, now) = (
-            self.parts.node.placement.node(),
-            self.parts.node.clock.now(),
-        );
+        let (own, now) = (self.parts.node.placement.node(), self.now());
         for partition in lost {
             let mut others = copies[&partition].iter();
             let is_before = |other: &NodeId| *other < own && !membership.is_down(*other);
@@ -245,7 +244,7 @@ impl Comparer {
 
     /// Asks which keyspaces the site does not accept. Nothing of those is sent, so that they don't hold up others.
     async fn ask_what_it_takes(&mut self) -> Result<(), WayError> {
-        let now = self.parts.node.clock.now();
+        let now = self.now();
         let every = ASK_EVERY.min(self.parts.settings.compare_interval);
         if self.asked.is_some_and(|asked| now < asked + every) && !self.site.has_failed() {
             return Ok(());
@@ -378,7 +377,7 @@ impl Comparer {
         if compared.is_err() || begun.after.is_some() {
             self.due.interrupt(partition, begun);
         } else if !begun.has_refusals {
-            self.due.compared(partition, self.parts.node.clock.now());
+            self.due.compared(partition, self.now());
             self.site.clear(&self.cluster, partition, begun.seen);
         }
         compared
@@ -457,7 +456,7 @@ impl Comparer {
     /// Sends the states of these records, each given with whether the site has none.
     async fn send(&mut self, records: Vec<(&KeyAddress, bool)>) -> Result<Vec<Refusal>, WayError> {
         let (mut states, mut bytes, mut refusals) = (Vec::new(), 0, Vec::new());
-        let (mut read_at, mut large) = (self.parts.node.clock.now(), Vec::new());
+        let (mut read_at, mut large) = (self.now(), Vec::new());
         for (address, is_absent) in records {
             if let Some(state) = self.parts.node.replica.read(address).await?
                 && !(is_absent && self.is_being_reaped(address, &state))
@@ -467,19 +466,15 @@ impl Comparer {
                     large.push(address);
                 } else {
                     bytes += state.len();
-                    let record = Some(record(address.keyspace(), address.key()));
-                    states.push((address.partition(), RecordState { record, state }));
+                    states.push((address.partition(), record_state(address, state)));
                 }
             }
-            if bytes >= self.way.call_bytes()
-                || self.parts.node.clock.now() >= read_at + LONGEST_READING
-            {
-                let full = (std::mem::take(&mut states), std::mem::take(&mut bytes));
-                refusals.append(&mut self.merge(full, read_at).await?);
-                read_at = self.parts.node.clock.now();
+            if bytes >= self.way.call_bytes() || self.now() >= read_at + LONGEST_READING {
+                refusals.append(&mut self.merge(std::mem::take(&mut states), read_at).await?);
+                (bytes, read_at) = (0, self.now());
             }
         }
-        refusals.append(&mut self.merge((states, bytes), read_at).await?);
+        refusals.append(&mut self.merge(states, read_at).await?);
         for address in large {
             refusals.append(&mut self.send_large(address).await?);
         }
@@ -489,17 +484,14 @@ impl Comparer {
     /// Sends a large state by itself. If it does not get through, it counts as refused, so that it holds up no others.
     async fn send_large(&mut self, address: &KeyAddress) -> Result<Vec<Refusal>, WayError> {
         // An empty call shows that the site is there, so that a failure afterwards is that of this state.
-        let now = self.parts.node.clock.now();
-        self.way.merge(Vec::new(), now).await?;
-        let read_at = self.parts.node.clock.now();
+        self.way.merge(Vec::new(), self.now()).await?;
+        let read_at = self.now();
         let Some(state) = self.parts.node.replica.read(address).await? else {
             return Ok(Vec::new());
         };
-        let (partition, state) = (address.partition(), state.encode());
-        let bytes = state.len();
-        let record = Some(record(address.keyspace(), address.key()));
-        let states = vec![(partition, RecordState { record, state })];
-        let merged = self.merge((states, bytes), read_at).await;
+        let partition = address.partition();
+        let states = vec![(partition, record_state(address, state.encode()))];
+        let merged = self.merge(states, read_at).await;
         Ok(merged.unwrap_or_else(|error| {
             self.parts.metrics.refused(self.site.name(), "timeout");
             vec![(partition, error.to_string())]
@@ -510,36 +502,28 @@ impl Comparer {
     /// to be removed again. If the site never had it, the reaper sends it; a site that may be joining can't wait for
     /// that, since another owner may send it the deleted value.
     fn is_being_reaped(&self, address: &KeyAddress, state: &KeyState) -> bool {
-        let rule = self.parts.node.replica.tombstone_rule();
-        rule.is_due(state, self.parts.node.clock.wall_ms())
+        let node = &self.parts.node;
+        let rule = node.replica.tombstone_rule();
+        rule.is_due(state, node.clock.wall_ms())
             && self.site.is_filled(address.partition())
-            && self
-                .parts
-                .node
-                .site_notes
-                .obstacle(address.keyspace())
-                .is_none()
+            && node.site_notes.obstacle(address.keyspace()).is_none()
     }
 
     async fn merge(
         &mut self,
-        (states, bytes): (Vec<(PartitionId, RecordState)>, usize),
+        states: Vec<(PartitionId, RecordState)>,
         read_at: Instant,
     ) -> Result<Vec<Refusal>, WayError> {
         if states.is_empty() {
             return Ok(Vec::new());
         }
         let (partitions, states): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+        let bytes = states.iter().map(|it| it.state.len()).sum();
         let answers = self.way.merge(states, read_at).await?;
-        let (site, metrics) = (self.site.name(), &self.parts.metrics);
-        metrics.sent(site, bytes);
-        let answers = partitions.into_iter().zip(answers);
-        let refusals: Vec<_> = answers.filter(|(_, code)| !code.is_empty()).collect();
-        for (_, code) in &refusals {
-            metrics.refused(site, code);
-        }
+        self.way.count(bytes, &answers);
         self.sending.spend(bytes).await;
-        Ok(refusals)
+        let answers = partitions.into_iter().zip(answers);
+        Ok(answers.filter(|(_, code)| !code.is_empty()).collect())
     }
 }
 

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::SitesParts;
 use super::way::Way;
+use crate::parts::NodeParts;
 use crate::site_notes::{can_be_shared, filling};
 
 /// Pause between two rounds of questions.
@@ -49,7 +50,7 @@ async fn try_to_join(parts: &SitesParts, ways: &mut [Way]) -> Result<(), String>
     let placement = parts.node.placement.current();
     let placement = placement.ok_or("this node has not been told its placement yet")?;
     // A node that is added later must not depend on other sites.
-    let members = ask_members(parts, &placement).await;
+    let members = ask_members(&parts.node, &placement).await;
     if !members.values().any(|known| known.has_joined) {
         let asked = ways.iter_mut().map(|way| ask_site(parts, &placement, way));
         let answers = join_all(asked).await;
@@ -64,10 +65,8 @@ async fn try_to_join(parts: &SitesParts, ways: &mut [Way]) -> Result<(), String>
 
 /// Succeeds if a site has sent everything, or returns how far it is.
 async fn ask_site(parts: &SitesParts, placement: &Placement, way: &mut Way) -> Result<(), String> {
-    let (site, keyspaces) = (
-        way.site_name().to_owned(),
-        parts.node.site_notes.keyspaces(),
-    );
+    let site = way.site_name().to_owned();
+    let keyspaces = parts.node.site_notes.keyspaces();
     let request = GetFillingRequest {
         cluster_id: placement.cluster_id().to_string(),
         keyspaces: keyspaces.iter().cloned().collect(),
@@ -97,15 +96,13 @@ async fn ask_site(parts: &SitesParts, placement: &Placement, way: &mut Way) -> R
 }
 
 /// Returns what the other nodes of this ring know of sites, as far as they answer.
-async fn ask_members(parts: &SitesParts, placement: &Placement) -> BTreeMap<NodeId, KnownSites> {
-    let deadline = parts.node.clock.now() + MEMBERS_TIMEOUT;
+async fn ask_members(parts: &NodeParts, placement: &Placement) -> BTreeMap<NodeId, KnownSites> {
+    let deadline = parts.clock.now() + MEMBERS_TIMEOUT;
     let members = placement.nodes().iter().map(|node| node.id);
-    let is_asked = |node: &NodeId| {
-        *node != parts.node.placement.node() && !parts.node.membership.is_down(*node)
-    };
+    let is_asked =
+        |node: &NodeId| *node != parts.placement.node() && !parts.membership.is_down(*node);
     let asked = members.filter(is_asked).map(|node| async move {
         let asked = parts
-            .node
             .peers
             .to(node, placement.epoch(), deadline)
             .known_sites();
@@ -125,7 +122,7 @@ pub async fn tell_filling(
     }
     let placement = parts.node.placement.require();
     let placement = placement.map_err(|error| Status::unavailable(error.message))?;
-    let members = ask_members(parts, &placement).await.into_iter();
+    let members = ask_members(&parts.node, &placement).await.into_iter();
     let mut told: BTreeMap<_, _> = members.map(|(node, known)| (node, known.filled)).collect();
     told.insert(parts.node.placement.node(), parts.node.site_notes.filled());
     let mut wanted = request.keyspaces.clone();

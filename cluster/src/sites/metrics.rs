@@ -6,13 +6,13 @@ use std::sync::atomic::AtomicU64;
 
 use annulus_proto::model::ErrorCode;
 use annulus_replica::clock::Clock;
-use annulus_replica::metrics::gauged;
-use annulus_replica::metrics::report;
+use annulus_replica::metrics;
+use annulus_replica::metrics::{gauged, report, report_gauge};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::site_notes::SiteNotes;
@@ -28,33 +28,25 @@ struct RefusalLabels {
     reason: &'static str,
 }
 
-/// Counters of what was sent to other sites. Clones share the same values.
-#[derive(Debug, Clone, Default)]
-pub struct SiteMetrics {
-    sent: Family<SiteLabels, Counter>,
-    refused: Family<RefusalLabels, Counter>,
+metrics! {
+    /// Counters of what was sent to other sites. Clones share the same values.
+    pub struct SiteMetrics {
+        /// Bytes of states sent to other sites.
+        sent: Family<SiteLabels, Counter> as "site_sent_bytes",
+        /// States that other sites did not take, by their reason; they are sent again.
+        refused: Family<RefusalLabels, Counter> as "site_refused",
+    }
 }
 
 impl SiteMetrics {
-    /// Registers the metrics in a registry whose prefix is `annulus_node`. Without other sites there are none.
-    pub fn register(&self, registry: &mut Registry, notes: &SiteNotes, clock: &Arc<dyn Clock>) {
+    /// Creates the metrics in a registry whose prefix is `annulus_node`. Without other sites it gets none.
+    pub fn new(registry: &mut Registry, notes: &SiteNotes, clock: &Arc<dyn Clock>) -> Self {
         if notes.sites().is_empty() {
-            return;
+            return Self::default();
         }
-        registry.register(
-            "site_sent_bytes",
-            "Bytes of states sent to other sites",
-            self.sent.clone(),
-        );
-        registry.register(
-            "site_refused",
-            "States that other sites did not take, by their reason; they are sent again",
-            self.refused.clone(),
-        );
-        registry.register_collector(Box::new(LagCollector {
-            notes: notes.clone(),
-            clock: clock.clone(),
-        }));
+        let (notes, clock) = (notes.clone(), clock.clone());
+        registry.register_collector(Box::new(LagCollector { notes, clock }));
+        Self::registered(registry)
     }
 
     pub(super) fn sent(&self, site: &str, bytes: usize) {
@@ -97,37 +89,18 @@ impl Collector for LagCollector {
             refused.get_or_create(&labels).set(gauged(lag.refused));
         }
         let help = "1 while this site joins the others, and refuses requests in shared keyspaces";
-        report(
-            &mut encoder,
-            "site_joining",
-            help,
-            &ConstGauge::new(i64::from(self.notes.gate().is_joining())),
-        )?;
+        let is_joining = i64::from(self.notes.gate().is_joining());
+        report_gauge(&mut encoder, "site_joining", help, is_joining)?;
         let help = "Age of the oldest write of this node that another site may lack; 0: it has all";
         report(&mut encoder, "site_lag_seconds", help, &behind)?;
         let help = "For how long another site has not been reached; 0: it is";
-        let name = "site_unreached_seconds";
-        report(&mut encoder, name, help, &unreached)?;
-        for (name, help, family) in [
-            (
-                "site_pending_keys",
-                "Keys that are to be sent to another site",
-                &notes,
-            ),
-            (
-                "site_marked_partitions",
-                "Partitions that are to be compared with another site as a whole",
-                &marks,
-            ),
-            (
-                "site_refused_keyspaces",
-                "Shared keyspaces that another site does not have, or with another conflict",
-                &refused,
-            ),
-        ] {
-            report(&mut encoder, name, help, family)?;
-        }
-        Ok(())
+        report(&mut encoder, "site_unreached_seconds", help, &unreached)?;
+        let help = "Keys that are to be sent to another site";
+        report(&mut encoder, "site_pending_keys", help, &notes)?;
+        let help = "Partitions that are to be compared with another site as a whole";
+        report(&mut encoder, "site_marked_partitions", help, &marks)?;
+        let help = "Shared keyspaces that another site does not have, or with another conflict";
+        report(&mut encoder, "site_refused_keyspaces", help, &refused)
     }
 }
 

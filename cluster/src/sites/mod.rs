@@ -36,12 +36,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use annulus_tls::SiteCertificates;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use self::comparing::Comparer;
-use self::courier::Courier;
 pub use self::joining::tell_filling;
-use self::link::Link;
 pub use self::metrics::SiteMetrics;
 pub use self::record::{read_keyspace, read_record};
 pub use self::time::OwnTime;
@@ -96,22 +95,17 @@ pub struct SitesParts {
 
 /// Returns the tasks that have to run for as long as the node runs.
 pub fn work(parts: &SitesParts) -> Vec<BoxFuture<'static, ()>> {
-    let mut work: Vec<BoxFuture<'static, ()>> = Vec::new();
-    work.push(Box::pin(joining::join(parts.clone(), Way::to_each(parts))));
+    let mut work = vec![joining::join(parts.clone(), Way::to_each(parts)).boxed()];
     for site in parts.node.site_notes.sites() {
+        let way = |first| Way::new(parts, site, first);
         for number in 0..LINKS {
-            let way = Way::new(parts, site, number);
-            work.push(Box::pin(Link::new(parts.clone(), site.clone(), way).run()));
+            work.push(link::run(parts.node.clone(), site.clone(), way(number)).boxed());
         }
         for number in 0..COURIERS {
-            let way = Way::new(parts, site, number);
-            let courier = Courier::new(parts.clone(), site.clone(), way);
-            work.push(Box::pin(courier.run()));
+            work.push(courier::run(parts.node.clock.clone(), site.clone(), way(number)).boxed());
         }
-        let way = Way::new(parts, site, LINKS);
-        work.push(Box::pin(
-            Comparer::new(parts.clone(), site.clone(), way).run(),
-        ));
+        let comparer = Comparer::new(parts.clone(), site.clone(), way(LINKS));
+        work.push(comparer.run().boxed());
     }
     work
 }

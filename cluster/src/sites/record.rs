@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
-use annulus_proto::site::v1::{Record, SharedKeyspace};
+use annulus_proto::site::v1::{Record, RecordState, SharedKeyspace};
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
+use annulus_replica::replica::KeyAddress;
+use bytes::Bytes;
 
 use crate::site_notes::SiteNotes;
 
@@ -25,6 +27,12 @@ pub(super) fn record(keyspace: &Keyspace, key: &Key) -> Record {
         conflict: conflict_name(keyspace.conflict).to_owned(),
         key: key.to_bytes(),
     }
+}
+
+/// Names a key's encoded state for another site.
+pub(super) fn record_state(address: &KeyAddress, state: Bytes) -> RecordState {
+    let record = Some(record(address.keyspace(), address.key()));
+    RecordState { record, state }
 }
 
 pub(super) fn shared_keyspace(keyspace: &Keyspace) -> SharedKeyspace {

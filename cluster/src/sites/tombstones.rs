@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use annulus_proto::site::v1::{
-    ConfirmTombstonesRequest, Receipt, RecordState, RemoveTombstonesRequest, Site, Tombstone,
-    Verdict,
+    ConfirmTombstonesRequest, Receipt, RemoveTombstonesRequest, Site, Tombstone, Verdict,
 };
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::replica::{KeyAddress, Replica};
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::SitesParts;
-use super::record::record;
+use super::record::{record, record_state};
 use super::way::{Way, WayError};
 use crate::peer::NamedTombstone;
 use crate::site_notes::{Group, Obstacle};
@@ -122,10 +121,7 @@ impl OtherSites {
         for address in addresses {
             let state = replica.read(address).await.ok().flatten();
             let state = state.filter(|state| state.ended_at_ms().is_some());
-            states.extend(state.map(|state| RecordState {
-                record: Some(record(address.keyspace(), address.key())),
-                state: state.encode(),
-            }));
+            states.extend(state.map(|state| record_state(address, state.encode())));
         }
         if let Some(way) = self.ways.get_mut(site).filter(|_| !states.is_empty())
             && let Err(error) = way.merge(states, now).await

@@ -5,6 +5,8 @@
 //! too, although it answers.
 
 use std::collections::BTreeSet;
+use std::error::Error;
+use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +18,20 @@ use annulus_proto::site::v1::{
     GetFillingResponse, MergeRequest, MergeResponse, RecordDigest, RecordState,
     RemoveTombstonesRequest, RemoveTombstonesResponse, ShareRequest, ShareResponse, SharedKeyspace,
 };
-use annulus_replica::clock::Clock;
 use annulus_replica::replica::ReplicaError;
 use annulus_tls::{BetweenSites, SiteCertificates};
+use itertools::Itertools as _;
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::codec::CompressionEncoding;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::call_size::{CallSize, LEAST_BYTES};
 use super::time::HeardTime;
 use super::{CALL_TIMEOUT, MOST_UNPACKED_BYTES, SitesParts};
 use crate::backoff::Backoff;
-use crate::net::Network;
 use crate::peer::{MAX_MESSAGE_BYTES, endpoint};
-use crate::placement::PlacementStore;
 use crate::site_notes::{STATE_LIFETIME, SiteLacks};
 
 /// Timeout for making a connection.
@@ -116,17 +116,12 @@ impl Connected {
 
 /// One connection to another site, which is replaced when necessary.
 pub(super) struct Way {
+    parts: SitesParts,
     site: Arc<SiteLacks>,
-    own_name: String,
-    placement: PlacementStore,
-    addresses: Vec<String>,
     next: usize,
     failures: u32,
     /// Whether the site itself has refused a call since the last success.
     was_refused: bool,
-    network: Network,
-    certificates: Option<SiteCertificates>,
-    clock: Arc<dyn Clock>,
     connected: Option<Connected>,
     /// The time of the node that last answered. It is forgotten with the connection, before the clocks can drift apart.
     heard: Option<HeardTime>,
@@ -136,18 +131,12 @@ pub(super) struct Way {
 impl Way {
     /// Creates a connection to a site, which is made at the first call. `first`: index of the address to try first.
     pub(super) fn new(parts: &SitesParts, site: &Arc<SiteLacks>, first: usize) -> Self {
-        let addresses = parts.settings.others.get(site.name());
         Self {
+            parts: parts.clone(),
             site: site.clone(),
-            own_name: parts.settings.name.clone(),
-            placement: parts.node.placement.clone(),
-            addresses: addresses.cloned().unwrap_or_default(),
             next: first,
             failures: 0,
             was_refused: false,
-            network: parts.network.clone(),
-            certificates: parts.certificates.clone(),
-            clock: parts.node.clock.clone(),
             connected: None,
             heard: None,
             call_size: CallSize::FULL,
@@ -177,15 +166,15 @@ impl Way {
         cluster_id: String,
     ) -> Result<(Vec<usize>, ShareResponse), WayError> {
         let asked = keyspaces.len();
+        let (from, to) = self.ends();
         let request = ShareRequest {
-            from: self.own_name.clone(),
-            to: self.site.name().to_owned(),
+            from,
+            to,
             keyspaces,
             cluster_id,
         };
         let mut client = self.client().await?;
-        let answer = in_time(client.share(request)).await;
-        let mut answer = self.judged(answer)?;
+        let mut answer = self.answer(client.share(request)).await?;
         Ok((places(std::mem::take(&mut answer.refused), asked)?, answer))
     }
 
@@ -203,10 +192,10 @@ impl Way {
             // Without the time of the node that answers, the states would be sent twice.
             self.call_merge(Vec::new(), terms).await?;
         }
-        let began = self.clock.now();
+        let began = self.now();
         let merged = self.merge_by(states, terms).await;
         match &merged {
-            Ok(_) => self.call_size.arrived(bytes, self.clock.now() - began),
+            Ok(_) => self.call_size.arrived(bytes, self.now() - began),
             Err(WayError::Late | WayError::Call(_)) => self.call_size.failed(bytes),
             Err(_) => {}
         }
@@ -229,7 +218,7 @@ impl Way {
     ) -> Result<Vec<String>, WayError> {
         let sent = states.len();
         let mut answer = self.call_merge(states.clone(), terms).await?;
-        if answer.is_late && self.clock.now() < deadline {
+        if answer.is_late && self.now() < deadline {
             // The time of the node that answers was not known. Now it is.
             answer = self.call_merge(states, terms).await?;
         }
@@ -254,11 +243,12 @@ impl Way {
         (deadline, by_majority): (Instant, bool),
     ) -> Result<MergeResponse, WayError> {
         let mut client = self.client().await?;
-        let own = self.placement.current();
+        let own = self.parts.node.placement.current();
         let not_after = self.heard.map(|heard| heard.convert(deadline));
+        let (from, to) = self.ends();
         let request = MergeRequest {
-            from: self.own_name.clone(),
-            to: self.site.name().to_owned(),
+            from,
+            to,
             within_ms: within_ms(),
             states,
             by_majority,
@@ -269,11 +259,10 @@ impl Way {
         if takes_zstd && COMPRESSED.contains(&request.encoded_len()) {
             client = client.send_compressed(CompressionEncoding::Zstd);
         }
-        let answer = in_time(client.merge(request)).await;
-        let answer = self.judged(answer)?;
+        let answer = self.answer(client.merge(request)).await?;
         // Each connection may lead elsewhere, so it is not enough to know who answers the comparisons.
         self.site.met(&answer.cluster_id);
-        let at = self.clock.now();
+        let at = self.now();
         self.heard = answer.time.map(|told| HeardTime { told, at });
         if let Some(connected) = &mut self.connected {
             connected.takes_zstd = answer.takes_zstd;
@@ -289,16 +278,16 @@ impl Way {
         check: Check,
     ) -> Result<Vec<(usize, bool)>, WayError> {
         let sent = records.len();
+        let (from, to) = self.ends();
         let request = CompareRequest {
-            from: self.own_name.clone(),
-            to: self.site.name().to_owned(),
+            from,
+            to,
             within_ms: within_ms(),
             records,
             is_routine: check == Check::Routine,
         };
         let mut client = self.client().await?;
-        let answer = in_time(client.compare(request)).await;
-        let answer = self.judged(answer)?;
+        let answer = self.answer(client.compare(request)).await?;
         let absent: BTreeSet<_> = places(answer.absent, sent)?.into_iter().collect();
         let differing = places(answer.differing, sent)?.into_iter();
         Ok(differing.map(|at| (at, absent.contains(&at))).collect())
@@ -309,10 +298,9 @@ impl Way {
         &mut self,
         mut request: ConfirmTombstonesRequest,
     ) -> Result<ConfirmTombstonesResponse, WayError> {
-        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        (request.from, request.to) = self.ends();
         let mut client = self.client().await?;
-        let answer = in_time(client.confirm_tombstones(request)).await;
-        self.judged(answer)
+        self.answer(client.confirm_tombstones(request)).await
     }
 
     /// Asks the site to remove tombstones. The names of the two sites are filled in.
@@ -320,10 +308,9 @@ impl Way {
         &mut self,
         mut request: RemoveTombstonesRequest,
     ) -> Result<RemoveTombstonesResponse, WayError> {
-        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        (request.from, request.to) = self.ends();
         let mut client = self.client().await?;
-        let answer = in_time(client.remove_tombstones(request)).await;
-        self.judged(answer)
+        self.answer(client.remove_tombstones(request)).await
     }
 
     /// Asks how much of its data the site has sent to this one. The names of the two sites are filled in.
@@ -331,19 +318,28 @@ impl Way {
         &mut self,
         mut request: GetFillingRequest,
     ) -> Result<GetFillingResponse, WayError> {
-        (request.from, request.to) = (self.own_name.clone(), self.site.name().to_owned());
+        (request.from, request.to) = self.ends();
         let mut client = self.client().await?;
-        let answer = in_time(client.get_filling(request)).await;
-        self.judged(answer).map_err(|error| match error {
+        let answer = self.answer(client.get_filling(request)).await;
+        answer.map_err(|error| match error {
             WayError::Call(status) if status.code() == Code::Unimplemented => WayError::TooOld,
             other => other,
         })
     }
 
+    /// Counts the bytes of states that were sent, and those of the site's answers that are refusals.
+    pub(super) fn count(&self, bytes: usize, refusals: &[String]) {
+        let (site, metrics) = (self.site.name(), &self.parts.metrics);
+        metrics.sent(site, bytes);
+        for code in refusals.iter().filter(|code| !code.is_empty()) {
+            metrics.refused(site, code);
+        }
+    }
+
     /// Returns how long to wait after a failure. Of several failures in a row, only the first is logged, and the first
     /// refusal by the site, which says what somebody has to mend.
     pub(super) fn pause(&mut self, error: &WayError) -> Duration {
-        self.site.called(false, self.clock.now());
+        self.site.called(false, self.now());
         let is_refusal = matches!(error, WayError::Call(status)
             if matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied));
         let is_first_refusal = is_refusal && !std::mem::replace(&mut self.was_refused, true);
@@ -363,9 +359,28 @@ impl Way {
         }
     }
 
-    fn judged<T>(&mut self, answer: Result<tonic::Response<T>, Status>) -> Result<T, WayError> {
+    /// Returns the names of this site and of the other one.
+    fn ends(&self) -> (String, String) {
+        (
+            self.parts.settings.name.clone(),
+            self.site.name().to_owned(),
+        )
+    }
+
+    fn now(&self) -> Instant {
+        self.parts.node.clock.now()
+    }
+
+    /// Waits for the answer to a call. If the call fails, the connection ends.
+    async fn answer<T>(
+        &mut self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, WayError> {
+        let answer = timeout(CALL_TIMEOUT, call).await;
+        let answer =
+            answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer came in time")));
         if answer.is_ok() {
-            self.site.called(true, self.clock.now());
+            self.site.called(true, self.now());
         } else {
             self.connected = None;
             self.next = self.next.wrapping_add(1);
@@ -375,7 +390,7 @@ impl Way {
 
     /// Lets the connection end soon. The next one leads to the next address, or wherever a load balancer leads it.
     pub(super) fn leave_soon(&mut self) {
-        let soon = self.clock.now() + LASTS_IN_VAIN;
+        let soon = self.now() + LASTS_IN_VAIN;
         if let Some(connected) = &mut self.connected
             && connected.until > soon
         {
@@ -385,35 +400,33 @@ impl Way {
     }
 
     async fn client(&mut self) -> Result<SitesClient<Channel>, WayError> {
-        let now = self.clock.now();
-        let held = self.certificates.as_ref().map(SiteCertificates::held);
+        let now = self.now();
+        let certificates = self.parts.certificates.as_ref();
+        let held = certificates.map(SiteCertificates::held);
         if let Some(connected) = &self.connected
             && connected.is_good(now, held.as_ref())
         {
             return Ok(connected.client.clone());
         }
-        let place = self.next % self.addresses.len().max(1);
-        let address = self.addresses.get(place).cloned().unwrap_or_default();
-        let certificates = self.certificates.as_ref();
+        let addresses = self.parts.settings.others.get(self.site.name());
+        let addresses = addresses.map_or_default(Vec::as_slice);
+        let place = self.next % addresses.len().max(1);
+        let address = addresses.get(place).cloned().unwrap_or_default();
         let connecting = async {
             let endpoint = endpoint(&address, CONNECT_TIMEOUT, (KEEP_ALIVE, KEEP_ALIVE))?;
-            let connecting = self
-                .network
-                .connect_to_site(&endpoint, &address, certificates);
-            connecting.await
+            let network = &self.parts.network;
+            network
+                .connect_to_site(&endpoint, &address, certificates)
+                .await
         };
-        let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-        let channel = match connected {
-            Ok(Ok(channel)) => channel,
-            failed => {
-                self.next = self.next.wrapping_add(1);
-                let cause = failed.map_or_else(
-                    |_| format!("no connection within {CONNECT_TIMEOUT:?}"),
-                    |failed| failed.err().map_or_else(String::new, |error| told(&error)),
-                );
-                return Err(WayError::Connect { address, cause });
-            }
+        let connected = match timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(connected) => connected.map_err(|error| told(&error)),
+            Err(_) => Err(format!("no connection within {CONNECT_TIMEOUT:?}")),
         };
+        let channel = connected.map_err(|cause| {
+            self.next = self.next.wrapping_add(1);
+            WayError::Connect { address, cause }
+        })?;
         let client = SitesClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -447,27 +460,14 @@ fn places(told: Vec<u32>, sent: usize) -> Result<Vec<usize>, WayError> {
 }
 
 /// Returns the error's message with those of its causes, since the error itself only says that there was one.
-fn told(error: &tonic::transport::Error) -> String {
-    let mut told = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        told = format!("{told}: {cause}");
-        source = cause.source();
-    }
-    told
+fn told(error: &dyn Error) -> String {
+    successors(Some(error), |&error| error.source()).join(": ")
 }
 
 /// Returns how long the site may work on a call.
 fn within_ms() -> u32 {
     let within = CALL_TIMEOUT.saturating_sub(ANSWERS_EARLIER);
     u32::try_from(within.as_millis()).unwrap_or(u32::MAX)
-}
-
-async fn in_time<T>(
-    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-) -> Result<tonic::Response<T>, Status> {
-    let answer = timeout(CALL_TIMEOUT, call).await;
-    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer came in time")))
 }
 
 #[cfg(test)]

@@ -64,8 +64,7 @@ impl SitesPort {
         let Some(open) = self.0 else {
             return (None, OtherSites::default());
         };
-        let metrics = SiteMetrics::default();
-        metrics.register(registry, &node.site_notes, &node.clock);
+        let metrics = SiteMetrics::new(registry, &node.site_notes, &node.clock);
         let parts = SitesParts {
             settings: config.sites.settings(),
             node: node.clone(),

@@ -26,15 +26,12 @@ impl Comparer {
             return Ok(());
         };
         let own = self.parts.node.placement.node();
-        let (interval, began) = (
-            self.parts.settings.compare_interval,
-            self.parts.node.clock.now(),
-        );
+        let (interval, began) = (self.parts.settings.compare_interval, self.now());
         let order = |partition| turn(&placement, own, partition);
         let mut partitions = self.due.in_turn(order, interval, began);
         partitions.retain(|partition| self.site.mark_of(*partition).is_none());
         self.sweep.add(partitions);
-        while self.parts.node.clock.now() < began + LONGEST_SWEEP {
+        while self.now() < began + LONGEST_SWEEP {
             let mut taken = self.changed.take(&mut self.sweep, MOST_RECORDS);
             if taken.is_empty() {
                 break;
@@ -69,9 +66,8 @@ impl Comparer {
         self.parts.node.replica.settled().await?;
         let (mut page, mut refusals, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         let steps = taken.iter().flat_map(|(partition, leaves)| {
-            leaves
-                .chunks(ROUTINE_STEP)
-                .map(move |step| (partition, step))
+            let steps = leaves.chunks(ROUTINE_STEP);
+            steps.map(move |step| (partition, step))
         });
         for (partition, leaves) in steps.collect::<Vec<_>>() {
             sleep(ROUTINE_PAUSE).await;
