@@ -16,7 +16,7 @@ use crate::agreement::Agreement;
 use crate::antientropy::{self, AntiEntropy, AntiEntropyMetrics};
 use crate::antientropy::{Scrub, ScrubMetrics, ScrubSettings};
 use crate::coordinator::{Coordinator, CoordinatorMetrics};
-use crate::hints::{Replayer, ReplayerParts};
+use crate::hints::Replayer;
 use crate::membership::{GossipOptions, Membership, MembershipMetrics, MembershipParts, OwnState};
 use crate::moves::{MoveMetrics, MoveOptions, Moves};
 use crate::parts::NodeParts;
@@ -192,7 +192,7 @@ impl Components {
 }
 
 fn replayer(parts: &NodeParts) -> Replayer {
-    Replayer::new(ReplayerParts {
+    Replayer {
         hints: parts.hints.clone(),
         peers: parts.peers.clone(),
         membership: parts.membership.clone(),
@@ -200,5 +200,5 @@ fn replayer(parts: &NodeParts) -> Replayer {
         clock: parts.clock.clone(),
         randomness: parts.randomness.clone(),
         tasks: parts.tasks.clone(),
-    })
+    }
 }

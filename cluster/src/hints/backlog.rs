@@ -14,7 +14,10 @@ use super::limits::HintLimits;
 const AGE_STEP_MS: u64 = 10_000;
 
 /// Why an ordinary hint is not kept, or is dropped. The target's partition is then marked for repair.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// It converts into its name in metrics and logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum DropReason {
     /// The target has been down for longer than hints are kept (`window`).
     Window,
@@ -32,22 +35,6 @@ pub enum DropReason {
     Damaged,
     /// This node's storage failed to write it.
     Failed,
-}
-
-impl DropReason {
-    /// Its name in metrics and logs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Window => "window",
-            Self::Space => "space",
-            Self::DiskFull => "disk_full",
-            Self::Waiting => "waiting",
-            Self::Expired => "expired",
-            Self::Refused => "refused",
-            Self::Damaged => "damaged",
-            Self::Failed => "failed",
-        }
-    }
 }
 
 /// What one hint adds to the backlog.
@@ -195,9 +182,7 @@ impl Backlog {
 
     /// Returns a summary of what is kept for a target.
     pub(super) fn of(&self, target: NodeId) -> TargetBacklog {
-        self.targets
-            .get(&target)
-            .map_or_else(Default::default, Target::total)
+        self.targets.get(&target).map_or_default(Target::total)
     }
 
     /// Returns the targets for which hints are kept, with a summary for each.

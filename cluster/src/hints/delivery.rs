@@ -83,10 +83,10 @@ impl Replayer {
         reach: bool,
         cursor: &mut Option<Bytes>,
     ) -> Page {
-        let Some(placement) = self.0.parts.placement.current() else {
+        let Some(placement) = self.placement.current() else {
             return Page::Unreached;
         };
-        let page = match self.0.parts.hints.page(range, cursor.as_ref()).await {
+        let page = match self.hints.page(range, cursor.as_ref()).await {
             Ok(page) => page,
             Err(error) => {
                 tracing::warn!(%error, "hints can't be read");
@@ -105,7 +105,7 @@ impl Replayer {
             if receiver == target {
                 unreached = sent.is_err();
                 if !unreached {
-                    self.0.parts.hints.reached(target);
+                    self.hints.reached(target);
                 }
             }
             let answers = sent.unwrap_or_else(|failure| {
@@ -132,25 +132,20 @@ impl Replayer {
 
     /// Decides what needs no other node: drops hints that are damaged, expired, or of a deleted keyspace.
     fn judge(&self, placement: &Placement, page: &[Stored]) -> Vec<Fate> {
-        let is_member = self.0.parts.placement.own_index(placement).is_some();
-        let now_ms = self.0.parts.clock.wall_ms();
+        let is_member = self.placement.own_index(placement).is_some();
+        let (parts, now_ms) = (&self.hints.0.parts, self.clock.wall_ms());
         let fate = |stored: &Stored| match &stored.content {
             Err(detail) => {
                 tracing::error!(detail, "a hint is damaged");
                 Fate::Dropped(DropReason::Damaged)
             }
             // Its target would only confirm it, and may be away for long.
-            Ok((key, _)) if self.0.parts.hints.0.keyspaces.is_deleted(&key.keyspace) => {
-                Fate::Delivered
-            }
-            Ok((_, hint))
-                if !hint.sloppy
-                    && is_expired(hint.written, now_ms, self.0.parts.hints.0.limits.ttl) =>
-            {
+            Ok((key, _)) if parts.keyspaces.is_deleted(&key.keyspace) => Fate::Delivered,
+            Ok((_, hint)) if !hint.sloppy && is_expired(hint.written, now_ms, parts.limits.ttl) => {
                 Fate::Dropped(DropReason::Expired)
             }
             // Tombstones have not waited for the hints of a node outside of the ring.
-            Ok((_, hint)) if !is_member && self.0.parts.hints.may_be_forgotten(hint.written) => {
+            Ok((_, hint)) if !is_member && self.hints.may_be_forgotten(hint.written) => {
                 Fate::Dropped(DropReason::Expired)
             }
             Ok(_) => Fate::Stays,
@@ -171,23 +166,16 @@ impl Replayer {
             Some(delivered_hint(key, hint))
         });
         let handed_over: Vec<_> = handed_over.collect();
-        if receiver == self.0.parts.placement.node() {
+        if receiver == self.placement.node() {
             let own = placement.index_of(receiver);
-            let deadline = self.0.parts.clock.now() + DELIVERY_TIMEOUT;
-            return Ok(self
-                .0
-                .parts
-                .hints
-                .take((placement, own), handed_over, deadline)
-                .await);
+            let deadline = self.clock.now() + DELIVERY_TIMEOUT;
+            let taken = self.hints.take((placement, own), handed_over, deadline);
+            return Ok(taken.await);
         }
-        let bytes: usize = handed_over
-            .iter()
-            .map(|delivered_hint| delivered_hint.state.len())
-            .sum();
+        let bytes: usize = handed_over.iter().map(|hint| hint.state.len()).sum();
         self.await_credit(placement, receiver, bytes as u64).await?;
-        let (peers, epoch) = (self.0.parts.peers.clone(), placement.epoch());
-        let deadline = self.0.parts.clock.now() + DELIVERY_TIMEOUT;
+        let (peers, epoch) = (self.peers.clone(), placement.epoch());
+        let deadline = self.clock.now() + DELIVERY_TIMEOUT;
         let sent = async move {
             let sent = peers
                 .to(receiver, epoch, deadline)
@@ -217,16 +205,10 @@ impl Replayer {
         bytes: u64,
     ) -> Result<(), PeerFailure> {
         for _ in 0..CREDIT_ATTEMPTS {
-            let deadline = self.0.parts.clock.now() + CREDIT_TIMEOUT;
+            let deadline = self.clock.now() + CREDIT_TIMEOUT;
             let epoch = placement.epoch();
-            let granted = self
-                .0
-                .parts
-                .peers
-                .to(receiver, epoch, deadline)
-                .hint_credit(bytes)
-                .await?;
-            match granted {
+            let peer = self.peers.to(receiver, epoch, deadline);
+            match peer.hint_credit(bytes).await? {
                 Grant::Send => return Ok(()),
                 Grant::Wait(wait) => tokio::time::sleep(wait.min(LONGEST_WAIT)).await,
             }
@@ -243,19 +225,16 @@ impl Replayer {
             match fate {
                 Fate::Stays | Fate::Retry => continue,
                 Fate::Delivered => delivered += 1,
-                Fate::Dropped(reason) => {
-                    let hints = &self.0.parts.hints;
-                    hints.dropped(target, stored.partition, *reason);
-                }
+                Fate::Dropped(reason) => self.hints.dropped(target, stored.partition, *reason),
             }
             gone.push(stored);
         }
         if gone.is_empty() {
             return true;
         }
-        match self.0.parts.hints.remove(target, gone).await {
+        match self.hints.remove(target, gone).await {
             Ok(()) => {
-                self.0.parts.hints.0.metrics.delivered(delivered);
+                self.hints.0.parts.metrics.delivered(delivered);
                 true
             }
             Err(error) => {

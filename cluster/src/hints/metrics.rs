@@ -1,8 +1,7 @@
 //! Metrics of hints.
 
 use annulus_replica::metrics;
-use annulus_replica::metrics::gauged;
-use annulus_replica::metrics::report;
+use annulus_replica::metrics::{gauged, report, report_gauge};
 use std::fmt;
 
 use prometheus_client::collector::Collector;
@@ -57,7 +56,7 @@ impl HintMetrics {
     }
 
     pub(super) fn dropped(&self, reason: DropReason) {
-        let reason = reason.as_str();
+        let reason = reason.into();
         self.dropped.get_or_create(&ReasonLabels { reason }).inc();
     }
 
@@ -100,34 +99,20 @@ impl Collector for BacklogCollector {
                 // A node that left the ring has no name any more, so its id is shown.
                 target: node.map_or_else(|| target.to_string(), |node| node.name.clone()),
             };
-            let age_ms = self.hints.age_ms(kept.oldest_ms);
-            for (family, figure) in [
-                (&hints, kept.hints),
-                (&bytes, kept.bytes),
-                (&age, age_ms / 1000),
-            ] {
-                family.get_or_create(&labels).set(gauged(figure));
-            }
+            let age_seconds = self.hints.age_ms(kept.oldest_ms) / 1000;
+            hints.get_or_create(&labels).set(gauged(kept.hints));
+            bytes.get_or_create(&labels).set(gauged(kept.bytes));
+            age.get_or_create(&labels).set(gauged(age_seconds));
         }
-        let marks = Gauge::<i64>::default();
-        marks.set(gauged(self.hints.repairs_needed().len() as u64));
-        for (name, help, family) in [
-            (
-                "hints_pending",
-                "Writes kept, by the node that they are for",
-                &hints,
-            ),
-            ("hints_pending_bytes", "Bytes of them on disk", &bytes),
-            (
-                "hints_oldest_age_seconds",
-                "Age of the oldest of them, to 10 s",
-                &age,
-            ),
-        ] {
-            report(&mut encoder, name, help, family)?;
-        }
+        let marks = gauged(self.hints.repairs_needed().len());
+        let help = "Writes kept, by the node that they are for";
+        report(&mut encoder, "hints_pending", help, &hints)?;
+        let help = "Bytes of them on disk";
+        report(&mut encoder, "hints_pending_bytes", help, &bytes)?;
+        let help = "Age of the oldest of them, to 10 s";
+        report(&mut encoder, "hints_oldest_age_seconds", help, &age)?;
         let help = "Partitions at other nodes that lack writes which nobody keeps";
-        report(&mut encoder, "hints_repairs_needed", help, &marks)
+        report_gauge(&mut encoder, "hints_repairs_needed", help, marks)
     }
 }
 

@@ -48,5 +48,5 @@ pub use marks::MarkNumber;
 pub use metrics::HintMetrics;
 #[cfg(feature = "simulation")]
 pub use record::{Hint, hint_target};
-pub use replayer::{Replayer, ReplayerParts};
+pub use replayer::Replayer;
 pub use store::{HintParts, Hints, KeepFor};

@@ -24,8 +24,8 @@ const MOST_ASKED_FOR: u64 = 16 << 20;
 impl Hints {
     /// Handles a node's request for permission to send this many bytes of hints.
     pub fn ask_credit(&self, bytes: u64) -> Grant {
-        let (is_busy, now) = (self.0.replica.is_busy(), self.0.clock.now());
-        let share = self.0.overload.share(BackgroundClass::Hints);
+        let (is_busy, now) = (self.0.parts.replica.is_busy(), self.0.parts.clock.now());
+        let share = self.0.parts.overload.share(BackgroundClass::Hints);
         let bytes = bytes.min(MOST_ASKED_FOR);
         self.0.credit.lock().ask(bytes, share, is_busy, now)
     }
@@ -37,11 +37,9 @@ impl Hints {
         handed_over: Vec<DeliveredHint>,
         deadline: Instant,
     ) -> Vec<HintReceipt> {
-        let each = handed_over.into_iter().map(|delivered_hint| async move {
-            let taken = self
-                .take_one((placement, own), delivered_hint, deadline)
-                .await;
-            self.0.metrics.received(taken.into());
+        let each = handed_over.into_iter().map(|hint| async move {
+            let taken = self.take_one((placement, own), hint, deadline).await;
+            self.0.parts.metrics.received(taken.into());
             taken
         });
         join_all(each).await
@@ -50,9 +48,9 @@ impl Hints {
     /// Decides on a hint whose keyspace this node does not know. If the keyspace was deleted, the hint counts as
     /// applied, so that its sender removes it.
     fn without_keyspace(&self, name: &KeyspaceName) -> HintReceipt {
-        if self.0.keyspaces.is_deleted(name) {
+        if self.0.parts.keyspaces.is_deleted(name) {
             HintReceipt::Applied
-        } else if self.0.keyspaces.may_be_new(name.as_str()) {
+        } else if self.0.parts.keyspaces.may_be_new(name.as_str()) {
             HintReceipt::Failed
         } else {
             HintReceipt::Refused
@@ -61,15 +59,15 @@ impl Hints {
 
     /// Returns whether a write is so old that the tombstone of a later delete may be due for removal.
     pub(super) fn may_be_forgotten(&self, written: HlcStamp) -> bool {
-        let rule = self.0.replica.tombstone_rule();
+        let rule = self.0.parts.replica.tombstone_rule();
         let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
-        is_expired(written, self.0.clock.wall_ms(), forgotten_after)
+        is_expired(written, self.0.parts.clock.wall_ms(), forgotten_after)
     }
 
     /// Decides on an old sloppy hint of a keyspace that no longer allows those. Tombstones have not waited for it, so it
     /// might bring a deleted value back. Unless this copy has the write already, its sender keeps it for people to see.
     async fn judge_outdated(&self, address: &KeyAddress, state: &KeyState) -> HintReceipt {
-        match self.0.replica.read(address).await {
+        match self.0.parts.replica.read(address).await {
             Ok(Some(own)) if state.dominated_by(&own) => HintReceipt::Applied,
             Ok(_) => HintReceipt::Refused,
             Err(_) => HintReceipt::Failed,
@@ -82,7 +80,8 @@ impl Hints {
         delivered_hint: DeliveredHint,
         deadline: Instant,
     ) -> HintReceipt {
-        let Ok(keyspace) = self.0.keyspaces.get(&delivered_hint.keyspace) else {
+        let parts = &self.0.parts;
+        let Ok(keyspace) = parts.keyspaces.get(&delivered_hint.keyspace) else {
             return self.without_keyspace(&delivered_hint.keyspace);
         };
         let Ok(state) = KeyState::decode(&delivered_hint.state) else {
@@ -91,7 +90,7 @@ impl Hints {
         // A write can't be younger than the latest timestamp in the state, whatever the sender says.
         let youngest = state.max_stamp().unwrap_or_default();
         let written = delivered_hint.written.min(youngest);
-        let expired = is_expired(written, self.0.clock.wall_ms(), self.0.limits.ttl);
+        let expired = is_expired(written, parts.clock.wall_ms(), parts.limits.ttl);
         if expired && !delivered_hint.sloppy {
             return HintReceipt::Expired;
         }
@@ -107,7 +106,7 @@ impl Hints {
             return self.judge_outdated(&address, &state).await;
         }
         if mistake::is_made(Mistake::ReplayMints) {
-            self.0
+            parts
                 .replica
                 .mint_as_its_own(&address, &state, deadline, placement.epoch())
                 .await;
@@ -118,7 +117,7 @@ impl Hints {
             deadline,
             fence: placement.epoch(),
         };
-        match self.0.replica.merge(merge).await {
+        match parts.replica.merge(merge).await {
             Ok(_) => HintReceipt::Applied,
             Err(ReplicaError::NotOwner { .. }) => HintReceipt::NotOwner,
             Err(error) => {

@@ -49,10 +49,8 @@ pub fn range_of(target: NodeId) -> KeyRange {
 /// Returns the range of a target's hints in these partitions.
 pub fn range_in(target: NodeId, partitions: &RangeInclusive<PartitionId>) -> KeyRange {
     let of = |partition: &PartitionId| {
-        KeyRange::with_prefix(&key(
-            target,
-            &key_encoding::partition_range(*partition).start,
-        ))
+        let stored = key_encoding::partition_range(*partition).start;
+        KeyRange::with_prefix(&key(target, &stored))
     };
     KeyRange {
         end: of(partitions.end()).end,

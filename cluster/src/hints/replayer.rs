@@ -29,9 +29,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// appear.
 const SETTLES_IN: Duration = Duration::from_millis(100);
 
-/// Everything that a `Replayer` is built from.
-#[derive(Debug)]
-pub struct ReplayerParts {
+/// Delivers hints to their targets.
+#[derive(Debug, Clone)]
+pub struct Replayer {
     /// The hints that this node keeps.
     pub hints: Hints,
     /// Connections to the other nodes.
@@ -48,31 +48,19 @@ pub struct ReplayerParts {
     pub tasks: Tasks,
 }
 
-/// Delivers hints to their targets. Clones share the same state.
-#[derive(Clone)]
-pub struct Replayer(pub(super) Arc<Inner>);
-
-pub(super) struct Inner {
-    pub(super) parts: ReplayerParts,
-    /// The targets that have a running task.
-    served: Mutex<BTreeSet<NodeId>>,
-}
+/// The targets that have a running task.
+type Served = Arc<Mutex<BTreeSet<NodeId>>>;
 
 impl Replayer {
-    /// Creates a replayer. It delivers nothing before [`Self::run`].
-    pub fn new(parts: ReplayerParts) -> Self {
-        Self(Arc::new(Inner {
-            parts,
-            served: Mutex::default(),
-        }))
-    }
-
     /// Starts a task for each target that has hints, until it is dropped.
     pub async fn run(self) {
-        let mut changes = self.0.parts.hints.changes();
+        let (mut changes, served) = (self.hints.changes(), Served::default());
         loop {
-            for (target, _) in self.0.parts.hints.backlog() {
-                self.serve(target);
+            for (target, _) in self.hints.backlog() {
+                if served.lock().insert(target) {
+                    let serving = self.clone().serve(target, served.clone());
+                    self.tasks.until_stopped(serving);
+                }
             }
             if changes.changed().await.is_err() {
                 return;
@@ -80,31 +68,20 @@ impl Replayer {
         }
     }
 
-    fn serve(&self, target: NodeId) {
-        if !self.0.served.lock().insert(target) {
-            return;
-        }
-        let serving = self.clone().serve_to_the_end(target);
-        self.0.parts.tasks.until_stopped(serving);
-    }
-
-    async fn serve_to_the_end(self, target: NodeId) {
+    async fn serve(self, target: NodeId, served: Served) {
+        let (limits, now) = (&self.hints.0.parts.limits, self.clock.now());
         let mut delivery = Delivery {
-            attempts: Attempts::new(
-                self.0.parts.hints.0.limits.replay_jitter,
-                self.0.parts.hints.0.limits.probe_interval,
-                self.0.parts.clock.now(),
-            ),
+            attempts: Attempts::new(limits.replay_jitter, limits.probe_interval, now),
             cursor: None,
             left: false,
-            sweeps: Sweeps::new(self.0.parts.hints.0.limits.ttl, self.0.parts.clock.now()),
+            sweeps: Sweeps::new(limits.ttl, now),
         };
         loop {
             {
                 // Checked under the lock, so that a hint that is counted after this check finds the target without a
                 // task, and starts one.
-                let mut served = self.0.served.lock();
-                if self.0.parts.hints.backlog_of(target).hints == 0 {
+                let mut served = served.lock();
+                if self.hints.backlog_of(target).hints == 0 {
                     served.remove(&target);
                     return;
                 }
@@ -114,16 +91,16 @@ impl Replayer {
     }
 
     async fn step(&self, target: NodeId, delivery: &mut Delivery) {
-        let (now, random) = (self.0.parts.clock.now(), self.0.parts.randomness.u64());
-        let seen = self.0.parts.membership.changes();
+        let (now, random) = (self.clock.now(), self.randomness.u64());
+        let seen = self.membership.changes();
         match delivery.attempts.next(self.is_alive(target), random, now) {
             Next::Go => self.go(target, delivery).await,
             Next::Wait(until) => {
                 self.sweep(target, &mut delivery.sweeps).await;
-                let until = until.min(self.0.parts.clock.now() + LOOK_EVERY);
+                let until = until.min(self.clock.now() + LOOK_EVERY);
                 tokio::select! {
                     biased;
-                    () = self.0.parts.membership.changed_since(seen) => {}
+                    () = self.membership.changed_since(seen) => {}
                     () = sleep_until(until) => {}
                 }
             }
@@ -135,28 +112,27 @@ impl Replayer {
         match self.deliver_page(all, true, &mut delivery.cursor).await {
             Page::Done => delivery.attempts.succeeded(),
             Page::Left => delivery.left = true,
-            Page::Unreached => delivery.attempts.failed(self.0.parts.clock.now()),
+            Page::Unreached => delivery.attempts.failed(self.clock.now()),
             Page::End if delivery.left => {
                 delivery.left = false;
-                delivery.attempts.failed(self.0.parts.clock.now());
+                delivery.attempts.failed(self.clock.now());
             }
-            Page::End => sleep_until(self.0.parts.clock.now() + SETTLES_IN).await,
+            Page::End => sleep_until(self.clock.now() + SETTLES_IN).await,
         }
     }
 
     /// Handles the hints that don't need the target, if a sweep is due: those that other nodes own now, those of
     /// deleted keyspaces, and those that have expired.
     async fn sweep(&self, target: NodeId, sweeps: &mut Sweeps) {
-        let parts = &self.0.parts;
-        let Some(placement) = parts.placement.current() else {
+        let Some(placement) = self.placement.current() else {
             return;
         };
         let ring = RingState {
             epoch: placement.epoch(),
-            deletions: parts.hints.0.keyspaces.deletions(),
-            is_member: parts.placement.own_index(&placement).is_some(),
+            deletions: self.hints.0.parts.keyspaces.deletions(),
+            is_member: self.placement.own_index(&placement).is_some(),
         };
-        let Some(extent) = sweeps.due(ring, parts.clock.now()) else {
+        let Some(extent) = sweeps.due(ring, self.clock.now()) else {
             return;
         };
         let mut swept = Swept::Fully;
@@ -166,7 +142,7 @@ impl Replayer {
                 break;
             }
         }
-        sweeps.ended(ring, extent, swept, parts.clock.now());
+        sweeps.ended(ring, extent, swept, self.clock.now());
     }
 
     async fn sweep_range(&self, target: NodeId, range: &KeyRange) -> Swept {
@@ -184,15 +160,11 @@ impl Replayer {
     /// Returns whether it makes sense to contact the target. That holds for a node that left the ring too, since its
     /// hints go to other owners.
     fn is_alive(&self, target: NodeId) -> bool {
-        let is_member = self
-            .0
-            .parts
-            .placement
-            .current()
-            .is_none_or(|placement| placement.index_of(target).is_some());
+        let placement = self.placement.current();
+        let is_member = placement.is_none_or(|placement| placement.index_of(target).is_some());
         !is_member
-            || self.0.parts.membership.liveness(target) != Liveness::Down
-                && self.0.parts.peers.reachability(target) == Reachability::Connected
+            || self.membership.liveness(target) != Liveness::Down
+                && self.peers.reachability(target) == Reachability::Connected
     }
 }
 

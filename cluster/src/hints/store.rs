@@ -3,7 +3,6 @@
 //! All changes to a key's hint are made by its partition's committer, one after the other. So a write that arrives
 //! while an earlier one is being delivered is merged with it, and a removal removes only what was sent.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -48,6 +47,7 @@ const DELIVERY_PAGE: ScanLimit = ScanLimit {
 };
 
 /// Everything that `Hints` are built from.
+#[derive(Debug)]
 pub struct HintParts {
     /// Limits on the hints' size, age and rate.
     pub limits: HintLimits,
@@ -68,18 +68,13 @@ pub struct HintParts {
 }
 
 /// The hints that this node keeps for others. Clones share the same state.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Hints(pub(super) Arc<Inner>);
 
+#[derive(Debug)]
 pub(super) struct Inner {
-    pub(super) limits: HintLimits,
+    pub(super) parts: HintParts,
     max_bytes: u64,
-    pub(super) overload: Overload,
-    pub(super) replica: Replica,
-    pub(super) keyspaces: Arc<Keyspaces>,
-    pub(super) clock: Arc<dyn Clock>,
-    tasks: TaskTracker,
-    pub(super) metrics: HintMetrics,
     backlog: Mutex<Backlog>,
     /// Whether the backlog has all hints; damage may have hidden some at the start.
     is_all_counted: bool,
@@ -92,14 +87,6 @@ pub(super) struct Inner {
     searches: Semaphore,
     /// Grows when a target gets its first hint.
     changes: watch::Sender<u64>,
-}
-
-impl fmt::Debug for Hints {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hints")
-            .field("targets", &self.0.backlog.lock().all().len())
-            .finish_non_exhaustive()
-    }
 }
 
 /// A write that is to be kept, and the owner that it is kept for.
@@ -127,18 +114,9 @@ pub(super) struct Stored {
 impl Hints {
     /// Opens the hints on disk, and reads all of them to count them. Blocks.
     pub fn load(parts: HintParts) -> Result<Self, EngineError> {
-        let HintParts {
-            limits,
-            disk_bytes,
-            overload,
-            replica,
-            keyspaces,
-            clock,
-            tasks,
-            metrics,
-        } = parts;
+        let (replica, limits, disk_bytes) = (&parts.replica, &parts.limits, parts.disk_bytes);
         let (mut backlog, mut marks) = (Backlog::default(), Marks::default());
-        let is_all_counted = load_each(&replica, Space::Hints, KeyRange::default(), |entry| {
+        let is_all_counted = load_each(replica, Space::Hints, KeyRange::default(), |entry| {
             if let Some((target, decoded)) = record::split_key(&entry.key) {
                 let item = item_of(&entry.key, &entry.value);
                 backlog.put(target, decoded.partition, None, item);
@@ -146,21 +124,15 @@ impl Hints {
         })?;
         backlog.loaded();
         let of_marks = KeyRange::with_prefix(MARK_PREFIX);
-        load_each(&replica, Space::Meta, of_marks, |entry| {
+        load_each(replica, Space::Meta, of_marks, |entry| {
             if let Some(place) = read_mark(&entry.key) {
                 marks.set(place);
             }
         })?;
-        let credit = Credit::new(limits.receive_bytes_per_second, clock.now());
+        let credit = Credit::new(limits.receive_bytes_per_second, parts.clock.now());
         Ok(Self(Arc::new(Inner {
             max_bytes: disk_bytes.map_or(limits.max_bytes, |bytes| limits.max_bytes_on(bytes)),
-            limits,
-            overload,
-            replica,
-            keyspaces,
-            clock,
-            tasks,
-            metrics,
+            parts,
             is_anyone_away: AtomicBool::new(backlog.is_anyone_away()),
             backlog: Mutex::new(backlog),
             is_all_counted,
@@ -179,11 +151,11 @@ impl Hints {
             return; // nothing was written
         };
         let bytes = kept.address.stored_bytes().len() + hint.state.value_bytes();
-        let now_ms = self.0.clock.wall_ms();
+        let now_ms = self.0.parts.clock.wall_ms();
         let admitted = {
             let mut backlog = self.0.backlog.lock();
             self.0.is_anyone_away.store(true, Ordering::Relaxed);
-            let (limits, max_bytes) = (&self.0.limits, self.0.max_bytes);
+            let (limits, max_bytes) = (&self.0.parts.limits, self.0.max_bytes);
             backlog.admit(target, bytes as u64, limits, max_bytes, now_ms)
         };
         if let Err(reason) = admitted {
@@ -191,44 +163,42 @@ impl Hints {
             return;
         }
         let hints = self.clone();
-        self.0.tasks.spawn(async move {
+        self.0.parts.tasks.spawn(async move {
             let stored = hints.put(target, &kept.address, hint).await;
             hints.0.backlog.lock().no_longer_waiting();
-            match stored {
+            let reason = match stored {
                 // The node stops, or its log has failed, so neither the hint nor a mark can be written.
-                Ok(()) | Err(ReplicaError::Stopped { .. } | ReplicaError::LogFailed(_)) => {}
-                Err(ReplicaError::DiskFull) => {
-                    hints.dropped(target, partition, DropReason::DiskFull);
-                }
-                Err(ReplicaError::Overloaded { .. }) => {
-                    hints.dropped(target, partition, DropReason::Waiting);
-                }
+                Ok(()) | Err(ReplicaError::Stopped { .. } | ReplicaError::LogFailed(_)) => return,
+                Err(ReplicaError::DiskFull) => DropReason::DiskFull,
+                Err(ReplicaError::Overloaded { .. }) => DropReason::Waiting,
                 Err(error) => {
                     tracing::warn!(%error, "a write was not kept for an owner that is away");
-                    hints.dropped(target, partition, DropReason::Failed);
+                    DropReason::Failed
                 }
-            }
+            };
+            hints.dropped(target, partition, reason);
         });
     }
 
     /// Returns whether one more sloppy write of this many bytes would be kept.
     pub fn has_sloppy_room(&self, bytes: usize) -> bool {
         let backlog = self.0.backlog.lock();
-        backlog.has_sloppy_room(bytes as u64, &self.0.limits)
+        backlog.has_sloppy_room(bytes as u64, &self.0.parts.limits)
             || mistake::is_made(Mistake::SloppyHintDropped)
     }
 
     /// Keeps a sloppy write until its owner has it. It is durable when this returns.
     pub async fn keep_sloppy(&self, kept: KeepFor, deadline: Instant) -> Result<(), RequestError> {
         let bytes = kept.address.stored_bytes().len() + kept.state.value_bytes();
-        let has_room = (self.0.backlog.lock()).has_sloppy_room(bytes as u64, &self.0.limits);
+        let limits = &self.0.parts.limits;
+        let has_room = self.0.backlog.lock().has_sloppy_room(bytes as u64, limits);
         if !has_room {
             if mistake::is_made(Mistake::SloppyHintDropped) {
                 return Ok(());
             }
             let message = format!(
                 "{} bytes of sloppy writes are kept here, as many as may be",
-                self.0.limits.max_sloppy_bytes
+                limits.max_sloppy_bytes
             );
             return Err(RequestError::rejected(ErrorCode::DiskFull, message));
         }
@@ -254,7 +224,7 @@ impl Hints {
         let keyspace = address.keyspace().clone();
         let key = record::key(target, address.stored_bytes());
         let bytes = key.len() + hint.state.value_bytes();
-        let (replica, sloppy) = (&self.0.replica, hint.sloppy);
+        let (replica, sloppy) = (&self.0.parts.replica, hint.sloppy);
         let search = self.0.searches.acquire().await; // never closed
         replica.warm_aside(Space::Hints, &key).await;
         drop(search);
@@ -262,7 +232,7 @@ impl Hints {
             Ok(inner.put_in_turn(records, (target, partition), key, hint, &keyspace)?)
         };
         replica.write_aside(partition, (bytes, true), work).await?;
-        self.0.metrics.stored(sloppy);
+        self.0.parts.metrics.stored(sloppy);
         Ok(())
     }
 
@@ -273,12 +243,10 @@ impl Hints {
         after: Option<&Bytes>,
     ) -> Result<Vec<Stored>, ReplicaError> {
         let range = after.map_or_else(|| range.clone(), |after| range.after(after));
-        let replica = &self.0.replica;
-        let found = replica
-            .scan_aside(Space::Hints, range, DELIVERY_PAGE)
-            .await?;
-        let found = found.into_iter();
-        let read = found.filter_map(|entry| read(entry, &self.0.keyspaces));
+        let replica = &self.0.parts.replica;
+        let found = replica.scan_aside(Space::Hints, range, DELIVERY_PAGE);
+        let found = found.await?.into_iter();
+        let read = found.filter_map(|entry| read(entry, &self.0.parts.keyspaces));
         Ok(read.collect())
     }
 
@@ -295,13 +263,14 @@ impl Hints {
                 _ => by_partition.push((stored.partition, vec![stored])),
             }
         }
+        let replica = &self.0.parts.replica;
         let removals = by_partition.into_iter().map(|(partition, gone)| {
             let inner = self.0.clone();
             let bytes = gone.iter().map(|stored| stored.key.len()).sum();
             let work = move |records: &mut SideRecords<'_>| {
                 Ok(inner.remove_in_turn(records, (target, partition), gone)?)
             };
-            self.0.replica.write_aside(partition, (bytes, false), work)
+            replica.write_aside(partition, (bytes, false), work)
         });
         let removed = join_all(removals).await;
         removed.into_iter().collect()
@@ -309,12 +278,13 @@ impl Hints {
 
     /// Counts an ordinary hint that was not kept or was dropped, and marks its partition at the target for repair.
     pub(super) fn dropped(&self, target: NodeId, partition: PartitionId, reason: DropReason) {
-        self.0.metrics.dropped(reason);
+        self.0.parts.metrics.dropped(reason);
         let place = (target, partition);
         if !self.0.marks.lock().set(place) {
             return;
         }
-        tracing::info!(%target, %partition, reason = reason.as_str(), "hints are dropped");
+        let reason: &str = reason.into();
+        tracing::info!(%target, %partition, reason, "hints are dropped");
         self.write_mark(place);
     }
 
@@ -367,7 +337,7 @@ impl Hints {
     fn write_mark(&self, place: Place) {
         let (target, partition) = place;
         let hints = self.clone();
-        self.0.tasks.spawn(async move {
+        self.0.parts.tasks.spawn(async move {
             // The queue may be full, which is often why the hint was dropped.
             if let Err(error) = patiently(|| hints.try_write_mark(place)).await {
                 tracing::warn!(%error, %target, %partition, "a mark for repair was not written");
@@ -386,7 +356,8 @@ impl Hints {
             }
             Ok(())
         };
-        self.0.replica.write_aside(place.1, weight, work).await
+        let replica = &self.0.parts.replica;
+        replica.write_aside(place.1, weight, work).await
     }
 
     /// Notes that the target accepts writes again. It is called for each write that the target accepts, and is cheap
@@ -419,7 +390,7 @@ impl Hints {
 
     /// Returns the age in milliseconds of something that was written at this wall time.
     pub fn age_ms(&self, written_ms: u64) -> u64 {
-        self.0.clock.wall_ms().saturating_sub(written_ms)
+        self.0.parts.clock.wall_ms().saturating_sub(written_ms)
     }
 
     /// Returns the number of sloppy writes of the partition that wait here for their owners; not 0 if that is unknown.
@@ -460,7 +431,7 @@ impl Inner {
         records.put(Space::Hints, key, record);
         if self.backlog.lock().put(target, partition, before, now) {
             // Notified here, where the hint is counted: the caller may stop waiting before it is durable.
-            self.changed();
+            self.changes.send_modify(|count| *count += 1);
         }
         Ok(())
     }
@@ -481,10 +452,6 @@ impl Inner {
             self.backlog.lock().remove(target, partition, item);
         }
         Ok(())
-    }
-
-    fn changed(&self) {
-        self.changes.send_modify(|count| *count += 1);
     }
 }
 
