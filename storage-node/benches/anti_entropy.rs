@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use annulus_causality::{
-    Actor, ConflictPolicy as Rule, Content, HlcStamp, KeyEpoch, KeyState, NewWrite, VersionVector,
-    VnodeClock, VnodeId,
+    Actor, Content, HlcStamp, KeyEpoch, KeyState, NewWrite, VersionVector, VnodeClock, VnodeId,
 };
 use annulus_cluster::antientropy::exchange::{Exchange, KeyMove, Outcome, RoundLimit, Step};
 use annulus_proto::model::{Key, KeyspaceName};
@@ -127,7 +126,7 @@ fn state(counter: u64) -> KeyState {
     let context: VersionVector = [(known, counter)].into_iter().collect();
     let mut base = KeyState::new();
     base.discard(&context);
-    let minted = vnode.mint(Some(&base), &context, write, Rule::Siblings);
+    let minted = vnode.mint(Some(&base), &context, write, ConflictPolicy::Siblings);
     minted.expect("mints").state
 }
 

@@ -53,12 +53,12 @@ pub struct AgreementSettings {
 
 /// This node's part in agreeing on the document of keyspaces. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct Agreement(Arc<Inner>);
+pub struct Agreement(pub(super) Arc<Inner>);
 
 #[derive(Debug)]
-struct Inner {
-    parts: NodeParts,
-    settings: AgreementSettings,
+pub(super) struct Inner {
+    pub(super) parts: NodeParts,
+    pub(super) settings: AgreementSettings,
     /// The document and this node's vote, as they are on disk.
     record: Mutex<Record>,
     in_use: ArcSwapOption<Document>,
@@ -66,7 +66,7 @@ struct Inner {
     /// Locked by the change that is being carried out, since two at a time would only obstruct each other.
     turn: Mutex<()>,
     /// The last time that other nodes were asked for a newer document.
-    asked: Mutex<Option<Round>>,
+    pub(super) asked: Mutex<Option<Round>>,
 }
 
 /// A keyspace as people are shown it.
@@ -106,14 +106,6 @@ impl Agreement {
             agreement.put_in_use(&document);
         }
         agreement
-    }
-
-    pub(super) fn parts(&self) -> &NodeParts {
-        &self.0.parts
-    }
-
-    pub(super) fn settings(&self) -> &AgreementSettings {
-        &self.0.settings
     }
 
     /// Returns the keyspaces that this node knows.
@@ -335,7 +327,8 @@ impl Agreement {
         let own = parts.placement.node();
         let own_vote = self.vote(vote.clone()).await?;
         tally.hear(own, own_vote);
-        let asked = sealed::seal(&self.0.settings.secret, vote);
+        let secret = &self.0.settings.secret;
+        let asked = sealed::seal(secret, vote);
         let until = deadline.min(parts.clock.now() + VOTE_TIMEOUT);
         let others = members.union(&vote.base.voters).copied();
         let mut answers: FuturesUnordered<_> = others
@@ -349,13 +342,9 @@ impl Agreement {
             && tally.decided.is_none()
             && let Some((node, answer)) = answers.next().await
         {
-            match answer {
-                Ok(answer) => {
-                    match sealed::open(&self.0.settings.secret, "answer", answer.as_ref()) {
-                        Ok(answer) => tally.hear(node, answer),
-                        Err(error) => tracing::warn!(peer = %node, %error, "a vote can't be read"),
-                    }
-                }
+            match answer.map(|answer| sealed::open(secret, "answer", answer.as_ref())) {
+                Ok(Ok(answer)) => tally.hear(node, answer),
+                Ok(Err(error)) => tracing::warn!(peer = %node, %error, "a vote can't be read"),
                 Err(error) => tracing::debug!(peer = %node, %error, "no vote on keyspaces"),
             }
         }
@@ -417,15 +406,12 @@ impl Agreement {
     }
 
     fn put_in_use(&self, document: &Document) {
-        let AgreementSettings {
-            configured, levels, ..
-        } = &self.0.settings;
-        let keyspaces = &self.0.parts.keyspaces;
+        let settings = &self.0.settings;
         let is_first = self.document().is_none();
         self.0.in_use.store(Some(Arc::new(document.clone())));
-        keyspaces.follow(document, *levels);
+        self.keyspaces().follow(document, settings.levels);
         tracing::info!(version = document.version, "keyspaces in use");
-        let others = document.contradicted_by(configured);
+        let others = document.contradicted_by(&settings.configured);
         if is_first && !others.is_empty() {
             tracing::warn!(
                 keyspaces = others.join(", "),
@@ -438,10 +424,7 @@ impl Agreement {
     /// Handles a document that a peer sends. The later one is put in use; if that is this node's own, it is returned.
     pub async fn shared(&self, shared: ShareKeyspaces) -> Result<Option<Sealed>, RequestError> {
         let secret = &self.0.settings.secret;
-        let theirs = match &shared.document {
-            Some(document) => Some(read(secret, document)?),
-            None => None,
-        };
+        let theirs = shared.document.map(|it| read(secret, &it)).transpose()?;
         if let Some(theirs) = theirs.clone() {
             self.learn(theirs).await?;
         }
@@ -488,10 +471,6 @@ impl Agreement {
                 false
             }
         }
-    }
-
-    pub(super) fn last_asked(&self) -> &Mutex<Option<Round>> {
-        &self.0.asked
     }
 }
 

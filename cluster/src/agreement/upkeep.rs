@@ -103,7 +103,7 @@ impl Agreement {
 
     /// Returns whether one of these nodes is in each quorum that has been told of a change.
     fn knows_all_changes(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let known = self.document().zip(self.parts().placement.current());
+        let known = self.document().zip(self.0.parts.placement.current());
         known.is_some_and(|(document, placement)| {
             let members = placement.nodes().iter().map(|node| node.id).collect();
             meets_each_quorum(nodes, &document, &members)
@@ -113,14 +113,14 @@ impl Agreement {
     /// Asks up to `most` other nodes for a newer document. Returns those that answered, and this node. Callers that want this
     /// at the same time share one round.
     async fn ask(&self, most: usize, deadline: Instant) -> BTreeSet<NodeId> {
-        let parts = self.parts();
+        let parts = &self.0.parts;
         let came = parts.clock.now();
-        let Ok(mut last) = timeout_at(deadline, self.last_asked().lock()).await else {
+        let Ok(mut last) = timeout_at(deadline, self.0.asked.lock()).await else {
             return BTreeSet::new();
         };
-        if let Some(last) = last
-            .as_ref()
-            .filter(|it| it.began >= came && it.most >= most)
+        if let Some(last) = &*last
+            && last.began >= came
+            && last.most >= most
         {
             return last.heard.clone();
         }
@@ -152,7 +152,7 @@ impl Agreement {
     ) -> Result<(), RequestError> {
         let mut told = self.spread(deadline).await;
         while !is_quorum(&told, base, members) {
-            if self.parts().clock.now() + ASK_EVERY >= deadline {
+            if self.0.parts.clock.now() + ASK_EVERY >= deadline {
                 let message = "the change of keyspaces is decided, but most nodes have not been told yet; try again";
                 return Err(RequestError::unknown(ErrorCode::Timeout, message));
             }
@@ -185,7 +185,7 @@ impl Agreement {
         deadline: Instant,
     ) -> Result<(), RequestError> {
         let keyspace = self.keyspaces().get(name);
-        if !keyspace.is_ok_and(|keyspace| self.parts().site_notes.ships(&keyspace)) {
+        if !keyspace.is_ok_and(|keyspace| self.0.parts.site_notes.ships(&keyspace)) {
             return Ok(());
         }
         let (ids, names) = self.silent_nodes(placement, deadline).await;
@@ -226,17 +226,17 @@ impl Agreement {
 
     /// Exchanges documents with these nodes. Returns those that answered, and this node.
     async fn share_with_all(&self, nodes: Vec<NodeId>, deadline: Instant) -> BTreeSet<NodeId> {
-        let until = deadline.min(self.parts().clock.now() + SHARE_TIMEOUT);
+        let until = deadline.min(self.0.parts.clock.now() + SHARE_TIMEOUT);
         let share = |node| async move { self.share_with(node, until).await.then_some(node) };
         let answered = join_all(nodes.into_iter().map(share)).await;
-        let own = self.parts().placement.node();
+        let own = self.0.parts.placement.node();
         answered.into_iter().flatten().chain([own]).collect()
     }
 
     /// Returns the ring's other nodes that are not down. They start with those after this one, so that not all nodes
     /// ask the same ones.
     fn others(&self) -> Vec<NodeId> {
-        let parts = self.parts();
+        let parts = &self.0.parts;
         let Some(placement) = parts.placement.current() else {
             return Vec::new();
         };
@@ -248,7 +248,7 @@ impl Agreement {
 
     /// Keeps this node's document up to date for as long as the node runs.
     pub async fn run(self, membership: Membership) {
-        let placement = &self.parts().placement;
+        let placement = &self.0.parts.placement;
         let (mut has_asked, mut begun) = (false, None);
         loop {
             let epoch = placement.epoch();
@@ -265,7 +265,7 @@ impl Agreement {
                     // A node that has just created the first document asks too, since another node may have created a
                     // different one.
                     if !std::mem::replace(&mut has_asked, true) {
-                        self.spread(self.parts().clock.now() + SHARE_TIMEOUT).await;
+                        self.spread(self.0.parts.clock.now() + SHARE_TIMEOUT).await;
                     }
                     self.follow_others(&membership, &document).await;
                     self.follow_members(&held, &document).await;
@@ -286,15 +286,15 @@ impl Agreement {
 
     /// Gets the first document: receives it from another node, or creates it.
     async fn find_first(&self, placement: &Placement) {
-        let parts = self.parts();
+        let parts = &self.0.parts;
         let until = parts.clock.now() + SHARE_TIMEOUT;
         let own = parts.placement.node();
         let others: Vec<_> = others(placement, own).collect();
         let have_none = self.share_with_all(others, until).await;
         let begins = placement.epoch() == RingEpoch::FIRST && placement.index_of(own).is_some();
         if self.document().is_none() && (begins || ring_has_none(placement, &have_none)) {
-            let voters = Ring::of(placement, self.settings().levels).staying;
-            let first = Document::first(voters, self.settings().configured.iter().cloned());
+            let voters = Ring::of(placement, self.0.settings.levels).staying;
+            let first = Document::first(voters, self.0.settings.configured.iter().cloned());
             if let Err(error) = self.learn(first).await {
                 tracing::error!(%error, "the ring's first keyspaces could not be written");
             }
@@ -305,18 +305,18 @@ impl Agreement {
     async fn follow_others(&self, membership: &Membership, document: &Document) {
         let newest = membership.newest_keyspaces();
         if let Some((node, _)) = newest.filter(|(_, version)| *version > document.version) {
-            let until = self.parts().clock.now() + SHARE_TIMEOUT;
+            let until = self.0.parts.clock.now() + SHARE_TIMEOUT;
             self.share_with(node, until).await;
         }
     }
 
     /// Updates the voters to the ring's nodes. Only the first node that is alive does this.
     async fn follow_members(&self, placement: &Placement, document: &Document) {
-        let parts = self.parts();
+        let parts = &self.0.parts;
         let own = parts.placement.node();
         let is_there = |node: &NodeId| *node == own || !parts.membership.is_down(*node);
         let first = placement.nodes().iter().map(|node| node.id).find(is_there);
-        if document.voters == Ring::of(placement, self.settings().levels).staying
+        if document.voters == Ring::of(placement, self.0.settings.levels).staying
             || first != Some(own)
         {
             return;

@@ -16,6 +16,7 @@ use annulus_proto::peer::v1 as pb;
 use annulus_replica::clock::{Clock as _, ClockDoubt, ComparedClock};
 use annulus_replica::entropy::Randomness;
 use annulus_replica::keyspace::Keyspaces;
+use annulus_replica::metrics::gauged;
 use annulus_replica::versions;
 use annulus_ring::{NodeId, RingEpoch};
 use bytes::Bytes;
@@ -207,7 +208,8 @@ impl Membership {
             rumors: wire::rumors(&answer),
             wall_ms: self.0.parts.clock.shown_ms(),
         };
-        self.count_bytes(reply.encoded_len());
+        let bytes = reply.encoded_len() as u64;
+        self.0.parts.metrics.bytes.inc_by(bytes);
         Ok(reply)
     }
 
@@ -346,13 +348,11 @@ impl Membership {
         let running = sightings.iter().filter(|it| it.liveness != Liveness::Down);
         let is_missed =
             |node: &NodeId| parts.peers.reachability(*node) == Reachability::Unreachable;
-        let (missed, now) = (
-            running.map(|it| it.node).filter(is_missed),
-            parts.clock.now(),
-        );
+        let missed = running.map(|it| it.node).filter(is_missed);
+        let now = parts.clock.now();
         parts.view.set_unreached(missed, now);
-        let lasting = i64::try_from(parts.view.cut_off_from(now).len());
-        parts.metrics.unreached.set(lasting.unwrap_or(i64::MAX));
+        let lasting = parts.view.cut_off_from(now);
+        parts.metrics.unreached.set(gauged(lasting.len()));
     }
 
     /// Makes the nodes of the current placement the members.
@@ -477,7 +477,7 @@ impl Membership {
             rumors: wire::rumors(rumors),
         };
         metrics.messages.inc();
-        self.count_bytes(message.encoded_len());
+        metrics.bytes.inc_by(message.encoded_len() as u64);
         if let Ok(reply) = self.exchange(to, message, clock.now() + within).await {
             let rumors = wire::read_rumors(&reply.rumors);
             self.with(|gossip, now| ((), gossip.answered(probe, to, &rumors, now)));
@@ -488,20 +488,13 @@ impl Membership {
         }
     }
 
-    fn count_bytes(&self, bytes: usize) {
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        self.0.parts.metrics.bytes.inc_by(bytes);
-    }
-
     /// Hands this node's placement to a peer that reports an older one. Nothing else that is said about placements has
     /// any effect.
     fn compare_placements(&self, from: NodeId, rumors: &[Rumor]) {
         let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from)) else {
             return;
         };
-        let MembershipParts {
-            placement, clock, ..
-        } = &self.0.parts;
+        let (placement, clock) = (&self.0.parts.placement, &self.0.parts.clock);
         placement.heard(from, said.epoch);
         let Some(held) = placement.current() else {
             return;
@@ -511,10 +504,7 @@ impl Membership {
             tracing::error!(peer = %from, epoch = %said.epoch, "two placements of one epoch");
         }
         // There are links only to members, and a message can name any sender.
-        let are_members = placement
-            .own_index(&held)
-            .and(held.index_of(from))
-            .is_some();
+        let are_members = placement.own_index(&held).is_some() && held.index_of(from).is_some();
         if said.epoch >= held.epoch() || !are_members {
             return;
         }
@@ -528,13 +518,8 @@ impl Membership {
         drop(handed_over);
         let membership = self.clone();
         self.0.parts.tasks.spawn(async move {
-            let deadline = now + HAND_OVER_TIMEOUT;
-            membership
-                .0
-                .parts
-                .peers
-                .bring_up_to_date(from, deadline)
-                .await
+            let (peers, deadline) = (&membership.0.parts.peers, now + HAND_OVER_TIMEOUT);
+            peers.bring_up_to_date(from, deadline).await
         });
     }
 }

@@ -2,9 +2,11 @@
 
 use annulus_replica::storage::free_space::Room;
 use annulus_ring::RingEpoch;
+use strum::IntoStaticStr;
 
 /// State of a node's disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum DiskState {
     /// There is enough free space.
     #[default]
@@ -23,13 +25,7 @@ pub enum DiskState {
 impl DiskState {
     /// Returns its name in status output.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Low => "low",
-            Self::Full => "full",
-            Self::Damaged => "damaged",
-            Self::Hung => "hung",
-        }
+        self.into()
     }
 
     /// Derives the state from the free space and from whether some vnode lacks data (`unsound`). A state that affects

@@ -210,12 +210,8 @@ impl Gossip {
         self.members.set(others);
         self.knows_members = true;
         let count = self.members.len();
-        let GossipOptions {
-            down_after,
-            longest_factor,
-            ..
-        } = self.options;
-        self.times = SuspicionTimes::new(count + 1, down_after, longest_factor);
+        let options = &self.options;
+        self.times = SuspicionTimes::new(count + 1, options.down_after, options.longest_factor);
         let turn = if count == 0 {
             0
         } else {

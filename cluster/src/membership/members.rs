@@ -80,11 +80,7 @@ impl Members {
         former.extend(known.iter().filter_map(Member::last_run));
         former.retain(|run| ids.binary_search(&run.node).is_err());
         former.drain(..former.len().saturating_sub(MOST_FORMER));
-        self.suspects = self
-            .list
-            .iter()
-            .filter(|member| member.is_suspect())
-            .count();
+        self.suspects = self.iter().filter(|member| member.is_suspect()).count();
     }
 
     pub(super) fn len(&self) -> usize {
@@ -162,12 +158,8 @@ impl Members {
 
     /// Extends all suspicions by the time that this node slept.
     pub(super) fn forgive(&mut self, slept: Duration) {
-        for since in self
-            .list
-            .iter_mut()
-            .filter_map(|member| member.suspect_since.as_mut())
-        {
-            *since += slept;
+        for member in &mut self.list {
+            member.suspect_since = member.suspect_since.map(|since| since + slept);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Metrics of gossip.
 
 use annulus_replica::metrics;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -11,15 +11,7 @@ use super::view::Liveness;
 /// Labels of the metric that counts peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PeerLabels {
-    state: PeerState,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[expect(non_camel_case_types, reason = "label values as they are printed")]
-enum PeerState {
-    alive,
-    suspect,
-    down,
+    state: &'static str,
 }
 
 metrics! {
@@ -56,8 +48,8 @@ impl MembershipMetrics {
         for liveness in beliefs {
             counts[liveness as usize] += 1;
         }
-        let states = [PeerState::alive, PeerState::suspect, PeerState::down];
-        for (state, count) in states.into_iter().zip(counts) {
+        for liveness in [Liveness::Alive, Liveness::Suspect, Liveness::Down] {
+            let (state, count) = (liveness.as_str(), counts[liveness as usize]);
             self.peers.get_or_create(&PeerLabels { state }).set(count);
         }
     }

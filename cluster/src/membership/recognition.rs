@@ -67,7 +67,7 @@ pub enum Verdict {
 }
 
 /// What is known so far about other runs of this node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "they are independent findings"
@@ -104,18 +104,10 @@ impl Recognition {
         Self {
             generation,
             written,
-            settled: 0,
-            began: None,
-            met: None,
-            answered: BTreeSet::new(),
-            has_witness: false,
-            held: RingEpoch(0),
-            unknown_under: RingEpoch(0),
-            is_told_forgotten: false,
             vouched: is_first,
             judged: is_first,
-            hear_no_other: BTreeSet::new(),
             is_sole: is_first,
+            ..Self::default()
         }
     }
 

@@ -63,8 +63,9 @@ impl Remembered {
         }
     }
 
-    fn is_same_run(&self, other: &Self) -> bool {
-        (self.node, self.generation, self.run) == (other.node, other.generation, other.run)
+    /// Returns what tells this run from all others.
+    fn id(&self) -> (NodeId, u64, u32) {
+        (self.node, self.generation, self.run)
     }
 
     fn encode(&self, record: &mut Vec<u8>) {
@@ -114,11 +115,8 @@ pub(super) struct Memory {
 impl Memory {
     /// Returns the record if it has to be written now. `known` must be in the same order each time.
     pub(super) fn due(&mut self, known: Vec<Remembered>, now: Duration) -> Option<Bytes> {
-        let same_runs = known.len() == self.kept.len()
-            && known
-                .iter()
-                .zip(&self.kept)
-                .all(|(known, kept)| known.is_same_run(kept));
+        let kept_runs = self.kept.iter().map(Remembered::id);
+        let same_runs = known.iter().map(Remembered::id).eq(kept_runs);
         let can_wait = same_runs && now.saturating_sub(self.at) < KEPT_EVERY;
         if can_wait || known == self.kept {
             return None;

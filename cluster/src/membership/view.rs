@@ -5,7 +5,6 @@
 //! before there is any gossip about them.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
@@ -19,7 +18,8 @@ use super::absence::Absence;
 use super::unreached::Unreached;
 
 /// The believed state of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
+#[repr(u8)]
 pub enum Liveness {
     /// It answers, or nothing is known of it.
     #[default]
@@ -45,6 +45,7 @@ impl Liveness {
 #[derive(Debug, Clone, Default)]
 pub struct MembershipView(Arc<Inner>);
 
+#[derive(Debug)]
 struct Inner {
     nodes: ArcSwap<HashMap<NodeId, Arc<AtomicU8>>>,
     changes: Watched<u64>,
@@ -68,21 +69,12 @@ impl Default for Inner {
     }
 }
 
-impl fmt::Debug for Inner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MembershipView")
-            .field("nodes", &self.nodes.load().len())
-            .finish_non_exhaustive()
-    }
-}
-
 impl MembershipView {
     /// Returns the believed liveness of a node; [`Liveness::Alive`] when nothing is known.
     pub fn liveness(&self, node: NodeId) -> Liveness {
         let nodes = self.0.nodes.load();
-        nodes
-            .get(&node)
-            .map_or(Liveness::Alive, |seen| decode(seen.load(Ordering::Acquire)))
+        let seen = nodes.get(&node).map(|seen| seen.load(Ordering::Acquire));
+        seen.and_then(Liveness::from_repr).unwrap_or_default()
     }
 
     /// Returns whether the node counts as down, so that requests to it would be a waste of time.
@@ -158,8 +150,8 @@ impl MembershipView {
         let Some(seen) = nodes.get(&node) else {
             return;
         };
-        let before = seen.swap(encode(liveness), Ordering::AcqRel);
-        if before != encode(liveness) {
+        let before = seen.swap(liveness as u8, Ordering::AcqRel);
+        if before != liveness as u8 {
             self.0.changes.change(|count| count + 1);
         }
     }
@@ -171,18 +163,6 @@ impl MembershipView {
         members.push(node);
         self.set_members(&members);
         self.set_liveness(node, liveness);
-    }
-}
-
-fn encode(liveness: Liveness) -> u8 {
-    liveness as u8
-}
-
-fn decode(byte: u8) -> Liveness {
-    match byte {
-        0 => Liveness::Alive,
-        1 => Liveness::Suspect,
-        _ => Liveness::Down,
     }
 }
 

@@ -69,20 +69,11 @@ impl DiskStanding {
 impl Collector for DiskStanding {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let Known { own, slow_others } = &**self.0.load();
-        for (name, help, figure) in [
-            (
-                "disk_slow",
-                "1 while this node's disk is slow beside the others'",
-                i64::from(own.is_slow),
-            ),
-            (
-                "disk_slow_others",
-                "Other nodes whose disks are known to be slow",
-                gauged(slow_others.len()),
-            ),
-        ] {
-            report_gauge(&mut encoder, name, help, figure)?;
-        }
+        let help = "1 while this node's disk is slow beside the others'";
+        report_gauge(&mut encoder, "disk_slow", help, i64::from(own.is_slow))?;
+        let help = "Other nodes whose disks are known to be slow";
+        let others = gauged(slow_others.len());
+        report_gauge(&mut encoder, "disk_slow_others", help, others)?;
         for (name, help, figure) in [
             (
                 "disk_sync_p99",

@@ -151,6 +151,14 @@ async fn answers_tell_what_is_there_now_and_what_was_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn another_method_is_told_those_of_typed_values() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let refused = ring.send(0, "PUT", "/v1/types/k", String::new()).await;
+    assert_eq!(refused.status, 405);
+    assert_eq!(refused.headers["allow"], "GET, HEAD, POST, DELETE");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_value_has_one_type_and_is_no_plain_value() {
     let ring = Cluster::start(2, EngineKind::Memory).await;
     change(&ring, 0, "k", json!({"string": {"set": "text"}})).await;

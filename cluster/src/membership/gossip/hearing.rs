@@ -120,10 +120,8 @@ impl Gossip {
         // Whoever still remembers a run on a former database would take this disk for an older one at its next start.
         let is_ahead = told.order() > self.own.order() || self.recognition.lacks_writes_of(&told);
         if is_over && !self.leaving && (is_tied || is_ahead) {
-            self.own.generation = told
-                .generation
-                .max(self.own.generation)
-                .saturating_add(OUTBID_BY);
+            let highest = told.generation.max(self.own.generation);
+            self.own.generation = highest.saturating_add(OUTBID_BY);
             self.recognition.settled(self.own.generation);
             self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;
@@ -176,15 +174,9 @@ impl Gossip {
         if self.leaving || held.liveness() == Liveness::Down {
             return;
         }
-        let id = held.id;
-        let told = MemberState {
-            standing: MemberStatus {
-                liveness: Liveness::Suspect,
-                ..held.told.standing
-            },
-            accusers: Accusers::one(Accuser::of(self.id)),
-            ..held.told
-        };
+        let (id, mut told) = (held.id, held.told);
+        told.standing.liveness = Liveness::Suspect;
+        told.accusers = Accusers::one(Accuser::of(self.id));
         if self.join(target, &told, now) {
             self.notices.push(Notice::Accused(id));
         }
@@ -214,14 +206,8 @@ impl Gossip {
         let overdue: Vec<_> = self.members.suspects().filter(overdue).collect();
         for place in overdue {
             let held = self.members.get(place);
-            let id = held.id;
-            let told = MemberState {
-                standing: MemberStatus {
-                    liveness: Liveness::Down,
-                    ..held.told.standing
-                },
-                ..held.told
-            };
+            let (id, mut told) = (held.id, held.told);
+            told.standing.liveness = Liveness::Down;
             if self.join(place, &told, now) {
                 self.notices.push(Notice::DeclaredDown(id));
             }

@@ -6,7 +6,7 @@ use rand::seq::SliceRandom as _;
 use super::{Action, Gossip, Notice};
 use crate::membership::facts::NodeFacts;
 use crate::membership::members::Place;
-use crate::membership::rumor::{MemberStatus, Rumor};
+use crate::membership::rumor::Rumor;
 use crate::membership::view::Liveness;
 
 /// Number of intervals between messages to a node that is down. They let a ring that was split find together again.
@@ -26,10 +26,10 @@ impl Gossip {
     }
 
     fn talk_to(&mut self, actions: &mut Vec<Action>, wanted: impl Fn(Liveness) -> bool) {
-        let mut left = self.options.fanout.min(self.members.len());
-        let mut chosen = Vec::with_capacity(left);
+        let most = self.options.fanout.min(self.members.len());
+        let mut chosen = Vec::with_capacity(most);
         for _ in 0..self.members.len() {
-            if left == 0 {
+            if chosen.len() == most {
                 return;
             }
             let place = self.next_in_turn();
@@ -37,7 +37,6 @@ impl Gossip {
             if wanted(self.members.get(place).liveness()) && !chosen.contains(&place) {
                 chosen.push(place);
                 actions.push(self.tell(place));
-                left -= 1;
             }
         }
     }
@@ -89,25 +88,17 @@ impl Gossip {
     /// Reports this node as down while its disk hangs, since it can't acknowledge anything, and as alive when the disk
     /// works again.
     pub(super) fn stand_back(&mut self, hangs: bool) {
-        let MemberStatus {
-            refutations,
-            liveness,
-        } = self.own.standing;
-        if self.leaving || hangs == (liveness == Liveness::Down) {
+        let standing = &mut self.own.standing;
+        if self.leaving || hangs == (standing.liveness == Liveness::Down) {
             return;
         }
-        self.own.standing = if hangs {
-            MemberStatus {
-                refutations,
-                liveness: Liveness::Down,
-            }
+        if hangs {
+            standing.liveness = Liveness::Down;
         } else {
+            standing.refutations = standing.refutations.saturating_add(1);
+            standing.liveness = Liveness::Alive;
             self.notices.push(Notice::Refuted);
-            MemberStatus {
-                refutations: refutations.saturating_add(1),
-                liveness: Liveness::Alive,
-            }
-        };
+        }
         self.own.heartbeat += 1;
     }
 
