@@ -3,10 +3,14 @@
 //!
 //! Invariant: the content never exceeds either bound, except for a single item that is larger than the byte bound,
 //! which may enter an empty queue.
+//!
+//! An item wakes the thread that began to wait last. So a pool uses only as many threads as its load needs, and those
+//! find their stacks and their memory in the processor's caches.
 
 use std::collections::VecDeque;
+use std::thread::{self, Thread};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Limits of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +35,6 @@ pub enum NotQueued<T> {
 pub struct BoundedQueue<T> {
     limit: QueueLimit,
     state: Mutex<State<T>>,
-    filled: Condvar,
     #[cfg(feature = "simulation")]
     arrived: tokio::sync::Notify,
 }
@@ -41,6 +44,8 @@ struct State<T> {
     items: VecDeque<(T, usize)>,
     bytes: usize,
     closed: bool,
+    /// Threads that wait for an item, in the order in which they began.
+    idle: Vec<Thread>,
 }
 
 impl<T> State<T> {
@@ -58,11 +63,11 @@ impl<T> BoundedQueue<T> {
             items: VecDeque::new(),
             bytes: 0,
             closed: false,
+            idle: Vec::new(),
         };
         Self {
             limit,
             state: Mutex::new(state),
-            filled: Condvar::new(),
             #[cfg(feature = "simulation")]
             arrived: tokio::sync::Notify::new(),
         }
@@ -80,8 +85,9 @@ impl<T> BoundedQueue<T> {
         }
         state.items.push_back((item, bytes));
         state.bytes += bytes;
+        let latest = state.idle.pop();
         drop(state);
-        self.filled.notify_one();
+        latest.iter().for_each(Thread::unpark);
         #[cfg(feature = "simulation")]
         self.arrived.notify_one();
         Ok(())
@@ -103,7 +109,12 @@ impl<T> BoundedQueue<T> {
             if state.closed {
                 return None;
             }
-            self.filled.wait(&mut state);
+            let this = thread::current();
+            let id = this.id();
+            state.idle.push(this);
+            MutexGuard::unlocked(&mut state, thread::park);
+            // A thread can also wake without a call, and is then still listed.
+            state.idle.retain(|idle| idle.id() != id);
         }
     }
 
@@ -137,8 +148,10 @@ impl<T> BoundedQueue<T> {
 
     /// Closes the queue for new items. Those inside can still be taken.
     pub fn close(&self) {
-        self.state.lock().closed = true;
-        self.filled.notify_all();
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.idle.iter().for_each(Thread::unpark);
+        drop(state);
         #[cfg(feature = "simulation")]
         self.arrived.notify_one();
     }
@@ -158,7 +171,6 @@ impl<T> BoundedQueue<T> {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use std::thread;
 
     const LIMIT: QueueLimit = QueueLimit {
         items: 3,
@@ -197,6 +209,27 @@ mod tests {
         queue.close();
         assert_eq!(queue.try_push(3, 0), Err(NotQueued::Closed(3)));
         assert_eq!(taker.join().unwrap(), [1, 2]);
+    }
+
+    #[test]
+    fn an_item_wakes_the_thread_that_began_to_wait_last() {
+        let queue = Arc::new(BoundedQueue::new(LIMIT));
+        let takers = [1, 2, 3].map(|waiting| {
+            let shared = queue.clone();
+            #[expect(clippy::disallowed_methods, reason = "the queue is for threads")]
+            let taker = thread::spawn(move || shared.pop());
+            while queue.state.lock().idle.len() < waiting {
+                thread::yield_now();
+            }
+            taker
+        });
+        queue.try_push("item", 0).unwrap();
+        while !queue.is_empty() {
+            thread::yield_now();
+        }
+        queue.close();
+        let taken = takers.map(|taker| taker.join().unwrap());
+        assert_eq!(taken, [None, None, Some("item")]);
     }
 
     #[test]
