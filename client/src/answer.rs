@@ -1,7 +1,7 @@
 //! Types of successful answers: readings, writes, deletes, and pages of keys.
 
 use annulus_proto::kv::v1::{DeleteResponse, GetResponse, ListKeysResponse, PutResponse};
-use annulus_proto::model::{FieldRefused, Key};
+use annulus_proto::model::{FieldRefused, Key, read_cursor};
 use bytes::Bytes;
 
 use crate::context::Context;
@@ -71,9 +71,7 @@ impl Cursor {
     /// Returns about which share of the cluster's records the listing has passed, from 0 to 1; `None`: the node does
     /// not tell.
     pub fn share(&self) -> Option<f64> {
-        let digits = std::str::from_utf8(self.0.strip_prefix(b"token:")?).ok()?;
-        let first = u32::from_str_radix(digits.get(..8)?, 16).ok()?;
-        Some(f64::from(first) / f64::from(u32::MAX))
+        read_cursor(&self.0).map(|token| token.0 as f64 / u64::MAX as f64)
     }
 }
 

@@ -3,6 +3,7 @@
 mod address;
 mod condition;
 mod consistency;
+mod cursor;
 mod duration;
 mod error_code;
 mod key;
@@ -15,6 +16,7 @@ mod time_to_live;
 pub use address::is_address;
 pub use condition::Condition;
 pub use consistency::Consistency;
+pub use cursor::{read_cursor, write_cursor};
 pub use duration::{MAX_DURATION, parse_duration};
 pub use error_code::{ErrorCode, Outcome};
 pub use key::{Key, MAX_KEY_CHARACTERS};

@@ -3,13 +3,10 @@
 //! A token is enough, because it is a key's place on the ring, whichever nodes own it. So any key can be given as a
 //! cursor too. Listings themselves give out tokens, since a page may end where there is no key to name.
 
-use annulus_proto::model::{FieldRefused, Key};
+use annulus_proto::model::{FieldRefused, Key, read_cursor};
 use annulus_replica::keyspace::Keyspace;
 use annulus_ring::{Placement, Token};
 use bytes::Bytes;
-
-/// What a token begins with as text. A key of just that form is taken for a token.
-const TOKEN: &str = "token:";
 
 /// Place after which a listing goes on, in the order of tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +23,7 @@ impl Cursor {
         if after.is_empty() {
             return Ok(None);
         }
-        if let Some(token) = read_token(&after) {
+        if let Some(token) = read_cursor(&after) {
             return Ok(Some(Self::Token(token)));
         }
         match Key::new(after) {
@@ -36,11 +33,6 @@ impl Cursor {
                 ..refused
             }),
         }
-    }
-
-    /// Returns a token as the text that clients are given.
-    pub fn text(token: Token) -> String {
-        format!("{TOKEN}{token}")
     }
 
     /// Returns the token after which the listing of a keyspace goes on.
@@ -56,22 +48,16 @@ impl Cursor {
     }
 }
 
-fn read_token(text: &[u8]) -> Option<Token> {
-    let digits = std::str::from_utf8(text).ok()?.strip_prefix(TOKEN)?;
-    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    let is_token = digits.len() == 16 && digits.bytes().all(is_digit);
-    let token = u64::from_str_radix(digits, 16).ok()?;
-    is_token.then_some(Token(token))
-}
-
 #[cfg(test)]
 mod tests {
+    use annulus_proto::model::write_cursor;
+
     use super::*;
 
     #[test]
     fn a_token_is_read_as_it_is_written_and_all_else_is_a_key() {
         for token in [Token(0), Token(0xa1), Token(u64::MAX)] {
-            let text = Cursor::text(token);
+            let text = write_cursor(token);
             let read = Cursor::from_wire(text.into()).unwrap();
             assert_eq!(read, Some(Cursor::Token(token)));
         }

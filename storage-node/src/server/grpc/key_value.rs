@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_cluster::coordinator::Cursor;
 use annulus_proto::kv::v1 as pb;
 use annulus_proto::kv::v1::key_value_server::KeyValue;
-use annulus_proto::model::{Key, RequestError};
+use annulus_proto::model::{Key, RequestError, write_cursor};
 use annulus_proto::write_status;
 use axum::body::Body;
 use futures::StreamExt as _;
@@ -216,7 +215,7 @@ async fn list(
     let deadline = edge.deadline(&admitted, timeout);
     let (keyspace, list) = decode::list(edge, message, deadline).await?;
     let listed = edge.list(admitted, &keyspace, list).await?;
-    let next = listed.next.map_or_default(Cursor::text);
+    let next = listed.next.map_or_default(write_cursor);
     Ok(pb::ListKeysResponse {
         keys: listed.keys.iter().map(Key::to_bytes).collect(),
         next: next.into(),

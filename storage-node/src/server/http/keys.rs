@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use annulus_cluster::access::Right;
-use annulus_cluster::coordinator::{Cursor, List};
-use annulus_proto::model::{Consistency, FieldRefused, Key, KeyspaceName, RequestError};
+use annulus_cluster::coordinator::List;
+use annulus_proto::model::{
+    Consistency, FieldRefused, Key, KeyspaceName, RequestError, write_cursor,
+};
 use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine as _;
@@ -57,7 +59,7 @@ pub(super) async fn list(
         deadline: edge.deadline(&admitted, timeout),
     };
     let listed = edge.list(admitted, &keyspace, list).await?;
-    let next = listed.next.map(Cursor::text);
+    let next = listed.next.map(write_cursor);
     super::counted(&edge, &body(&listed.keys, next))
 }
 
