@@ -6,6 +6,7 @@
 //! | [`backlog`] | how much is kept for each target, and which hints are dropped (pure) |
 //! | [`credit`] | the receiver's permission to send hints, in bytes (pure) |
 //! | [`attempts`] | when to try to deliver to an owner (pure) |
+//! | `sweeps` | when the hints for a target that is away are read (pure) |
 //! | [`mod@fallbacks`] | which nodes stand in for an owner (pure) |
 //! | [`marks`] | partitions at other nodes that lack writes for which there is no hint (pure) |
 //! | [`limits`] | limits on the hints' size, age and rate of delivery |

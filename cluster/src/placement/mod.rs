@@ -16,7 +16,7 @@
 //! it gives this node exist, before anything acts on it. One epoch has one content. An epoch is acknowledged once
 //! nothing can be applied here any more that was admitted under an older one, in partitions where the two differ.
 //!
-//! Leaves to others: making placements (the operator), and spreading them (`peer`, later gossip).
+//! Leaves to others: making placements (the operator), and spreading them (`peer`, `membership`).
 
 mod decision;
 #[cfg(any(test, feature = "simulation"))]

@@ -211,7 +211,7 @@ impl Responder {
             Body::Prepare(prepare) => Box::pin(admitted.prepare(prepare)).await,
             Body::Accept(accept) => Box::pin(admitted.accept(accept)).await,
             Body::Propose(propose) => Box::pin(admitted.propose(propose)).await,
-            // These need no placement, and `respond` has answered them.
+            // These need no placement, and `respond_by` has answered them.
             Body::InstallPlacement(_)
             | Body::Gossip(_)
             | Body::Reach(_)

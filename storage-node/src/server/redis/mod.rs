@@ -12,7 +12,7 @@
 //! | `cluster` | hash slots, and the nodes that clients are redirected to |
 //! | `next` | the checks that a request passes before it may run |
 //! | `call` | a running command on data |
-//! | `running` | carrying out commands; those of a pipeline that only read are answered together |
+//! | `running` | carrying out commands; the `GET`s of a pipeline are read together |
 //! | `table` | all commands: their syntax, their keys, their functions |
 //! | `channels`, `inbox` | pub/sub; the messages that wait for one client |
 //! | `transactions`, `joint` | commands that wait for `EXEC`, and running them as one atomic update |
