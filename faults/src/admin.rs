@@ -6,10 +6,11 @@ use std::time::Duration;
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_proto::admin::v1::{
     GetMovesRequest, GetStatusRequest, GetStatusResponse, InstallPlacementRequest,
-    ListDigestsRequest, ListVnodesRequest, NodePhase, RequestComparisonRequest,
+    ListDigestsRequest, ListVnodesRequest, Liveness, NodePhase, RequestComparisonRequest,
     SetStreamRateRequest,
 };
 use annulus_ring::{MoveReport, PartitionId, Placement, RingEpoch};
+use annulus_ring_control::{HeldPlacement, MoveProgress, MovesReport, NodeReport};
 use anyhow::{Context as _, Result};
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -27,14 +28,57 @@ pub(crate) async fn status(address: &str) -> Option<GetStatusResponse> {
     Some(timeout(STATUS_WITHIN, asked).await.ok()?.ok()?.into_inner())
 }
 
+/// Returns what the operator's rules need of a node's status; `None` if it does not answer.
+pub(crate) async fn report(address: &str) -> Result<Option<NodeReport>> {
+    status(address).await.as_ref().map(read_report).transpose()
+}
+
+fn read_report(status: &GetStatusResponse) -> Result<NodeReport> {
+    let holds = match status.epoch {
+        0 => None,
+        epoch => Some(HeldPlacement {
+            cluster_id: status
+                .cluster_id
+                .parse()
+                .context("a ring's id is no UUID")?,
+            epoch: RingEpoch(epoch),
+            fingerprint: status.fingerprint,
+        }),
+    };
+    let seen = status.peers.iter().filter(|peer| {
+        peer.connected && matches!(peer.liveness(), Liveness::Unspecified | Liveness::Alive)
+    });
+    Ok(NodeReport {
+        id: status
+            .node_id
+            .parse()
+            .ok()
+            .context("a node's id is no UUID")?,
+        holds,
+        vnodes: status.vnodes,
+        data_bytes: status.data_bytes,
+        sees: seen.filter_map(|peer| peer.node_id.parse().ok()).collect(),
+        hints: status.hints.iter().map(|kept| kept.hints).sum(),
+        mending: status.vnodes_mending,
+    })
+}
+
 /// Returns the barrier epoch that a node has acknowledged, and its reports of moves.
-pub(crate) async fn moves(address: &str) -> Result<(RingEpoch, Vec<MoveReport>)> {
+pub(crate) async fn moves(address: &str) -> Result<MovesReport> {
     let mut client = client(address)?;
     let asked = client.get_moves(GetMovesRequest {});
     let answer = timeout(STATUS_WITHIN, asked).await??.into_inner();
+    let progress = |report| MoveProgress {
+        report,
+        expected_bytes: 0,
+        problem: String::new(),
+    };
     let reports = answer.moves.iter().map(MoveReport::try_from);
-    let reports = reports.collect::<Result<_, _>>()?;
-    Ok((RingEpoch(answer.acked_epoch), reports))
+    let moves = reports.map(|report| report.map(progress));
+    Ok(MovesReport {
+        acked: RingEpoch(answer.acked_epoch),
+        moves: moves.collect::<Result<_, _>>()?,
+    })
 }
 
 /// Sets the rate limit of a node's moves, for sending and receiving.

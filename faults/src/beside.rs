@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
+use crate::admin;
 use crate::fault::NodeOrdinal;
 use crate::filling::{fill, name_of};
 use crate::isolation::Isolation;
@@ -22,7 +23,6 @@ use crate::reshape::reshape;
 use crate::ring::Ring;
 use crate::site::{Engine, Settings};
 use crate::workload::ask::{Ask, What};
-use crate::{admin, founding};
 
 const NODES: usize = 3;
 
@@ -166,11 +166,8 @@ pub async fn run(terms: &Beside) -> Result<()> {
 
 /// Adds a node to the ring and removes it again. Returns the number of moves.
 async fn join_and_leave(ring: &Ring) -> Result<usize> {
-    let stays = ring.placement.nodes().to_vec();
-    let mut members = stays.clone();
-    members.push(founding::member(&ring.site, SPARE).await?);
-    let joined = reshape(ring, &ring.placement, &members).await?;
-    let left = reshape(ring, &joined.placement, &stays).await?;
+    let joined = reshape(ring, &ring.placement, NODES + 1).await?;
+    let left = reshape(ring, &joined.placement, NODES).await?;
     Ok(joined.moves + left.moves)
 }
 

@@ -1,75 +1,53 @@
-//! Founds the ring of a run like the operator: asks the nodes for their identities, plans the placement, and sends it
-//! to them.
+//! Founds the ring of a run by the operator's rules: waits until they name the founders, and sends them the first
+//! placement.
 
 use std::time::Duration;
 
-use annulus_ring::{
-    Capacity, HashSeed, Node, NodeId, NodeState, PartitionCount, Placement, ReplicationFactor, Zone,
-};
-use anyhow::{Context as _, Result};
-use tokio::time::{sleep, timeout};
+use annulus_ring::{Node, Placement};
+use annulus_ring_control::{Desired, Step, next};
+use anyhow::{Context as _, Result, bail};
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::admin;
-use crate::fault::NodeOrdinal;
 use crate::site::Site;
+use crate::{admin, view};
 
 /// Time within which started nodes must answer.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Number of partitions: enough that every set of owners occurs.
-const PARTITIONS: u32 = 64;
-
-/// Replication factor.
-pub(crate) const COPIES: u8 = 3;
-
-/// Founds a ring of the running nodes.
+/// Founds a ring of the first `nodes` nodes, which have been started.
 pub(crate) async fn found(site: &Site, nodes: usize, seed: u64) -> Result<Placement> {
-    let mut members = Vec::new();
-    for node in 0..nodes {
-        members.push(member(site, node).await?);
-    }
-    let placement = annulus_ring::found(
-        Uuid::from_u64_pair(0xfa17, seed),
-        HashSeed(seed),
-        PartitionCount::new(PARTITIONS).expect("a power of two"),
-        ReplicationFactor::new(COPIES).expect("1 at least"),
-        &members,
-    )
-    .context("plan the ring")?;
+    let desired = view::desired(site, nodes);
+    let founders = founders(site, &desired).await?;
+    let cluster_id = Uuid::from_u64_pair(0xfa17, seed);
+    let placement = annulus_ring_control::found(&founders, &desired, cluster_id, seed)
+        .context("plan the ring")?;
     for node in 0..nodes {
         admin::install(&site.addresses(node).admin, &placement).await?;
     }
     Ok(placement)
 }
 
-/// Returns a running node as a member of the placement.
-pub(crate) async fn member(site: &Site, node: NodeOrdinal) -> Result<Node> {
-    Ok(Node {
-        id: identity(site, node).await?,
-        name: format!("node-{}", node + 1),
-        addresses: site.addresses(node).clone(),
-        zone: Zone(format!("z{}", node % 3 + 1)),
-        capacity: Capacity::ONE,
-        state: NodeState::Active,
-    })
-}
-
-async fn identity(site: &Site, node: NodeOrdinal) -> Result<NodeId> {
-    let address = &site.addresses(node).admin;
-    let asked = async {
-        loop {
-            if let Some(status) = admin::status(address).await {
-                return status.node_id.parse::<NodeId>();
+/// Waits until all desired nodes say that they hold no placement, and returns them as members.
+async fn founders(site: &Site, desired: &Desired) -> Result<Vec<Node>> {
+    let (nodes, until) = (desired.nodes.len(), Instant::now() + ANSWERS_WITHIN);
+    loop {
+        match next(&view::observe(site, nodes).await?, desired).step {
+            Step::Found(founders) => return Ok(founders),
+            Step::AwaitNodes(silent) if Instant::now() > until => {
+                let node = (0..nodes).find(|node| silent.contains(&view::name(*node)));
+                let node = node.expect("only desired nodes are waited for");
+                let log = site.log_file(node);
+                bail!("node-{} does not answer; see {}", node + 1, log.display())
             }
-            sleep(LOOK_EVERY).await;
+            Step::AwaitNodes(_) => sleep(LOOK_EVERY).await,
+            Step::RecordHeld(node) => {
+                let dir = site.dir().display();
+                bail!("{node} holds the placement of an earlier run; empty {dir}")
+            }
+            step => bail!("no ring can be founded: {step:?}"),
         }
-    };
-    let log = site.log_file(node);
-    let id = timeout(ANSWERS_WITHIN, asked)
-        .await
-        .with_context(|| format!("node-{} does not answer; see {}", node + 1, log.display()))?;
-    id.ok().context("a node's id is no UUID")
+    }
 }

@@ -26,7 +26,6 @@ use tonic::{ConnectError, Request, Response, Status};
 
 use crate::chance::Chance;
 use crate::fault::NodeOrdinal;
-use crate::founding;
 use crate::isolation::Isolation;
 use crate::outage;
 use crate::reshape::reshape;
@@ -101,10 +100,8 @@ pub async fn run(terms: &Increments, isolation: &Isolation) -> Result<bool> {
     tasks.spawn(kill_again_and_again(ring.clone(), terms.nodes, terms.seed));
 
     sleep(terms.lasts / 4).await; // paced: the ring as it was founded
-    let mut members = ring.placement.nodes().to_vec();
-    members.push(founding::member(&ring.site, joins).await?);
     ring.note(&format!("node-{} joins", joins + 1));
-    let joined = reshape(&ring, &ring.placement, &members).await?;
+    let joined = reshape(&ring, &ring.placement, terms.nodes + 1).await?;
     ring.note(&format!("it has joined by {} moves", joined.moves));
     ring.arena.closed[joins].store(false, Ordering::Relaxed);
     sleep(terms.lasts.saturating_sub(ring.clock().elapsed())).await; // paced: the run's own time

@@ -11,7 +11,7 @@
 //! | `conductor` | starts and ends faults at their times |
 //! | `damage`, `disk`, `rebuild` | damaged, full and replaced disks |
 //! | `network`, `wall_clock`, `node_process` | the targets of faults: links, clocks and processes |
-//! | [`isolation`], `site`, `founding`, `ring`, `reshape` | namespaces, addresses, the ring and its members |
+//! | [`isolation`], `site`, `view`, `founding`, `ring`, `reshape` | namespaces, addresses, the ring and its members |
 //! | `workload`, `filling`, `values`, `recording` | clients and their recorded answers |
 //! | `convergence`, `copies`, `count`, [`judge`] | the nodes' final copies; the rules |
 //! | `admin`, `command`, `clock` | calls to the nodes' admin ports; programs of the system; the time |
@@ -20,7 +20,8 @@
 //! the seed is decided before anything runs; what happens then also depends on the machine, so a seed repeats the plan
 //! of a run exactly, but not its events.
 //!
-//! Leaves to others: the rules (`annulus-checker`), and finer, reproducible faults (the simulation).
+//! Leaves to others: the rules (`annulus-checker`), how a ring is founded and changed (`annulus-ring-control`), and
+//! finer, reproducible faults (the simulation).
 
 #![forbid(unsafe_code)]
 
@@ -53,6 +54,7 @@ pub mod run;
 mod site;
 pub mod throttle;
 mod values;
+mod view;
 mod wall_clock;
 mod workload;
 

@@ -1,18 +1,16 @@
-//! Changes the members of the ring like the operator: with the ring's planner, the stages of moves, the nodes' reports,
-//! and one placement after the other. Nodes may be down for a while.
+//! Changes the members of the ring by the operator's rules, one placement after the other. Nodes may be down for a
+//! while.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use annulus_ring::{
-    Desired, Evidence, MoveLimits, Node, NodeReport, Placement, Round, Rules, Standing, round,
-};
+use annulus_ring::Placement;
+use annulus_ring_control::{Observed, Step, next};
 use anyhow::{Context as _, Result, bail};
 use futures::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
-use crate::admin;
 use crate::ring::Ring;
+use crate::{admin, view};
 
 /// Pause between two checks of the nodes' reports.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -32,61 +30,63 @@ pub(crate) struct Reshaped {
     pub(crate) moves: usize,
 }
 
-/// Changes the members of the ring to these nodes, starting from a placement that all nodes hold.
-pub(crate) async fn reshape(ring: &Ring, from: &Placement, members: &[Node]) -> Result<Reshaped> {
+/// Makes the first `members` nodes the members of the ring, starting from a placement that all its members hold.
+pub(crate) async fn reshape(ring: &Ring, from: &Placement, members: usize) -> Result<Reshaped> {
     let until = Instant::now() + REACHED_WITHIN;
+    let desired = view::desired(&ring.site, members);
     let (mut placement, mut moves) = (from.clone(), 0);
     loop {
-        let evidence = evidence(ring, &placement).await;
-        match next(&placement, members, &evidence)? {
-            Round::Settled => return Ok(Reshaped { placement, moves }),
-            Round::Next(next) => {
+        let plan = next(&observe(ring, &placement).await?, &desired);
+        // No fault of a run changes who a node is. The rules would replace such a member at once if it owns nothing.
+        if let Some(finding) = plan.findings.first() {
+            bail!("the nodes are not those of the ring: {finding:?}");
+        }
+        let waits = match plan.step {
+            Step::Record(next) => {
                 let begun = |id| placement.moves().iter().all(|it| it.id != id);
                 moves += next.moves().iter().filter(|it| begun(it.id)).count();
                 install(ring, &next).await?;
                 placement = *next;
+                continue;
             }
-            Round::Waits(waits) if Instant::now() > until => {
-                let waits: Vec<_> = waits.iter().map(ToString::to_string).collect();
-                let waits = waits.join("; ");
-                bail!("the ring is not as desired after {REACHED_WITHIN:?}: {waits}")
+            Step::HandOver(behind) => {
+                install(ring, &placement).await?;
+                format!("{} did not hold the placement", behind.join(", "))
             }
-            Round::Waits(_) => sleep(LOOK_EVERY).await,
+            // Nodes that are no members keep running until the run ends.
+            Step::Hold | Step::RemoveSurplus(_) => {
+                let Some(moving) = plan.moving else {
+                    return Ok(Reshaped { placement, moves });
+                };
+                if let Some(problem) = moving.problem {
+                    return Err(problem).context("decide on the next epoch");
+                }
+                moving.waits.join("; ")
+            }
+            step => bail!("the ring can't be changed: {step:?}"),
+        };
+        if Instant::now() > until {
+            bail!("the ring is not as desired after {REACHED_WITHIN:?}: {waits}");
         }
+        sleep(LOOK_EVERY).await;
     }
 }
 
-fn next(placement: &Placement, members: &[Node], evidence: &Evidence) -> Result<Round> {
-    let desired = Desired {
-        nodes: members,
-        replication_factor: placement.replication_factor(),
-        gone: &BTreeSet::new(),
-        away: &BTreeSet::new(),
-    };
-    let rules = Rules::of_majorities(placement);
-    let bounds = (rules, MoveLimits::default());
-    round(placement, &desired, evidence, bounds).context("decide on the next epoch")
-}
-
-/// Collects the members' reports; a node that does not answer contributes none.
-async fn evidence(ring: &Ring, placement: &Placement) -> Evidence {
-    let asked = placement.nodes().iter().map(|node| async {
-        let moves = admin::moves(&node.addresses.admin).await;
-        if let Err(error) = &moves {
-            ring.note(&format!(
-                "{} does not report its moves: {error:#}",
-                node.name
-            ));
-        }
-        let (acked, moves) = moves.ok()?;
-        let report = NodeReport {
-            standing: Standing::Alive,
-            acked,
-            moves,
+/// Asks all nodes about themselves, and the members about their moves.
+async fn observe(ring: &Ring, placement: &Placement) -> Result<Observed> {
+    let mut observed = view::observe(&ring.site, ring.size()).await?;
+    let asked = observed.nodes.iter_mut().map(|(name, seen)| async move {
+        let Some(member) = placement.nodes().iter().find(|it| it.name == *name) else {
+            return;
         };
-        Some((node.id, report))
+        match admin::moves(&member.addresses.admin).await {
+            Ok(moves) => seen.moves = Some(moves),
+            Err(error) => ring.note(&format!("{name} does not report its moves: {error:#}")),
+        }
     });
-    Evidence(join_all(asked).await.into_iter().flatten().collect())
+    join_all(asked).await;
+    observed.ring = Some(placement.clone());
+    Ok(observed)
 }
 
 /// Sends a placement to all nodes. A node that is down gets it when it is back.

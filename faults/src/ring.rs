@@ -23,7 +23,7 @@ use crate::recording::Recording;
 use crate::site::{Settings, Site};
 use crate::wall_clock::WallClocks;
 use crate::workload::client::Arena;
-use crate::{admin, clock::Clock};
+use crate::{admin, clock::Clock, view};
 
 /// Time within which a started node must serve.
 pub(crate) const SERVES_WITHIN: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ impl Ring {
 
     /// Returns a node's id.
     pub(crate) fn id(&self, node: NodeOrdinal) -> NodeId {
-        let name = format!("node-{}", node + 1);
+        let name = view::name(node);
         let nodes = self.placement.nodes();
         let place = nodes.iter().find(|node| node.name == name);
         place.expect("every node is in the placement").id

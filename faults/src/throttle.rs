@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use annulus_ring::{Node, Placement};
+use annulus_ring::Placement;
 use anyhow::{Context as _, Result, ensure};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::admin;
 use crate::fault::NodeOrdinal;
 use crate::filling::fill;
 use crate::isolation::Isolation;
@@ -21,7 +22,6 @@ use crate::network::{self, Traffic};
 use crate::reshape::{Reshaped, reshape};
 use crate::ring::Ring;
 use crate::site::{Engine, Settings};
-use crate::{admin, founding};
 
 /// Number of members at first; one more node joins.
 const MEMBERS: usize = 3;
@@ -72,22 +72,19 @@ pub async fn run(terms: &Throttle, isolation: &Isolation) -> Result<bool> {
         "{written} keys of {VALUE_BYTES} bytes are written"
     ));
     sleep(NO_CLIENTS).await; // paced: nodes notice that there is nobody to give way to any more
-    let mut members = ring.placement.nodes().to_vec();
-    let stays = members.clone();
-    members.push(founding::member(&ring.site, JOINS).await?);
 
     println!(
         "{:24} {:>10} {:>13} {:>6}",
         "NODE-4", "LIMIT MB/S", "MEASURED MB/S", "RATIO"
     );
     set_limit(&ring, LIMITS[0].0).await?;
-    let joining = begin(&ring, ring.placement.clone(), members);
+    let joining = begin(&ring, ring.placement.clone(), MEMBERS + 1);
     let taken = measure(&ring, "joins, and takes", |traffic| traffic.received).await?;
     let joined = joining.await.context("the change panicked")??;
     ring.note(&format!("it joined by {} moves", joined.moves));
 
     set_limit(&ring, LIMITS[0].0).await?;
-    let leaving = begin(&ring, joined.placement, stays);
+    let leaving = begin(&ring, joined.placement, MEMBERS);
     let given = measure(&ring, "leaves, and gives", |traffic| traffic.sent).await?;
     let left = leaving.await.context("the change panicked")??;
     ring.note(&format!("it left by {} moves", left.moves));
@@ -95,9 +92,9 @@ pub async fn run(terms: &Throttle, isolation: &Isolation) -> Result<bool> {
     Ok(taken && given && ring.findings().is_empty())
 }
 
-fn begin(ring: &Arc<Ring>, from: Placement, members: Vec<Node>) -> JoinHandle<Result<Reshaped>> {
+fn begin(ring: &Arc<Ring>, from: Placement, members: usize) -> JoinHandle<Result<Reshaped>> {
     let ring = ring.clone();
-    tokio::spawn(async move { reshape(&ring, &from, &members).await })
+    tokio::spawn(async move { reshape(&ring, &from, members).await })
 }
 
 /// Measures the traffic at the node's port for each limit. Returns whether all were about right.

@@ -9,8 +9,8 @@ use annulus_causality::{Context, VersionVector};
 use annulus_checker::{Consistency, KeyName, Kind, Policy, RequestName, ValueId};
 
 use crate::chance::Chance;
-use crate::founding::COPIES;
 use crate::site::{SHORT_LIVED, SHORT_LIVED_TTL};
+use crate::view::COPIES;
 
 const COLD_KEYS: u64 = 150;
 const HOT_KEYS: u64 = 4;
