@@ -140,7 +140,7 @@ spec:
                 type: integer
               generation:
                 default: 0
-                description: 'Its restart count: it rises each time that its data directory is opened, and by much after a lost or restored disk.'
+                description: 'Restart count: it rises whenever the node opens its data directory, and by much after a lost or restored disk.'
                 format: int64
                 type: integer
               machineGoneSince:
@@ -207,7 +207,7 @@ spec:
                 type: integer
               vnodesUnsound:
                 default: 0
-                description: Of its copies, those that are being filled or mended, and do not answer for all of their keys.
+                description: Number of the node's copies that are being filled or mended, and do not answer for all of their keys.
                 format: int64
                 type: integer
             type: object

@@ -65,7 +65,7 @@ spec:
                       nullable: true
                       type: integer
                     id:
-                      description: 'Its name: the epoch that it first appeared in and its partition, `e12-p7`.'
+                      description: 'Name of the move: the epoch that it first appeared in and its partition, `e12-p7`.'
                       maxLength: 32
                       type: string
                     lost:

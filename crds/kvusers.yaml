@@ -41,7 +41,7 @@ spec:
                   description: Some rights in some keyspaces.
                   properties:
                     keyspaces:
-                      description: Their names. One that ends with `*` stands for all that begin so.
+                      description: Names of the keyspaces. One that ends with `*` stands for all that begin so.
                       items:
                         type: string
                       minItems: 1
@@ -86,12 +86,12 @@ spec:
                   description: A ServiceAccount.
                   properties:
                     name:
-                      description: Its name.
+                      description: Name of the ServiceAccount.
                       maxLength: 253
                       pattern: ^[a-z0-9][-.a-z0-9]*$
                       type: string
                     namespace:
-                      description: Its namespace; by default that of the user.
+                      description: Namespace of the ServiceAccount; by default that of the user.
                       maxLength: 63
                       nullable: true
                       pattern: ^[a-z0-9][-a-z0-9]*$

@@ -104,7 +104,8 @@ pub struct Origin {
     /// Id of its ring.
     #[serde(rename = "cluster")]
     pub id: Uuid,
-    /// Its name, on Kubernetes `namespace/name`. Empty if it has none, or if an earlier program wrote the file.
+    /// Name of the cluster, on Kubernetes `namespace/name`.
+    /// Empty if it has none, or if an earlier program wrote the file.
     #[serde(
         rename = "cluster_name",
         default,

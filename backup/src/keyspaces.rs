@@ -38,7 +38,7 @@ pub struct Kept {
     pub name: String,
     /// Internal name, under which objects contain its keys.
     pub stored: String,
-    /// Its rules.
+    /// Rules of the keyspace.
     #[serde(flatten, with = "RulesText")]
     pub rules: KeyspaceRules,
 }

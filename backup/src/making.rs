@@ -38,7 +38,7 @@ pub struct Making<'a> {
 /// A backup that is complete.
 #[derive(Debug)]
 pub struct Made {
-    /// Its manifest.
+    /// Manifest of the backup.
     pub manifest: Manifest,
     /// Names of nodes that did not answer all the time.
     pub left_out: Vec<String>,

@@ -511,7 +511,7 @@ mod tests {
         }
     }
 
-    /// Returns the status of the first node, which keeps so many writes that it was counted for.
+    /// Returns the status of the first node, which keeps `sloppy` writes that it was counted for.
     fn keeping(sloppy: u64) -> GetStatusResponse {
         GetStatusResponse {
             node_id: NodeId(Uuid::from_u128(1)).to_string(),

@@ -22,7 +22,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Creates a limit of so many bytes a second, which must be more than 0; `None`: no limit.
+    /// Creates a limit of `per_second` bytes a second, which must be more than 0; `None`: no limit.
     pub fn new(per_second: Option<u64>) -> Self {
         Self {
             per_second,

@@ -87,14 +87,14 @@ pub(crate) struct KeyHistory<'h> {
     attributed: BTreeMap<Actor, Vec<Counter>>,
     /// Times at which answers arrived, each with the join of all contexts returned until then.
     seen: Vec<(u64, VersionVector)>,
-    /// The same as `readings`, sorted by end time.
+    /// The entries of `readings`, sorted by end time.
     readings_by_end: Vec<Reading<'h>>,
     /// Only in keyspaces with siblings: for each put, the time from which its value may have been replaced. A put
     /// without an entry can't have been replaced.
     pub(crate) replaced_from: HashMap<OperationId, u64>,
     /// Whether acknowledged writes may be lost, because the keyspace does not wait for the disk.
     pub(crate) may_lose: bool,
-    /// Times from which the key had no writes for so long that its tombstone may have been reaped, ascending.
+    /// Times from which the key had no writes for long enough that its tombstone may have been reaped, ascending.
     pub(crate) quiet_from: Vec<u64>,
 }
 

@@ -133,7 +133,7 @@ impl KeyHistory<'_> {
             .saturating_sub(tolerance.clock_skew_us)
     }
 
-    /// Returns the times, ascending, from which the key had no writes for so long that it may have been reaped.
+    /// Returns the times, ascending, from which the key had no writes for long enough that it may have been reaped.
     /// Everything that its owners know must then be older than the reap age, so a write that was acknowledged within
     /// that time, and that some owner knows, prevents it. A delete that found nothing does not count as a write.
     pub(crate) fn find_quiet(&self) -> Vec<u64> {

@@ -92,7 +92,7 @@ pub(crate) fn last_start(began: Instant, deadline: Instant, may_repeat: bool) ->
 /// Choice of the node for the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Node {
-    /// The same node again.
+    /// The node that was just tried.
     Same,
     /// The next candidate.
     Next,

@@ -58,7 +58,7 @@ pub async fn kill_within(client: &Client, longest: Duration, random: &mut StdRng
     .await
 }
 
-/// Lets so many operators run, and waits until they are ready and no other is left.
+/// Lets `replicas` operators run, and waits until they are ready and no other is left.
 pub async fn scale(client: &Client, replicas: usize) -> Result<()> {
     let (deployment, count) = (
         format!("deployment/{RELEASE}-operator"),

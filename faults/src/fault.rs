@@ -30,8 +30,9 @@ pub enum Kind {
     Slow,
     /// The wall clock jumps, and jumps back at the end.
     ClockStep,
-    /// The same by seconds, beyond what nodes tolerate. Not among the [usual](Kind::USUAL) ones: values with a time
-    /// to live may then come and go by seconds, so little can be said about these.
+    /// The wall clock jumps by seconds, beyond what nodes tolerate, and jumps back at the end. Not among the
+    /// [usual](Kind::USUAL) ones: values with a time to live may then come and go by seconds, so little can be said
+    /// about these.
     ClockLeap,
     /// The disk is full; the ballast is removed at the end.
     FullDisk,

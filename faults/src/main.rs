@@ -52,15 +52,15 @@ struct Args {
     #[arg(long, default_value = "target/faults")]
     dir: PathBuf,
 
-    /// Instead of faults: one node is away for so many seconds under load, and comes back.
+    /// Instead of faults: one node is away for SECONDS under load, and comes back.
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["seconds", "only", "engine"])]
     outage: Option<u64>,
 
-    /// Instead of faults of all kinds: clients add to numbers for so many seconds while nodes are killed and one joins.
+    /// Instead of faults of all kinds: clients add to numbers for SECONDS while nodes are killed and one joins.
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["seconds", "only", "engine", "outage", "rate"])]
     increments: Option<u64>,
 
-    /// Instead of faults: how background work slows clients, in phases of so many seconds.
+    /// Instead of faults: how background work slows clients, in phases of SECONDS each.
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["seconds", "only", "engine", "outage"])]
     beside: Option<u64>,
 

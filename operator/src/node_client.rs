@@ -108,7 +108,7 @@ pub(crate) struct NodeReport {
     pub(crate) health: Health,
     /// Default consistency levels of its reads and writes, as the spec writes them.
     pub(crate) levels: [String; 2],
-    /// The same for its keyspaces, which may have their own.
+    /// Consistency levels of reads and writes in the node's keyspaces, which may have their own.
     pub(crate) keyspace_levels: Vec<[String; 2]>,
     /// Number of comparisons with other owners that it has not completed in time.
     pub(crate) comparisons_overdue: u32,
@@ -120,7 +120,8 @@ pub(crate) struct NodeReport {
     pub(crate) certificates: String,
     /// Why it can't use the files of its certificate, and goes on with earlier ones; empty if it uses them.
     pub(crate) certificate_refused: String,
-    /// The same for the certificate in `spec.tls.clientSecret`.
+    /// Why the node can't use the certificate in `spec.tls.clientSecret`, and goes on with an earlier one.
+    /// Empty if it uses the certificate.
     pub(crate) client_certificate_refused: String,
     /// Identifier of the list of users that it was told since its start; empty if it was told none.
     pub(crate) access: String,

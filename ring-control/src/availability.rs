@@ -38,7 +38,7 @@ pub fn availability(
     }
 }
 
-/// Counts the partitions that have fewer copies on the `serving` nodes than are `needed` of so many owners.
+/// Counts the partitions that have fewer copies on the `serving` nodes than are `needed` for their number of owners.
 pub fn partitions_short(
     ring: &Placement,
     serving: &BTreeSet<NodeId>,

@@ -292,7 +292,7 @@ enum Tree {
     ReadAndPut,
 }
 
-/// The same records through the engine, without a tree and with it, in groups as the committer makes them.
+/// Measures equal records through the engine, without a tree and with it, in groups as the committer makes them.
 fn cost_per_write() {
     const WRITES: u64 = 200_000;
     for (persistence, name, group, writes) in [

@@ -83,7 +83,7 @@ impl Target {
     }
 }
 
-/// Does `puts` puts from so many callers at once; how long that took.
+/// Does `puts` puts from `callers` callers at once; how long that took.
 async fn load(target: &Arc<Target>, callers: u64, puts: u64, value: &Bytes) -> Duration {
     let begun = now();
     let mut running = JoinSet::new();

@@ -121,7 +121,7 @@ pub struct Node {
 /// The node's environment (clocks, randomness, network), and what exists before its data is opened.
 struct Environment {
     clocks: ComparedClock,
-    /// The same clocks, for the parts that only read the time.
+    /// A handle to `clocks`, for the parts that only read the time.
     clock: Arc<dyn Clock>,
     randomness: Arc<dyn Randomness>,
     network: Network,

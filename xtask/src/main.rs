@@ -115,7 +115,7 @@ enum Task {
     Down,
     /// Run a whole cluster in one thread under the faults of a seed, and judge what it did.
     Simulate(simulate::Asked),
-    /// Run ever new seeds for so many minutes, or until one breaks a promise.
+    /// Run ever new seeds for the given minutes, or until one breaks a promise.
     Soak {
         /// Minutes of real time.
         #[arg(long, default_value_t = simulate::SOAK_MINUTES)]

@@ -24,7 +24,7 @@ pub(crate) const SOAK_MINUTES: u64 = 30;
 /// How much of the node is real: a test of the storage node each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Layer {
-    /// Its parts, over a network of requests.
+    /// The node's parts, over a network of requests.
     Simulation,
     /// Whole nodes, over TCP.
     Turmoil,

@@ -199,7 +199,8 @@ pub(crate) async fn records(ring: &DevRing) -> u64 {
     records
 }
 
-/// Sends so many requests a second while `work` runs. Returns the result of each, which gets its number and when it was due.
+/// Sends `rate` requests a second while `work` runs.
+/// Returns the result of each, which gets its number and when it was due.
 pub(crate) async fn steadily<T: Send + 'static, F: Future<Output = T> + Send + 'static, W>(
     rate: u32,
     ask: impl Fn(u32, Instant) -> F + Send + 'static,

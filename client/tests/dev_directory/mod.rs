@@ -2,7 +2,7 @@
 
 use crate::dev_process::{DevRing, dev_command, free_base_port};
 
-/// It would write its own placement over that of the next ring in this directory.
+/// A ring that went on would write its own placement over that of the next ring in this directory.
 #[test]
 fn a_ring_ends_when_its_directory_is_deleted() {
     let dir = tempfile::tempdir().unwrap();

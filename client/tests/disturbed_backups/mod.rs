@@ -126,7 +126,7 @@ fn a_whole_restore_takes_no_options_of_a_keyspace() {
     }
 }
 
-/// Backs up a ring with a filled keyspace `orders`, and returns an empty one of so many nodes.
+/// Backs up a ring with a filled keyspace `orders`, and returns an empty one with `nodes` nodes.
 async fn backed_up([old, new, place]: [&Path; 3], nodes: u16) -> DevRing {
     let ring = DevRing::start(old, 1, &SHAPE);
     ring.annulus(1, &["keyspace", "create", "orders"]).ok();

@@ -256,7 +256,7 @@ async fn guess(ring: &Ring, guesses: u64) -> u64 {
     ended.await.unwrap()
 }
 
-/// Reads for so many seconds before, during and after an attack with wrong passwords. Returns the p99 of each.
+/// Reads for `seconds` seconds before, during and after an attack with wrong passwords. Returns the p99 of each.
 async fn reads_around_guesses(ring: &Ring, seconds: u64) -> [Duration; 3] {
     let (time, guesses) = (Duration::from_secs(seconds), 1_000 * seconds);
     let channel = ring.channel(1, Port::Grpc);

@@ -11,9 +11,9 @@ use super::tokens::Tokens;
 /// What a request does with a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
-    /// It reads, or lists.
+    /// The request reads, or lists.
     Read,
-    /// It writes or deletes.
+    /// The request writes or deletes.
     Write,
 }
 

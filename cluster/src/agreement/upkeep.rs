@@ -39,7 +39,7 @@ pub(super) struct Round {
     began: Instant,
     /// Most nodes that were to be asked.
     most: usize,
-    /// Those that answered, and this node.
+    /// The nodes that answered, and this node.
     heard: BTreeSet<NodeId>,
 }
 
@@ -95,7 +95,7 @@ impl Agreement {
         is_enough.then_some(()).ok_or_else(outdated)
     }
 
-    /// Asks some other nodes for a newer document. Returns whether so many have answered that this node is not cut off.
+    /// Asks some other nodes for a newer document. Returns whether enough have answered that this node is not cut off.
     pub async fn ask_others(&self, deadline: Instant) -> bool {
         let heard = self.ask(ASKED_AT_ONCE, deadline).await;
         heard.len() > ASKED_AT_ONCE / 2 || self.knows_all_changes(&heard)

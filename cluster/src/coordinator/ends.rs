@@ -308,8 +308,8 @@ impl Coordinator {
             .await
     }
 
-    /// Reads elements from an end of a list, page by page: at least so many if there are and they are not too large, and
-    /// at most so many. Those that were given to others don't count for the size.
+    /// Reads elements from an end of a list, page by page: at least `least` if there are and they are not too large,
+    /// and at most `most`. Those that were given to others don't count for the size.
     async fn read_some(
         &self,
         placed: &Placed,

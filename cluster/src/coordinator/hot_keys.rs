@@ -34,9 +34,9 @@ const PER_SECOND: f64 = 100.0;
 /// Kind of request for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
-    /// It is read.
+    /// The key is read.
     Read,
-    /// It is written or deleted.
+    /// The key is written or deleted.
     Write,
 }
 

@@ -41,7 +41,7 @@ struct SetTally {
 }
 
 impl Tally {
-    /// Creates a count without replies. `needed` returns the acks (at least 1) for a set of so many owners.
+    /// Creates a count without replies. `needed` returns the acks (at least 1) for a given number of owners.
     fn with(
         sets: impl IntoIterator<Item: IntoIterator<Item = NodeIndex>>,
         needed: impl Fn(usize) -> usize,

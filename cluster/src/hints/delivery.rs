@@ -48,13 +48,13 @@ pub(super) enum Page {
 /// What happens to one hint of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// It is kept: no node was asked to accept it.
+    /// The hint is kept: no node was asked to accept it.
     Stays,
-    /// It can be removed: all nodes that were asked have accepted it.
+    /// The hint can be removed: all nodes that were asked have accepted it.
     Delivered,
-    /// It is kept for a retry: some node has not accepted it.
+    /// The hint is kept for a retry: some node has not accepted it.
     Retry,
-    /// It is dropped.
+    /// The hint is dropped.
     Dropped(DropReason),
 }
 

@@ -30,7 +30,7 @@ pub(super) struct RingState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     All,
-    /// Those of the partitions whose writes the target no longer takes.
+    /// The hints of the partitions whose writes the target no longer takes.
     GivenAway,
 }
 

@@ -82,7 +82,7 @@ pub struct NodeFacts {
     pub written: u64,
     /// Restart count of the run that reported `written`, if that was an earlier one; 0: this run.
     pub written_in: u64,
-    /// Its program's version.
+    /// Version of the node's program.
     pub version: ProgramVersion,
     /// Latest version of the protocol between nodes that it speaks; 0: the first version.
     pub speaks: u32,

@@ -95,7 +95,7 @@ pub struct Sighting {
     pub node: NodeId,
     /// Whether it counts as alive, suspect or down.
     pub liveness: Liveness,
-    /// Its restart count according to gossip; 0: nothing was received.
+    /// The other node's restart count according to gossip; 0: nothing was received.
     pub generation: u64,
     /// The latest heartbeat received: how many statements the node has made since it started.
     pub heartbeat: u64,
@@ -532,7 +532,7 @@ mod tests {
         assert!(notices.is_empty(), "{notices:?}");
     }
 
-    /// Its disk may be a snapshot from the time when it was an owner: it would use its dots a second time.
+    /// A removed node's disk may be a snapshot from the time when it was an owner: it would use its dots a second time.
     #[test]
     fn a_removed_node_vouches_for_its_disk_only_under_the_placement_of_the_others() {
         let under = |epoch| NodeFacts {

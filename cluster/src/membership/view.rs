@@ -21,12 +21,12 @@ use super::unreached::Unreached;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
 #[repr(u8)]
 pub enum Liveness {
-    /// It answers, or nothing is known of it.
+    /// The node answers, or nothing is known of it.
     #[default]
     Alive,
     /// Some node got no answer from it. It still gets writes, and reads when other replicas don't suffice.
     Suspect,
-    /// It did not refute the suspicion in time. Requests to it would be a waste of time.
+    /// The node did not refute the suspicion in time. Requests to it would be a waste of time.
     Down,
 }
 

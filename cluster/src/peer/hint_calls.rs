@@ -45,15 +45,15 @@ pub struct DeliveredHint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum HintReceipt {
-    /// It was merged, and is as durable as its keyspace requires.
+    /// The hint was merged, and is as durable as its keyspace requires.
     Applied,
-    /// It was too old, and was dropped.
+    /// The hint was too old, and was dropped.
     Expired,
     /// The receiver does not own the key, and dropped it.
     NotOwner,
     /// The receiver can't use it, and a retry would not help.
     Refused,
-    /// It failed, but a retry may succeed.
+    /// Delivery of the hint failed, but a retry may succeed.
     Failed,
 }
 

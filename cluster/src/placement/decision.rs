@@ -13,8 +13,8 @@ const MOST_EPOCHS_AHEAD: u64 = 1 << 20;
 /// that new placements reach.
 const EPOCHS_ON_THEIR_WAY: u64 = 8;
 
-/// The same bound for a placement with owners that the very next epoch could have. Moves wait for nodes, but each
-/// change of the wishes makes an epoch, even while the operator reaches no node.
+/// Most epochs by which a placement with owners that the very next epoch could have may be ahead of all other nodes.
+/// Moves wait for nodes, but each change of the wishes makes an epoch, even while the operator reaches no node.
 const EPOCHS_WITHOUT_MOVES: u64 = 256;
 
 /// What to do with a placement that is not refused.
@@ -29,7 +29,7 @@ pub enum Decision {
 /// Why an offered placement was refused. The one held stays in use, and nothing changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementRefused {
-    /// It is older than the one held. Whoever offers it should fetch the newer one.
+    /// The offered placement is older than the one held. Whoever offers it should fetch the newer one.
     #[error("placement of epoch {offered} is older than epoch {held}, which this node holds")]
     Older {
         /// Epoch of the offered placement.
@@ -58,17 +58,17 @@ pub enum PlacementRefused {
         /// The cluster that this node's data belongs to.
         held: Uuid,
     },
-    /// It changes a property of the ring that must never change, since every key would be looked for in the wrong
-    /// place.
+    /// The offered placement changes a property of the ring that must never change, since every key would be looked for
+    /// in the wrong place.
     #[error("placement changes the ring's {field}, which is fixed when the ring is founded")]
     Immutable {
         /// Name of the property that differs.
         field: &'static str,
     },
-    /// Its epoch is 0, but epochs count from 1.
+    /// The offered placement's epoch is 0, but epochs count from 1.
     #[error("placement has epoch 0; epochs count from 1")]
     NoEpoch,
-    /// It is further ahead than a node can fall behind while it is away.
+    /// The offered placement is further ahead than a node can fall behind while it is away.
     #[error(
         "placement of epoch {offered} is more than {MOST_EPOCHS_AHEAD} epochs ahead of epoch {held}, which this node \
          holds: find out who made it; if it is right, remove placement.json from the data directory and restart the node"
@@ -79,7 +79,7 @@ pub enum PlacementRefused {
         /// Epoch of the placement that this node holds.
         held: RingEpoch,
     },
-    /// Its owners can't be the result of moves. If it was accepted, owners would lose their data.
+    /// The offered placement's owners can't be the result of moves. If it was accepted, owners would lose their data.
     #[error(
         "placement of epoch {offered} gives partition {partition} to other owners than at epoch {held}, and no move has \
          led there: find out who made it; owners change by moves alone"

@@ -17,7 +17,7 @@ pub enum PlacementFileError {
     /// The file system reported an error.
     #[error(transparent)]
     Io(#[from] FileError),
-    /// It is not a placement file. Once it is removed, the operator sends the node its placement again.
+    /// The file is not a placement file. Once it is removed, the operator sends the node its placement again.
     #[error("{} is damaged: {reason}; remove it, the node is then told its placement", path.display())]
     Damaged {
         /// Path of the file.

@@ -15,7 +15,7 @@ use crate::tasks::blocking;
 /// Where the placement is stored, so that it survives the process.
 #[derive(Debug)]
 pub enum PlacementStorage {
-    /// It is not stored, and ends with the process.
+    /// The placement is not stored, and ends with the process.
     #[cfg(any(test, feature = "simulation"))]
     Nowhere,
     /// In a file in the data directory.

@@ -36,7 +36,7 @@ const PARTITIONS_AT_ONCE: usize = 32;
 struct Part {
     partition: PartitionId,
     tombstones: Vec<NamedTombstone>,
-    /// Their places in the call.
+    /// Places of the tombstones in the call.
     places: Vec<usize>,
 }
 

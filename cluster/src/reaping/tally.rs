@@ -108,7 +108,7 @@ pub struct BlockedAmount {
 pub struct ReapingReport {
     /// Keys without values, according to the last scan, in the partitions of which this node is the first live owner.
     pub tombstones: Amount,
-    /// Those that are old enough to be removed but can't be, by obstacle.
+    /// Tombstones that are old enough to be removed but can't be, by obstacle.
     pub blocked: Vec<BlockedAmount>,
     /// Number of keys that this node has had removed from all owners since it started.
     pub reaped: u64,

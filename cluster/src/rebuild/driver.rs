@@ -120,7 +120,7 @@ impl Rebuilder {
         unsound
     }
 
-    /// Returns whether so many vnodes are damaged that the disk counts as lost from now on. Vnodes without enough other
+    /// Returns whether enough vnodes are damaged that the disk counts as lost from now on. Vnodes without enough other
     /// owners are not counted, since they can't give up their data.
     fn loses_disk(&mut self, placement: &Arc<Placement>, unsound: &[UnsoundVnode]) -> bool {
         self.distrusts_disk &= !unsound.is_empty();

@@ -49,7 +49,7 @@ pub struct CopyFetcher<'a, T> {
 pub enum Fetched {
     /// Everything was copied.
     All,
-    /// It was interrupted, for this reason.
+    /// The copy was interrupted, for this reason.
     Part(String),
     /// Damage in the source stops the copy, for this reason. A person may have to act.
     Blocked(String),

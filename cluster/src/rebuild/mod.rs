@@ -71,7 +71,7 @@ metrics! {
         unsound: Gauge as "vnodes_unsound",
         /// Vnodes that gave up damaged data.
         given_up: Counter as "vnodes_given_up",
-        /// Times that so many vnodes were damaged that all are rebuilt.
+        /// Times that the number of damaged vnodes made the node rebuild all of them.
         disks_lost: Counter as "disks_lost",
         /// Vnodes that serve after they were filled.
         made_whole: Counter as "vnodes_made_whole",

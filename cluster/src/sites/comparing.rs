@@ -45,8 +45,8 @@ const SECOND_OPINIONS: u8 = 5;
 /// Time for which the unused allowance of bytes may accumulate.
 const SAVES: Duration = Duration::from_secs(1);
 
-/// Number of refused records after which a comparison is interrupted. A site that refuses so many would probably refuse
-/// the others too, after all of them were sent.
+/// Number of refused records after which a comparison is interrupted. A site that refuses this many would probably
+/// refuse the others too, after all of them were sent.
 const MOST_REFUSALS: usize = 1000;
 
 /// Bytes of a digest in a message, in addition to its key.

@@ -35,7 +35,7 @@ pub(super) type Copies = BTreeMap<PartitionId, Vec<NodeId>>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trouble {
     Down,
-    /// Its copies are being mended. It may have lost its disk, and be back before it counted as down.
+    /// The owner's copies are being mended. It may have lost its disk, and be back before it counted as down.
     Mending,
 }
 

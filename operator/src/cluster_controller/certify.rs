@@ -43,12 +43,12 @@ const SILENT_FOR: SignedDuration = SignedDuration::from_mins(10);
 /// The certificate authorities of a cluster, as far as they have been read.
 #[derive(Default)]
 pub(crate) enum AuthoritiesView {
-    /// They were not read, because no pod has a certificate.
+    /// The authorities were not read, because no pod has a certificate.
     #[default]
     Unasked,
     /// The stored authorities; `None` if the cluster has none.
     Read(Option<Kept>),
-    /// They could not be read.
+    /// The authorities could not be read.
     Failed(WriteError),
 }
 

@@ -400,7 +400,7 @@ fn seats(cluster: &str, pools: &BTreeMap<String, Pool>) -> BTreeMap<String, Node
     seats
 }
 
-/// Returns how many of so many owners a consistency level needs: all of them if it asks for more.
+/// Returns how many owners, out of `owners`, a consistency level needs: all of them if it asks for more.
 pub(crate) fn copies_among(level: &str, owners: usize) -> usize {
     let factor = u8::try_from(owners).unwrap_or(u8::MAX);
     copies("", level, factor).unwrap_or(owners)

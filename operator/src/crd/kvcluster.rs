@@ -255,7 +255,7 @@ pub struct Rollout {
 /// Whether data moves without being asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum Approval {
-    /// It does.
+    /// Data moves without approval.
     #[default]
     Automatic,
     /// A person approves each plan.
@@ -278,7 +278,7 @@ pub enum ImagePullPolicy {
 }
 
 impl ImagePullPolicy {
-    /// As Kubernetes spells it.
+    /// Returns the policy as Kubernetes spells it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Always => "Always",
@@ -405,10 +405,10 @@ impl Default for Storage {
 /// What becomes of data that nothing uses any more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum RetentionPolicy {
-    /// It is kept until somebody deletes it by hand.
+    /// The data is kept until somebody deletes it by hand.
     #[default]
     Retain,
-    /// It is deleted.
+    /// The data is deleted.
     Delete,
 }
 

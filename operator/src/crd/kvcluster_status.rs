@@ -67,7 +67,7 @@ pub struct KVClusterStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PoolStatus {
-    /// Its name.
+    /// Name of the pool.
     #[schemars(length(max = 20))]
     pub name: String,
     /// Size that all of its disks have: `storage.size` can be set back to it, but not below.
@@ -119,7 +119,7 @@ pub struct Operation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationPlan {
-    /// Its name: the same for as long as the same nodes, weights and copies are desired.
+    /// Name of the plan: the same for as long as the same nodes, weights and copies are desired.
     #[serde(default)]
     pub id: String,
     /// Moves of one copy of one partition each.

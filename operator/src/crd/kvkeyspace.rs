@@ -129,7 +129,7 @@ pub struct KVKeyspaceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evict: Option<Eviction>,
 
-    /// Of a cache: the most bytes at each node; as many as its disk has to spare when absent.
+    /// Size limit of a cache: the most bytes at each node; as many as its disk has to spare when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576))]
     pub max_bytes: Option<i64>,
@@ -144,7 +144,7 @@ pub enum ConflictPolicy {
     Siblings,
     /// The last one wins.
     Lww,
-    /// They merge by themselves: values have types, such as counters and sets.
+    /// Concurrent writes merge by themselves: values have types, such as counters and sets.
     Types,
     /// There are none: a majority of a key's owners agrees on each change, which may depend on what is there.
     Strong,
@@ -166,9 +166,9 @@ pub enum Durability {
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum Eviction {
-    /// Those that nobody has read for the longest time.
+    /// The keys that nobody has read for the longest time.
     Lru,
-    /// Those that are read seldom.
+    /// The keys that are read seldom.
     Lfu,
 }
 

@@ -82,12 +82,12 @@ pub struct KVNodeSpec {
 /// What the operator wants of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum DesiredNodeState {
-    /// It holds its share of the data.
+    /// The node holds its share of the data.
     #[default]
     Active,
-    /// Its data is being moved to other nodes.
+    /// The node's data is being moved to other nodes.
     Draining,
-    /// It is to go.
+    /// The node is to go.
     Gone,
 }
 
@@ -110,7 +110,7 @@ pub struct KVNodeStatus {
     /// Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow` makes the next one as large.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<i64>,
-    /// Its restart count: it rises each time that its data directory is opened, and by much after a lost or restored disk.
+    /// Restart count: it rises whenever the node opens its data directory, and by much after a lost or restored disk.
     pub generation: i64,
     /// Version of the program that it runs.
     pub version: String,
@@ -123,7 +123,7 @@ pub struct KVNodeStatus {
     /// Since when the ring's node of this name has not answered, or another disk has in its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Time>,
-    /// Of its copies, those that are being filled or mended, and do not answer for all of their keys.
+    /// Number of the node's copies that are being filled or mended, and do not answer for all of their keys.
     pub vnodes_unsound: i64,
     /// Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
     pub repairs_needed: i64,
@@ -150,15 +150,15 @@ pub struct KVNodeStatus {
 /// What a node is doing, as far as the operator knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum NodePhase {
-    /// Its pod does not run or does not answer.
+    /// The node's pod does not run or does not answer.
     #[default]
     Unreachable,
-    /// It opens its data.
+    /// The node opens its data.
     Starting,
-    /// It has not been told its placement yet.
+    /// The node has not been told its placement yet.
     WaitingForPlacement,
-    /// It serves requests.
+    /// The node serves requests.
     Serving,
-    /// It finishes what it has before it stops.
+    /// The node finishes what it has before it stops.
     Draining,
 }

@@ -127,7 +127,7 @@ pub struct RingNode {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RingMove {
-    /// Its name: the epoch that it first appeared in and its partition, `e12-p7`.
+    /// Name of the move: the epoch that it first appeared in and its partition, `e12-p7`.
     #[schemars(length(max = 32))]
     pub id: String,
     /// The owner that joins, a position in `nodes`.
@@ -152,9 +152,9 @@ pub struct RingMove {
 /// What the placement wants of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum RingNodeState {
-    /// It keeps its vnodes.
+    /// The node keeps its vnodes.
     Active,
-    /// It gives them away.
+    /// The node gives its vnodes away.
     Draining,
 }
 

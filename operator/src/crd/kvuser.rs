@@ -61,11 +61,11 @@ fn yes() -> bool {
 /// A ServiceAccount.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub struct UserAccount {
-    /// Its namespace; by default that of the user.
+    /// Namespace of the ServiceAccount; by default that of the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9][-a-z0-9]*$"))]
     pub namespace: Option<String>,
-    /// Its name.
+    /// Name of the ServiceAccount.
     #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
     pub name: String,
 }
@@ -74,7 +74,7 @@ pub struct UserAccount {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserAccess {
-    /// Their names. One that ends with `*` stands for all that begin so.
+    /// Names of the keyspaces. One that ends with `*` stands for all that begin so.
     #[schemars(length(min = 1))]
     pub keyspaces: Vec<String>,
     /// What may be done there.

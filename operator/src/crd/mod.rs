@@ -118,7 +118,7 @@ pub(crate) fn int32(number: impl TryInto<i32>) -> i32 {
     number.try_into().unwrap_or(i32::MAX)
 }
 
-/// As [`int32`], for fields of 64 bits.
+/// Converts an unsigned number for a signed field of 64 bits. It stops at the largest value.
 pub(crate) fn int64(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

@@ -34,23 +34,24 @@ pub struct Tls {
 /// Whether clients' connections are encrypted, and who may ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum ClientEncryption {
-    /// They are not.
+    /// Clients' connections are not encrypted.
     Disabled,
-    /// They are, and others are taken as well.
+    /// Clients' connections are encrypted, and plain ones are taken as well.
     Optional,
-    /// They are, and others are refused.
+    /// Clients' connections are encrypted, and plain ones are refused.
     Required,
-    /// The same, and each request is a KVUser's. Needs `nodes: Required`: who reaches a node's other ports would need no password.
+    /// Only encrypted connections are taken, and each request is a KVUser's. Needs `nodes: Required`: who reaches a
+    /// node's other ports would need no password.
     Authenticated,
 }
 
 /// Whether connections are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum Encryption {
-    /// They are not.
+    /// Connections are not encrypted.
     Disabled,
-    /// They are, and others are taken as well.
+    /// Connections are encrypted, and plain ones are taken as well.
     Optional,
-    /// They are, and others are refused.
+    /// Connections are encrypted, and plain ones are refused.
     Required,
 }

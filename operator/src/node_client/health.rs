@@ -43,7 +43,7 @@ pub(crate) enum Room {
     /// Enough for now, or not known.
     #[default]
     Enough,
-    /// So little that background work must not add data: copies are not repaired.
+    /// Too little space for background work to add data: copies are not repaired.
     Little,
     /// None: writes of values are refused.
     Full,

@@ -26,7 +26,7 @@ pub(crate) enum Ailment {
     CutOff,
     /// Some of the node's copies are being repaired or filled again.
     MendsCopies,
-    /// The node was away for so long that not all the writes that it missed were kept for it.
+    /// The node was away too long for all the writes that it missed to be kept for it.
     LacksWrites,
     /// The node's disk is nearly full.
     DiskNearlyFull,

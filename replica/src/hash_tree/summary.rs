@@ -28,7 +28,7 @@ pub struct LeafKeys {
     pub leaf: Leaf,
     /// Whether it has more keys than are listed at a time. Then it is compared part by part ([`super::LeafPart`]).
     pub is_crowded: bool,
-    /// Its keys; `None` if one of them is unreadable, so that it is not mistaken for absent.
+    /// The leaf's keys; `None` if one of them is unreadable, so that it is not mistaken for absent.
     pub keys: Option<Vec<KeySummary>>,
 }
 

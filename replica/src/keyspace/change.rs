@@ -24,16 +24,16 @@ const DELETED_NAMES: usize = 100;
 pub enum Change {
     /// Creates a keyspace.
     Create {
-        /// Its name.
+        /// Name of the keyspace.
         name: KeyspaceName,
-        /// Its rules.
+        /// Rules of the keyspace.
         rules: KeyspaceRules,
         /// Who asks, and becomes the keyspace's manager.
         manager: String,
     },
     /// Changes a keyspace's rules; rules that are not given stay as they are.
     Set {
-        /// Its name.
+        /// Name of the keyspace.
         name: KeyspaceName,
         /// The rules to change.
         rules: KeyspaceRules,
@@ -42,7 +42,7 @@ pub enum Change {
     },
     /// Deletes a keyspace with all its keys.
     Delete {
-        /// Its name.
+        /// Name of the keyspace.
         name: KeyspaceName,
         /// Who asks.
         manager: String,

@@ -396,7 +396,7 @@ mod tests {
         assert!(gap_at(&gaps, 1, &cut).is_none());
     }
 
-    /// Returns the memory of a node that has so many bytes left for gaps.
+    /// Returns the memory of a node that has `room` bytes left for gaps.
     fn memory_with(room: usize) -> Arc<GapMemory> {
         Arc::new(GapMemory {
             bytes: AtomicUsize::new(MOST_BYTES - room),

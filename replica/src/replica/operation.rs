@@ -102,7 +102,7 @@ pub struct Merge {
 pub struct Minted {
     /// The key's new state.
     pub state: Arc<KeyState>,
-    /// The same state, encoded for the other owners.
+    /// The key's new state, encoded for the other owners.
     pub encoded: Bytes,
     /// The client's new causal context: its old one and this write. It covers no sibling that the client was never
     /// shown (except older ones of the same actor, which a clock can't leave out).

@@ -138,7 +138,7 @@ fn a_copy_that_a_move_has_made_the_only_one_serves_with_what_it_has() {
 }
 
 proptest! {
-    /// Whatever the owners answer, and in whichever order: a vnode that lost its data serves only after so many
+    /// Whatever the owners answer, and in whichever order: a vnode that lost its data serves only after enough
     /// others were read that every majority of the owners contains one of them, or this vnode itself.
     #[test]
     fn every_majority_of_the_others_and_itself_is_covered(

@@ -67,7 +67,7 @@ impl<V> Recent<V> {
         self.by_use.clear();
     }
 
-    /// Makes room for so many more keys, until they are [released](Self::release).
+    /// Makes room for `places` more keys, until they are [released](Self::release).
     pub(super) fn reserve(&mut self, places: usize) {
         self.reserved += places;
     }

@@ -52,7 +52,7 @@ pub enum DataDirError {
     Format {
         /// The directory.
         path: PathBuf,
-        /// Its data format.
+        /// Data format of the directory.
         found: u32,
         /// Version of the program that wrote it.
         by: String,

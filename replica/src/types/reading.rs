@@ -65,11 +65,11 @@ pub enum Content {
 /// A member of a set, map, list or sorted set, with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, which decides its place among the others.
+    /// The member's id, which decides its place among the others.
     pub id: Bytes,
-    /// Its name for clients; empty for elements of lists.
+    /// The member's name for clients; empty for elements of lists.
     pub name: Bytes,
-    /// Its value.
+    /// The member's value.
     pub value: Scalar,
     /// Version of the member, for [`super::Only::Unchanged`].
     pub version: u64,

@@ -205,7 +205,7 @@ impl Whole {
 pub struct Field {
     /// Name of the member for clients.
     pub name: Bytes,
-    /// Its value; empty for members of sets.
+    /// The member's value; empty for members of sets.
     pub value: Scalar,
 }
 

@@ -14,7 +14,7 @@ pub enum Standing {
     /// The node does not answer; it is waited for.
     #[default]
     Silent,
-    /// The node has not answered for so long that it is no longer waited for. It may still run, and answer others.
+    /// The node has not answered for long enough that it is no longer waited for. It may still run, and answer others.
     GivenUp,
     /// The node provably does not run, and is not started again unless this state is taken back first. Its data may
     /// return.

@@ -36,7 +36,7 @@ use tower::ServiceExt as _;
 /// Most calls that are read or worked on at a time; more are refused, and the other site retries them.
 const MOST_CALLS: usize = 32;
 
-/// Time after which a call is given up. Its caller has done so long before.
+/// Time after which a call is given up. Its caller has given up long before.
 const LONGEST_CALL: Duration = CALL_TIMEOUT.saturating_mul(2);
 
 /// Number of records of one call that are processed at a time. They are processed in any order, so that one that stalls

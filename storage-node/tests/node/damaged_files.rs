@@ -41,7 +41,7 @@ fn damage_at(path: &Path, at: u64) {
     flip_at(&file.unwrap(), at);
 }
 
-/// Writes the data of a stopped node into so many more tables that its next start has to merge them all.
+/// Writes the data of a stopped node into enough more tables that its next start has to merge them all.
 fn make_compaction_due(data: &Path) {
     let engine = RocksEngine::open(&data.join("rocksdb"), &RocksOptions::default()).unwrap();
     engine.defer_compactions();

@@ -350,7 +350,7 @@ async fn damage_that_comes_again_before_the_copies_are_whole_takes_nothing_away(
     until_mended(&mut trio, 1).await;
 }
 
-/// Returns whether the last log file of each node has more than so many bytes. A running node may have deleted it.
+/// Returns whether the last log file of each node has more than `bytes` bytes. A running node may have deleted it.
 fn are_last_logs_long(trio: &Trio, bytes: u64) -> bool {
     (0..3).all(|node| {
         let log = files(trio.data_dir(node), "log").pop();
@@ -358,7 +358,7 @@ fn are_last_logs_long(trio: &Trio, bytes: u64) -> bool {
     })
 }
 
-/// Writes the last keys again until the last log file of each node has more than so many bytes.
+/// Writes the last keys again until the last log file of each node has more than `bytes` bytes.
 async fn grow_last_logs(trio: &Trio, bytes: u64) {
     for _ in 0..10 {
         sleep(Duration::from_secs(2)).await; // paced: a node that trims its log begins a new file within a second

@@ -189,7 +189,7 @@ pub(crate) async fn found_ring(nodes: &[&Process]) {
     }
 }
 
-/// Returns whether a node's status shows links to so many others. It is ready as soon as it has heard one.
+/// Returns whether a node's status shows links to `others` other nodes. It is ready as soon as it has heard one.
 pub(crate) fn is_connected(status: &Value, others: usize) -> bool {
     (0..others).all(|peer| status["peers"][peer]["connected"] == true)
 }

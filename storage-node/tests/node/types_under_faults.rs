@@ -138,7 +138,7 @@ async fn kill_in_turns(trio: &mut Trio, is_over: &Cell<bool>) -> usize {
     kills
 }
 
-/// Adds each digit once to so many counters and sets, through changing nodes, while these are killed.
+/// Adds each digit once to `keys` counters and sets, through changing nodes, while these are killed.
 async fn additions_count_once(keys: usize) {
     let mut trio = Trio::start_with(SETTINGS, None).await;
     let (ports, is_over) = (Ports::of(&trio), Cell::new(false));

@@ -57,7 +57,7 @@ fn contested(seed: u64, faults: &[Fault]) -> Plan {
     }
 }
 
-/// These mistakes take many seeds, which `docs/simulation.md` lists.
+/// Mistakes with ballots take many seeds to find, which `docs/simulation.md` lists.
 #[test]
 #[ignore = "takes long: cargo test --workspace --test simulation -- --ignored ballots"]
 fn mistakes_with_ballots_are_found() {

@@ -34,7 +34,7 @@ pub(crate) struct Arena {
     /// State of typed values.
     pub(crate) typed: Mutex<Typed>,
     pub(crate) keys: usize,
-    /// Largest replication factor of the run. Quorums that overlap among so many owners also do among fewer.
+    /// Largest replication factor of the run. Quorums that overlap among this many owners also do among fewer.
     pub(crate) most_copies: usize,
     /// Whether disks get lost, so that writes must be on more than one.
     pub(crate) loses_disks: bool,

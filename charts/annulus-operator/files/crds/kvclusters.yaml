@@ -908,7 +908,7 @@ spec:
                         type: integer
                       id:
                         default: ''
-                        description: 'Its name: the same for as long as the same nodes, weights and copies are desired.'
+                        description: 'Name of the plan: the same for as long as the same nodes, weights and copies are desired.'
                         type: string
                       moves:
                         description: Moves of one copy of one partition each.
@@ -965,7 +965,7 @@ spec:
                       maxLength: 24
                       type: string
                     name:
-                      description: Its name.
+                      description: Name of the pool.
                       maxLength: 20
                       type: string
                   required:

@@ -77,7 +77,7 @@ spec:
                 nullable: true
                 type: string
               maxBytes:
-                description: 'Of a cache: the most bytes at each node; as many as its disk has to spare when absent.'
+                description: 'Size limit of a cache: the most bytes at each node; as many as its disk has to spare when absent.'
                 format: int64
                 minimum: 1048576.0
                 nullable: true

@@ -35,7 +35,8 @@ const MAX_RATE: i64 = 1_000_000;
 const MAX_DURATION: Duration = Duration::from_secs(3600);
 const MAX_VALUE_BYTES: usize = 16 << 20;
 
-/// Keys that are written at once while the benchmark is prepared. By default, a node takes so many however busy it is.
+/// Keys that are written at once while the benchmark is prepared.
+/// By default, a node takes this many however busy it is.
 const PREPARE_AT_ONCE: usize = 128;
 
 /// Keys that are written between two progress reports.
@@ -98,7 +99,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = text::duration)]
     warmup: Duration,
 
-    /// Ends a run after so many requests, if that comes before its time is over.
+    /// Ends a run after N requests, if that comes before its time is over.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     operations: Option<u64>,
 
@@ -383,7 +384,7 @@ async fn measure(job: &Arc<Job>, cpu: &ServerCpu, load: Load) -> Vec<Run> {
     report::runs(load.concurrency, &tally, took, cpu_seconds)
 }
 
-/// Lets so many workers run for a time, at their own pace or at a rate; sums up what they did.
+/// Lets the workers of `load` run for a time, at their own pace or at a rate; sums up what they did.
 async fn run_workers(job: &Arc<Job>, load: Load, time: Duration, operations: Option<u64>) -> Tally {
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();

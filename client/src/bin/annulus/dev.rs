@@ -116,7 +116,7 @@ enum DevCommand {
     ///   annulus dev add && annulus dev remove node-2     # replaces it
     #[command(verbatim_doc_comment)]
     Remove {
-        /// Its name, such as node-2.
+        /// Name of the node, such as node-2.
         node: String,
     },
 }
@@ -132,7 +132,7 @@ enum DevCommand {
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Drain {
-    /// Its name, such as node-2.
+    /// Name of the node, such as node-2.
     node: String,
 
     /// The local ring's directory, as of `annulus dev`.

@@ -234,8 +234,8 @@ impl Health {
     }
 }
 
-/// Returns a function that says how many of so many owners a request needs: a majority, or more if a node's default
-/// asks for more.
+/// Returns a function from a number of owners to how many of them a request needs: a majority, or more if a node's
+/// default asks for more.
 fn needed(
     nodes: &[NodeHealth<'_>],
     default: fn(&NodeHealth<'_>) -> Consistency,

@@ -39,7 +39,7 @@ pub(crate) enum Keyspace {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
-    /// Its name: 1 to 63 lower-case letters, digits and hyphens.
+    /// Name of the keyspace: 1 to 63 lower-case letters, digits and hyphens.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 
@@ -55,7 +55,7 @@ pub(crate) struct Create {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Set {
-    /// Its name.
+    /// Name of the keyspace.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 
@@ -69,7 +69,7 @@ pub(crate) struct Set {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {
-    /// Its name.
+    /// Name of the keyspace.
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 

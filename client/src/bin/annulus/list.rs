@@ -34,7 +34,7 @@ pub(crate) struct List {
     #[arg(long, default_value = "kv", value_name = "NAME", value_parser = KeyspaceName::new)]
     keyspace: KeyspaceName,
 
-    /// Ends after so many keys.
+    /// Ends after N keys.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 

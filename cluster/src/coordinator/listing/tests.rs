@@ -48,7 +48,7 @@ fn states() -> (KeyState, KeyState) {
     (written, deleted)
 }
 
-/// What an owner tells of a partition: so many heads, and the rest of the last one's token.
+/// What an owner tells of a partition: `enough` heads, and the rest of the last one's token.
 fn told(copy: &Copy, partition: PartitionId, after: Option<Token>, enough: usize) -> Known {
     let count = PartitionCount::new(PARTITIONS).unwrap();
     let here =

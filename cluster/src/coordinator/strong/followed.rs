@@ -28,11 +28,11 @@ const MOST_REQUESTS: usize = 1 << 14;
 /// Whether a request has changed the key, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It has not changed the key.
+    /// The request has not changed the key.
     New,
-    /// It has changed the key, with this timestamp.
+    /// The request has changed the key, with this timestamp.
     Done(HlcStamp),
-    /// It may have changed the key before the time that is remembered.
+    /// The request may have changed the key before the time that is remembered.
     CantTell,
 }
 

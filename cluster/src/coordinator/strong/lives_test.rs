@@ -101,7 +101,7 @@ struct Request {
     /// Step at which the client was told the answer, and the answer.
     told: Option<(u64, Agreed)>,
     tries: u64,
-    /// Its client has stopped waiting for a try that may have had an effect.
+    /// Whether the client has stopped waiting for a try that may have had an effect.
     is_doubtful: bool,
 }
 

@@ -81,7 +81,7 @@ async fn many_pops_at_once_get_an_element_each_and_share_a_read() {
     panic!("{messages} messages");
 }
 
-/// Otherwise each pop of a long line would begin when its time is nearly over, and might lose its element.
+/// If pops waited on, each of a long line would begin when its time is nearly over, and might lose its element.
 #[tokio::test]
 async fn a_pop_that_waits_in_vain_is_refused_early_and_goes_to_no_other_owner() {
     let cluster = Cluster::start(3).await;

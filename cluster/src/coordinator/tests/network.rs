@@ -25,9 +25,9 @@ const SLOW: Duration = Duration::from_millis(130);
 /// Fault of the network between a node and all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It is known to be down.
+    /// The node is known to be down.
     Down,
-    /// It can't be reached, and nobody has noticed yet.
+    /// The node can't be reached, and nobody has noticed yet.
     Refuses,
     /// Requests vanish on the way, and the callers wait.
     Hangs,
@@ -41,9 +41,9 @@ pub enum Fault {
     HoldsAccepts,
     /// Each request takes [`SLOW`] longer.
     Slow,
-    /// It answers reads, and merges never reach it.
+    /// The node answers reads, and merges never reach it.
     RefusesMerges,
-    /// It answers reads, and merges wait as with [`Self::Hangs`]: its disk writes nothing.
+    /// The node answers reads, and merges wait as with [`Self::Hangs`]: its disk writes nothing.
     HangsOnMerges,
     /// One more merge reaches it. Then it is like [`Self::Refuses`].
     RefusesAfterOneMerge,

@@ -236,7 +236,7 @@ impl TestNode {
             .sum()
     }
 
-    /// Waits until so many owners are known to have missed writes that this node minted.
+    /// Waits until `count` owners are known to have missed writes that this node minted.
     pub async fn noticed_missed_writes(&self, count: u64) {
         let patience = SystemClock.now() + Duration::from_secs(10);
         while self.metrics.replica_write_failures.get() < count {

@@ -275,7 +275,7 @@ async fn who_waits_for_a_turn_in_vain_is_told_before_the_time_is_over() {
     assert_eq!((code, outcome), (ErrorCode::Timeout, Outcome::Rejected));
 }
 
-/// Otherwise each command on a busy key would begin when its time is nearly over, and end with an unknown outcome.
+/// If commands waited on, each on a busy key would begin with its time nearly over, and end with an unknown outcome.
 #[tokio::test]
 async fn a_command_gives_up_its_turn_while_there_would_still_be_time_for_it() {
     let cluster = Cluster::start(3).await;

@@ -342,7 +342,7 @@ async fn is_rewritten_after<const N: usize>(lab: &Lab, times: [i64; N]) -> [bool
     rewritten
 }
 
-/// Its Secret may be gone, or from a backup that is older than the authority.
+/// A silent node's Secret may be gone, or from a backup that is older than the authority.
 #[tokio::test]
 async fn a_node_that_does_not_answer_gets_its_secret_again_now_and_then() {
     let lab = encrypted().await;

@@ -21,7 +21,7 @@ impl Lab {
         (found.status.clone(), found.message.clone())
     }
 
-    /// Makes each of the other nodes report that `orders-default-2` needs so many comparisons with it.
+    /// Makes each of the other nodes report that `orders-default-2` needs `partitions` comparisons with it.
     fn needs_repairs(&self, partitions: u32) {
         let nodes: Vec<FakeNode> = self.nodes.0.lock().values().cloned().collect();
         let late = nodes.iter().find(|it| it.name.ends_with("-2")).unwrap().id;

@@ -85,7 +85,7 @@ async fn the_claim_of_a_node_that_left_empty_goes_if_that_is_wanted() {
     assert_eq!((lab.members(), claims), (names(3), 3));
 }
 
-/// So it is after a person has removed the node's `placement.json`.
+/// A node has copies but no placement after a person has removed its `placement.json`.
 #[tokio::test]
 async fn a_claim_stays_whose_node_has_copies_but_no_placement() {
     let lab = Lab::ready(3).await;

@@ -84,7 +84,7 @@ impl Replica {
         self.shared.meter.waits(self.shared.clock.now())
     }
 
-    /// Returns whether the disk hangs: it has not answered for so long that other nodes take over this node's work.
+    /// Returns whether the disk hangs: it has not answered for long enough that other nodes take over this node's work.
     pub fn disk_hangs(&self) -> bool {
         self.disk_waits() >= HANGS_AFTER && !mistake::is_made(Mistake::HangsInSilence)
     }

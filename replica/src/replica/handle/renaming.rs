@@ -26,13 +26,13 @@ const FEW_EPOCHS: u32 = 1 << 27;
 /// Whether the vnodes may name events under their present ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VnodeIds {
-    /// They may: they are new in this run, or nobody can have dots of theirs that this disk lacks.
+    /// The ids may be used: they are new in this run, or nobody can have dots of theirs that this disk lacks.
     Safe,
-    /// They may, if the other nodes of the ring know of no later run.
+    /// The ids may be used if the other nodes of the ring know of no later run.
     NeedAnswers,
-    /// They may, if another node has heard the run before.
+    /// The ids may be used if another node has heard the run before.
     NeedWitness,
-    /// They must be replaced first.
+    /// The ids must be replaced before the vnodes name events.
     Suspect,
 }
 

@@ -34,7 +34,7 @@ pub struct SlicesWanted {
 pub struct SlicesPage {
     /// The states, in the order of the stored keys.
     pub states: Vec<StoredState>,
-    /// Their contribution to the checksums of their slices.
+    /// Contribution of the states to the checksums of their slices.
     pub sum: Sum,
     /// The stored key after which the next page begins; `None`: this page is empty, and there are no more.
     pub last: Option<Bytes>,

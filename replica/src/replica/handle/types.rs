@@ -83,7 +83,7 @@ pub struct MemberKnown {
     pub member: Member,
     /// Digest of its state.
     pub digest: u64,
-    /// Its state, if it was requested.
+    /// The member's state, if it was requested.
     pub state: Option<KeyState>,
 }
 

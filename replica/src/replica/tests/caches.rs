@@ -261,7 +261,7 @@ async fn a_late_hint_does_not_bring_back_a_value_whose_successor_is_gone() {
     }
 }
 
-/// Writes so many other keys that a cache of a few thousand bytes evicts this one.
+/// Writes enough other keys that a cache of a few thousand bytes evicts this one.
 async fn push_out(fixture: &Fixture, key: &KeyAddress) {
     for number in 0..50 {
         let other = fixture.at(key.keyspace(), &format!("other-{number}"));

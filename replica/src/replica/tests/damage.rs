@@ -85,7 +85,8 @@ async fn a_nearly_full_disk_refuses_values_but_takes_deletes_and_reads() {
     assert!(fixture.values(&key).await.is_empty());
 }
 
-/// Such states come with deletes: the unchanged record of a list with a pop, or a sibling that a delete has left.
+/// Deletes bring states whose values the disk already has.
+/// Examples are the unchanged record of a list with a pop, or a sibling that a delete has left.
 #[tokio::test]
 async fn a_nearly_full_disk_takes_states_whose_values_it_has() {
     static FREE_PERCENT: AtomicU64 = AtomicU64::new(50);

@@ -52,7 +52,7 @@ impl TestClock {
         self.wall_ms.store(ms, Ordering::SeqCst);
     }
 
-    /// Makes the wall clock leap a day ahead after so many readings. From then on it counts as doubtful.
+    /// Makes the wall clock leap a day ahead after `readings` readings. From then on it counts as doubtful.
     pub(super) fn leap_after(&self, readings: u64) {
         self.leaps_after.store(readings, Ordering::SeqCst);
     }

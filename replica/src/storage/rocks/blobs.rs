@@ -281,7 +281,7 @@ mod tests {
         assert!(first.iter().all(|file| file.exists()));
     }
 
-    /// Returns the share of the files that compactions copy after a look at a disk with so much free space.
+    /// Returns the share of the files that compactions copy after a look at a disk with `free_bytes` of free space.
     fn share_after_look(engine: &RocksEngine, free_bytes: u64) -> u64 {
         engine.shrink_blobs(&|| free_bytes).unwrap();
         engine.compacting.lock().set.share

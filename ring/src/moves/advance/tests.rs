@@ -560,7 +560,7 @@ fn a_lost_leaver_that_returns_keeps_its_copy_if_writes_need_only_one_disk() {
     }
 }
 
-/// Otherwise they could go on answering reads among themselves, and miss writes that the added owners hold.
+/// Old owners that went on answering reads among themselves could miss writes that the added owners hold.
 #[test]
 fn an_owner_is_added_only_when_no_majority_of_the_old_ones_reads_without_it() {
     let mut it = Story::new(Some(D), None);

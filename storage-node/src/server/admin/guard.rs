@@ -61,7 +61,7 @@ pub(super) struct Guard {
     /// Limit on the bytes of requests with copies of keys. It does not apply to the operator, whom nobody must keep
     /// out.
     pub(super) copies: RequestBytes,
-    /// The same for all other requests.
+    /// Limit on the bytes of all requests without copies of keys. It does not apply to the operator.
     pub(super) others: RequestBytes,
     /// Limit on the answers at paths that are open to everyone.
     pub(super) open: AnswerPlaces,

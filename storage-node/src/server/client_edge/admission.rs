@@ -21,7 +21,7 @@ const LONGEST_WAY: Duration = Duration::from_millis(100);
 /// A request that was admitted. It counts as running until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Admitted {
-    /// Its place among the requests that are worked on; `None` while it waits for its body.
+    /// The request's place among the requests that are worked on; `None` while it waits for its body.
     place: Option<(OwnedSemaphorePermit, Counted)>,
     pub(super) arrived: Instant,
     /// Time at which it took that place. Only what it takes from then on tells how busy the node is.

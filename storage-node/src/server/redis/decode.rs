@@ -45,7 +45,7 @@ pub(super) enum Request {
 /// Reason why a command was discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It has more than [`MAX_COMMAND_BYTES`].
+    /// The command has more than [`MAX_COMMAND_BYTES`].
     TooLarge,
     /// The node had no room for it.
     NoRoom,

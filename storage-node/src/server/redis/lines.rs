@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 /// What the commands of a line want to change in their key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Subject {
-    /// Its string.
+    /// The key's string.
     Whole,
     /// The member of this name.
     Member(Bytes),

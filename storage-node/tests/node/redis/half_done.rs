@@ -87,7 +87,7 @@ async fn a_large_pop_that_fails_halfway_answers_with_what_it_has_taken() {
     assert!(words >= 2 * PART, "{answer:.200}");
 }
 
-/// Otherwise it would delete what is written minutes after a person has stopped it.
+/// A `FLUSHDB` that went on would delete what is written minutes after a person has stopped it.
 #[tokio::test(flavor = "multi_thread")]
 async fn flushdb_ends_after_its_first_page_once_its_client_has_left() {
     let ring = ring().await;

@@ -92,7 +92,7 @@ async fn a_scan_shows_each_key_once() {
         .await;
 }
 
-/// Otherwise one client could keep a node busy with comparing.
+/// With long patterns, one client could keep a node busy with comparing.
 #[tokio::test(flavor = "multi_thread")]
 async fn patterns_that_are_too_long_are_refused() {
     let ring = ring().await;

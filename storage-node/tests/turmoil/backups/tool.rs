@@ -78,7 +78,7 @@ impl Cluster for Simulated {
 pub(super) struct Tool {
     pub(super) place: Arc<Place>,
     pub(super) store: Store,
-    /// The same files, without the faults of the place.
+    /// The files of `store`, without the faults of the place.
     sure: Store,
     from: Arc<Simulated>,
     into: Arc<Simulated>,

@@ -40,11 +40,11 @@ const MEETING: Duration = Duration::from_secs(3);
 /// What the clusters of a group have to do with each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ties {
-    /// They share keyspaces from the start.
+    /// The clusters share keyspaces from the start.
     Shared,
     /// The last one is only founded by [`Group::found_last`], and joins the others.
     LastJoins,
-    /// They don't know each other.
+    /// The clusters don't know each other.
     Apart,
 }
 

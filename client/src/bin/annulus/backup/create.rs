@@ -49,7 +49,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<u64>,
 
-    /// Removes older backups of the cluster than the newest so many, once this one is complete. One that a restore
+    /// Removes all but the newest N backups of the cluster, once this one is complete. One that a restore
     /// has read within a day stays.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,

@@ -25,9 +25,9 @@ const SAME_REQUEST: Duration = Duration::from_secs(1);
 pub(crate) enum Event {
     /// A node's process ended.
     Exited { node: NodeOrdinal, how: String },
-    /// These nodes serve requests.
+    /// The nodes in `serving` serve requests.
     Seen { serving: BTreeSet<NodeOrdinal> },
-    /// These nodes should run: members of the ring, and nodes that will join it.
+    /// The nodes in `nodes` should run: members of the ring, and nodes that will join it.
     Wanted { nodes: BTreeSet<NodeOrdinal> },
     /// Some time has passed.
     Tick,

@@ -61,7 +61,7 @@ impl Papers<'_> {
     }
 }
 
-/// The same files for each of three nodes, named as in `document_of`.
+/// Returns the files of `papers` for each of three nodes, named as in `document_of`.
 fn for_all(papers: Papers<'_>) -> [Papers<'_>; 3] {
     ["node-1", "node-2", "node-3"].map(|name| Papers { name, ..papers })
 }

@@ -36,7 +36,7 @@ impl Store {
         sees_all.then_some(Consistency::All)
     }
 
-    /// Admits a read that asks so many owners.
+    /// Admits a read that asks as many owners as `level` says.
     async fn begin_at(
         &self,
         level: Option<Consistency>,

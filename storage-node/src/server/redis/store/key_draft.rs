@@ -105,7 +105,7 @@ pub(super) struct Known {
 /// First byte of the ids of elements that the script has pushed to the left end. No stored element is before them.
 const LEFTMOST: u8 = 0x00;
 
-/// The same for the right end.
+/// First byte of the ids of elements that the script has pushed to the right end. No stored element is after them.
 const RIGHTMOST: u8 = 0xff;
 
 impl KeyDraft {

@@ -79,7 +79,7 @@ impl Store {
             .await
     }
 
-    /// Gives back the memory of all that the command has read, except for so many ids, or names of `bytes` together.
+    /// Gives back the memory of all that the command has read, except for `members` ids, or names of `bytes` together.
     pub(in crate::server::redis) fn keep_only(
         &self,
         members: usize,
@@ -114,7 +114,7 @@ impl Pages<'_> {
         Ok(Some(page.members))
     }
 
-    /// Reads so many members; fewer only if there are no more.
+    /// Reads `wanted` members; fewer only if there are no more.
     pub(in crate::server::redis) async fn take(
         &mut self,
         wanted: usize,
