@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
 use crate::agreement::Agreement;
-use crate::antientropy::{self, AntiEntropy, AntiEntropyMetrics};
-use crate::antientropy::{Scrub, ScrubMetrics, ScrubSettings};
+use crate::antientropy::{self, AntiEntropy, AntiEntropyMetrics, Scrub, ScrubMetrics};
 use crate::coordinator::{Coordinator, CoordinatorMetrics};
 use crate::hints::Replayer;
 use crate::membership::{GossipOptions, Membership, MembershipMetrics, MembershipParts, OwnState};
@@ -34,7 +33,6 @@ pub struct ComponentSettings {
     pub rebuild: RebuildOptions,
     pub slow_disk: SlowDiskRules,
     pub anti_entropy: antientropy::Settings,
-    pub scrub: ScrubSettings,
     pub moves: MoveOptions,
     /// Rate limit of moves until the operator sets another, in bytes per second.
     pub move_rate: u64,
@@ -135,7 +133,8 @@ impl Components {
             metrics: metrics.membership,
         });
         let anti_entropy = AntiEntropy::new(parts, settings.anti_entropy, metrics.anti_entropy);
-        let scrub = Scrub::new(parts, settings.scrub, anti_entropy.clone(), metrics.scrub);
+        let scrub_settings = settings.anti_entropy.scrub();
+        let scrub = Scrub::new(parts, scrub_settings, anti_entropy.clone(), metrics.scrub);
         let rebuilder = Rebuilder::new(parts, settings.rebuild, metrics.rebuild);
         let comparer = Comparer::new(parts, settings.slow_disk, inputs.disks.clone());
         let moves = Moves::new(parts, settings.moves, settings.move_rate, metrics.moves);

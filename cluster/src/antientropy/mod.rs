@@ -8,6 +8,7 @@
 //! | `parts` | finds differences in a leaf with very many keys (pure) |
 //! | `runner` | the driver of the schedule: one comparison at a time |
 //! | `scrub` | reads stored data, and compares it with its hash tree |
+//! | `settings` | how often comparisons and scrubs run, and how fast |
 //! | `metrics` | metrics for monitoring |
 //!
 //! Invariants:
@@ -29,9 +30,11 @@ mod parts;
 mod runner;
 mod schedule;
 mod scrub;
+mod settings;
 
 pub use comparison::{Comparison, ComparisonError, Purpose};
 pub use metrics::AntiEntropyMetrics;
-pub use runner::{AntiEntropy, Settings};
+pub use runner::AntiEntropy;
 pub use schedule::{ComparisonStatus, Reason};
 pub use scrub::{Scrub, ScrubMetrics, ScrubSettings};
+pub use settings::Settings;

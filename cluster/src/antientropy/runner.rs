@@ -14,6 +14,7 @@ use super::comparison::{Comparison, ComparisonError, PATIENCE, Purpose};
 use super::exchange::{Outcome, RoundLimit};
 use super::metrics::{AntiEntropyMetrics, ComparisonLabels, LagCollector};
 use super::schedule::{ComparisonStatus, Next, PairId, Reason, Schedule, Timing};
+use super::settings::Settings;
 use crate::hints::MarkNumber;
 use crate::overload::{BackgroundClass, Pacer};
 use crate::parts::NodeParts;
@@ -27,23 +28,6 @@ pub(super) const SAVES: Duration = Duration::from_secs(1);
 
 /// Shortest pause before the second listing, as a share of the longest.
 const SHORTEST_CONFIRM: f64 = 0.4;
-
-/// Configuration of anti-entropy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Settings {
-    /// Time between two comparisons of the same pair of replicas.
-    pub interval: Duration,
-    /// Time within which every pair should be compared.
-    pub bound: Duration,
-    /// An owner that returns after at least this time is compared at once.
-    pub outage: Duration,
-    /// Longest pause before the second listing of keys. The shortest is 0.4 of it.
-    pub confirm_after: Duration,
-    /// Rate limit in bytes per second, over longer periods.
-    pub bytes_per_second: u64,
-    /// Most leaves that one round covers.
-    pub leaves_per_round: usize,
-}
 
 /// Compares this node's replicas with those of the other owners. Clones share the same state.
 #[derive(Debug, Clone)]

@@ -33,13 +33,13 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use annulus_cluster::antientropy;
 use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::membership::GossipOptions;
 use http::Uri;
 use serde::Deserialize;
 use uuid::Uuid;
 
-pub use anti_entropy::AntiEntropy;
 pub use limits::Limits;
 pub use moves::Moves;
 pub use reaping::Reaping;
@@ -117,7 +117,7 @@ pub struct Config {
     pub gossip: GossipOptions,
     /// Anti-entropy: how owners compare and repair their copies.
     #[serde(default)]
-    pub anti_entropy: AntiEntropy,
+    pub anti_entropy: antientropy::Settings,
     /// When tombstones of deleted keys and expired values are removed.
     #[serde(default)]
     pub reaping: Reaping,
@@ -298,8 +298,7 @@ impl Config {
             gossip: self.gossip.clone(),
             rebuild: self.storage.rebuild_options(longest_request),
             slow_disk: self.storage.slow_disk,
-            anti_entropy: self.anti_entropy.settings(),
-            scrub: self.anti_entropy.scrub(),
+            anti_entropy: self.anti_entropy,
             moves: self.moves.options(&self.anti_entropy, longest_request),
             move_rate: self.moves.bytes_per_second,
             reaping: self.reaping.pace(limits),
@@ -349,7 +348,7 @@ impl Config {
         hints::validate(&self.hints)?;
         self.storage.validate()?;
         gossip::validate(&self.gossip)?;
-        self.anti_entropy.validate()?;
+        anti_entropy::validate(&self.anti_entropy)?;
         self.moves.validate()?;
         self.reaping.validate(&self.limits, &self.hints)?;
         self.redis.validate()?;

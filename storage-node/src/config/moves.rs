@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use annulus_cluster::antientropy;
 use annulus_cluster::moves::MoveOptions;
 use serde::Deserialize;
 
-use super::{AntiEntropy, ConfigError, fields, refuse};
+use super::{ConfigError, fields, refuse};
 
 /// Largest page of states in bytes; only a page with a single larger state exceeds it.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
@@ -46,7 +47,7 @@ impl Moves {
     /// longest timeout of a request.
     pub(crate) fn options(
         &self,
-        anti_entropy: &AntiEntropy,
+        anti_entropy: &antientropy::Settings,
         longest_request: Duration,
     ) -> MoveOptions {
         MoveOptions {

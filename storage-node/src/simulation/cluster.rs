@@ -28,6 +28,7 @@ fn anti_entropy(interval: Duration) -> Settings {
         confirm_after: Duration::from_millis(500),
         bytes_per_second: 5_000_000,
         leaves_per_round: 256,
+        ..Settings::default()
     }
 }
 

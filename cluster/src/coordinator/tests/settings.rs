@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::antientropy::{ScrubSettings, Settings};
+use crate::antientropy::Settings;
 use crate::components::ComponentSettings;
 use crate::membership::GossipOptions;
 use crate::moves::MoveOptions;
@@ -34,11 +34,8 @@ pub(super) fn settings() -> ComponentSettings {
             confirm_after: 20 * MS,
             bytes_per_second: UNLIMITED,
             leaves_per_round: 64,
-        },
-        scrub: ScrubSettings {
-            interval: 10_000 * MS,
-            bytes_per_second: UNLIMITED,
-            within: None,
+            scrub_interval: 10_000 * MS,
+            scrub_bytes_per_second: Some(UNLIMITED),
         },
         moves: MoveOptions {
             streams: 2,

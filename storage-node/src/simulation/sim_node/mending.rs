@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use annulus_cluster::antientropy::ScrubSettings;
+use annulus_cluster::antientropy::Settings;
 use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::moves::MoveOptions;
 use annulus_cluster::rebuild::RebuildOptions;
@@ -44,13 +44,11 @@ const SLOW_DISKS: SlowDiskRules = SlowDiskRules {
     every: Duration::from_secs(2),
 };
 
-/// Settings of scrubs: so frequent that each vnode is scrubbed several times in a run, and so slow that faults occur
-/// meanwhile.
-const SCRUBS: ScrubSettings = ScrubSettings {
-    interval: Duration::from_secs(60),
-    bytes_per_second: 1_000_000,
-    within: None,
-};
+/// Interval between scrubs: so short that each vnode is scrubbed several times in a run.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Rate limit of scrubs, in bytes per second: so low that faults occur meanwhile.
+const SCRUB_RATE: u64 = 1_000_000;
 
 impl SimNode {
     /// Returns the settings of the node's components. Those that are not named here are a real node's defaults.
@@ -60,8 +58,11 @@ impl SimNode {
         ComponentSettings {
             rebuild: REBUILD,
             slow_disk: SLOW_DISKS,
-            anti_entropy: self.anti_entropy.unwrap_or(defaults.anti_entropy),
-            scrub: SCRUBS,
+            anti_entropy: Settings {
+                scrub_interval: SCRUB_INTERVAL,
+                scrub_bytes_per_second: Some(SCRUB_RATE),
+                ..self.anti_entropy.unwrap_or(defaults.anti_entropy)
+            },
             moves: MOVES,
             move_rate: MOVE_RATE,
             reaping: reclaiming::pace(self.anti_entropy.is_some()),
