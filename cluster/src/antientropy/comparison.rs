@@ -135,7 +135,7 @@ impl<T: Throttle> Comparison<'_, T> {
         }
     }
 
-    fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.parts.clock.now() + PATIENCE
     }
 
@@ -298,10 +298,7 @@ impl<T: Throttle> Comparison<'_, T> {
             return Err(ReplicaError::DiskFull.into());
         }
         if mistake::is_made(Mistake::ExchangeMints) {
-            let (replica, deadline) = (&self.parts.replica, self.deadline());
-            replica
-                .mint_as_its_own(address, &state, deadline, epoch)
-                .await;
+            self.mint_pulled(address, &state).await;
         }
         let merge = Merge {
             address: address.clone(),

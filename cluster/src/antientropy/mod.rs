@@ -9,6 +9,7 @@
 //! | `runner` | the driver of the schedule: one comparison at a time |
 //! | `scrub` | reads stored data, and compares it with its hash tree |
 //! | `settings` | how often comparisons and scrubs run, and how fast |
+//! | `mistaken` | wrong behaviour of a comparison, for simulations |
 //! | `metrics` | metrics for monitoring |
 //!
 //! Invariants:
@@ -26,6 +27,7 @@ pub mod exchange;
 
 mod comparison;
 mod metrics;
+mod mistaken;
 mod parts;
 mod runner;
 mod schedule;

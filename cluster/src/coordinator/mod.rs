@@ -26,6 +26,7 @@
 //! | [`from_sites`] | states that other sites send, and digests that they ask for |
 //! | [`each_quorum`] | writes that wait for other sites |
 //! | [`strong`] | keyspaces in which a majority of a key's owners agrees on each change |
+//! | [`mistaken`] | wrong behaviour of a coordinator, for simulations |
 //! | [`metrics`] | metrics |
 //!
 //! Invariants:
@@ -58,6 +59,7 @@ mod listing;
 mod members;
 mod merge_replies;
 mod metrics;
+mod mistaken;
 mod own_update;
 mod own_write;
 mod owners;

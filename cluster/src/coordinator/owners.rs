@@ -98,11 +98,7 @@ impl Coordinator {
             )
         });
         if mistake::is_made(Mistake::MintOnNonOwner) {
-            let own = self.0.placement.own_index(placement);
-            owners.retain(|owner| Some(*owner) != own);
-            if let Some(own) = own {
-                owners.insert(0, own);
-            }
+            self.put_itself_first(placement, &mut owners);
         }
         owners
     }
@@ -126,8 +122,7 @@ impl Coordinator {
         asked: Quorum,
     ) -> Quorum {
         if mistake::is_made(Mistake::GossipEvicts) {
-            let owners = placement.owners(address.partition()).to_vec();
-            return Quorum::exactly(asked.count.min(self.up(placement, owners).len()).max(1));
+            return self.at_most_those_up(placement, address, asked);
         }
         asked
     }

@@ -102,10 +102,7 @@ impl Coordinator {
         };
         let repair = decide(spread, read.needed.count, owners / 2 + 1);
         if mistake::is_made(Mistake::RepairMints) && !finding.stale.is_empty() {
-            let (replica, epoch) = (&self.0.replica, placement.epoch());
-            replica
-                .mint_as_its_own(&read.address, &merged, read.deadline, epoch)
-                .await;
+            self.mint_repair(read, &merged).await;
         }
         let (tally, kind) = match repair {
             Repair::None => return Ok(()),

@@ -14,6 +14,7 @@ use annulus_ring::{NodeId, Placement};
 use bytes::Bytes;
 
 use super::backlog::DropReason;
+use super::mistaken;
 use super::record::{Hint, is_expired};
 use super::replayer::Replayer;
 use super::store::Stored;
@@ -183,10 +184,7 @@ impl Replayer {
             sent.await
         };
         if mistake::is_made(Mistake::HintRemovedBeforeSync) {
-            // Deliberate fault: hints count as delivered once they are sent, so those not yet durable at the receiver
-            // may be lost.
-            tokio::spawn(sent);
-            return Ok(vec![HintReceipt::Applied; places.len()]);
+            return Ok(mistaken::count_as_applied(sent, places.len()));
         }
         let answers = sent.await?;
         if answers.len() == places.len() {

@@ -13,6 +13,7 @@
 //! | [`store`] | the driver that stores and removes hints, and sets marks |
 //! | [`receiver`] | the driver that accepts hints from other nodes |
 //! | [`replayer`], [`delivery`] | the driver that delivers hints: one task per target; one page of its hints |
+//! | [`mistaken`] | wrong behaviour of sender and receiver, for simulations |
 //! | [`metrics`] | metrics for monitoring |
 //!
 //! A hint is the full state of one key for one target node. A later hint for the same key replaces it. Hints are stored
@@ -36,6 +37,7 @@ mod fallbacks;
 mod limits;
 mod marks;
 mod metrics;
+mod mistaken;
 mod receiver;
 mod record;
 mod replayer;

@@ -11,6 +11,7 @@ use annulus_ring::{NodeIndex, Placement};
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use super::mistaken;
 use super::record::is_expired;
 use super::store::Hints;
 use crate::overload::BackgroundClass;
@@ -105,18 +106,15 @@ impl Hints {
         if is_outdated {
             return self.judge_outdated(&address, &state).await;
         }
-        if mistake::is_made(Mistake::ReplayMints) {
-            parts
-                .replica
-                .mint_as_its_own(&address, &state, deadline, placement.epoch())
-                .await;
-        }
         let merge = Merge {
             address,
             state,
             deadline,
             fence: placement.epoch(),
         };
+        if mistake::is_made(Mistake::ReplayMints) {
+            mistaken::mint(&parts.replica, &merge).await;
+        }
         match parts.replica.merge(merge).await {
             Ok(_) => HintReceipt::Applied,
             Err(ReplicaError::NotOwner { .. }) => HintReceipt::NotOwner,

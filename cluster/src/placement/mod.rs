@@ -9,6 +9,7 @@
 //! | [`mod@file`] | the document on disk |
 //! | [`storage`] | where the placement is stored durably |
 //! | `sim_file` | where a simulated node stores it |
+//! | [`mistaken`] | wrong behaviour of the store, for simulations |
 //! | `examples` | placements for tests |
 //! | [`store`] | the current placement, its installation, and waiting for the next one |
 //!
@@ -25,6 +26,7 @@ mod fences;
 mod file;
 mod hearsay;
 mod holding;
+mod mistaken;
 #[cfg(feature = "simulation")]
 mod sim_file;
 mod storage;

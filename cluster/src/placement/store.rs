@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_replica::mistake::{self, Mistake};
-use annulus_replica::replica::{HeldPartition, Replica, ReplicaError};
+use annulus_replica::replica::{Replica, ReplicaError};
 use annulus_replica::storage::DataDirError;
 use annulus_replica::watched::Watched;
 use annulus_ring::{NodeId, NodeIndex, PartitionId, Placement, RingEpoch};
@@ -17,6 +17,7 @@ use super::fences::Fences;
 use super::file::PlacementFileError;
 use super::hearsay::Hearsay;
 use super::holding;
+use super::mistaken;
 use super::storage::PlacementStorage;
 
 /// The result of an offered placement that was not refused.
@@ -277,12 +278,7 @@ impl PlacementStore {
             None => Fences::first(&placement),
         };
         let held = match self.own_index(&placement) {
-            Some(_) if mistake::is_made(Mistake::MintOnNonOwner) => {
-                let every = placement.partitions().ids();
-                every
-                    .map(|partition| HeldPartition::since(partition, epoch))
-                    .collect()
-            }
+            Some(_) if mistake::is_made(Mistake::MintOnNonOwner) => mistaken::hold_all(&placement),
             Some(index) => holding::held_by(&placement, index, &fences),
             None => Vec::new(),
         };

@@ -2,6 +2,7 @@
 //! expired values from its own replicas, and takes tombstones through the two phases when it is this node's turn. Then
 //! it also deletes keys whose members are all removed.
 
+mod mistaken;
 mod own_copy;
 mod rounds;
 
@@ -417,23 +418,6 @@ impl Reaper {
             self.begin_round(scan).await;
         }
         scan.candidates.push(Candidate::of(finding));
-    }
-
-    /// Makes the deliberate mistake [`Mistake::ReapByAgeAlone`].
-    async fn remove_here(&self, scan: &Scan, finding: &Finding) {
-        let vnodes = self.parts.replica.vnodes();
-        let own = vnodes
-            .iter()
-            .find(|vnode| vnode.partition == scan.partition);
-        let Some(vnode) = own.map(|own| own.vnode_id) else {
-            return;
-        };
-        let digest = finding.state.record_digest();
-        let record = (&finding.key, finding.member.as_ref());
-        if let Some(address) = self.address(&scan.placement, &finding.keyspace, record) {
-            self.step(scan, address, ReclaimStep::Remove { digest, vnode })
-                .await;
-        }
     }
 
     pub(super) fn address(
