@@ -59,11 +59,7 @@ impl Admin for AdminService {
         let offered = offered.ok_or_else(|| invalid("placement", "is missing"))?;
         let offered = Placement::try_from(offered)
             .map_err(|refused| invalid("placement", &refused.to_string()))?;
-        // The installation runs in a task of its own: a caller that goes away must not leave it half done.
-        let store = self.sources.node.placement.clone();
-        let installed = tokio::spawn(async move { store.install(offered).await }).await;
-        let installed =
-            installed.map_err(|_| Status::internal("installing the placement failed"))?;
+        let installed = self.sources.node.placement.install(offered).await;
         let installed = installed.map_err(|error| write_install_error(&error))?;
         Ok(Response::new(pb::InstallPlacementResponse {
             epoch: installed.epoch.0,
