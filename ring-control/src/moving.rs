@@ -155,7 +155,8 @@ pub(crate) fn plan_change(
             .chain(to_be_named(ring, observed, desired.rules, losses, &stages))
             .chain(away.unwrap_or_default())
             .chain(ending.waits(&target.on_the_way()))
-            .chain(waits(&target, losses, &stages, observed))
+            .chain(waits(&target, &stages, observed))
+            .chain(losses.named_waits(ring))
             .collect(),
         cancellable: target.kind != Kind::Replace && phase != Phase::Leaving,
         problem,
@@ -325,7 +326,7 @@ fn away(ring: &Placement, observed: &Observed, losses: &Losses) -> Vec<String> {
 }
 
 /// Lists the reasons why the change waits. Moves under way come first, because everything else waits for them.
-fn waits(target: &Target, losses: &Losses, stages: &Advance, observed: &Observed) -> Vec<String> {
+fn waits(target: &Target, stages: &Advance, observed: &Observed) -> Vec<String> {
     let problems = observed.nodes.iter().flat_map(|(name, node)| {
         let moves = node.moves.iter().flat_map(|moves| &moves.moves);
         let problems = moves.filter(|it| !it.problem.is_empty());
@@ -334,7 +335,6 @@ fn waits(target: &Target, losses: &Losses, stages: &Advance, observed: &Observed
     let mut waits: Vec<String> = problems.collect();
     waits.extend(stages.waits.iter().map(ToString::to_string));
     waits.extend(target.waits.iter().cloned());
-    waits.extend(losses.waits.values().cloned());
     waits
 }
 

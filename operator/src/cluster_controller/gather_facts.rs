@@ -436,7 +436,7 @@ fn lost_disks(world: &ObservedCluster, round: &PassResults) -> Vec<(Reason, Stri
             Reason::NodeReplaced,
             format!(
                 "{node} lost its disk and runs on an empty one; {} (the lost identity is {lost})",
-                wait.as_deref().map_or(replaced, when)
+                wait.as_deref().unwrap_or(replaced)
             ),
         )),
         Finding::MachineGone { node, wait } => Some((
@@ -482,14 +482,9 @@ fn ending_disks(world: &ObservedCluster) -> impl Iterator<Item = (Reason, String
 
 fn with_its_machine(node: &str, wait: Option<&str>, world: &ObservedCluster) -> String {
     let machine = world.nodes.get(node).and_then(NodeView::machine);
-    let wait = wait.map_or("it gets an empty one", when);
+    let wait = wait.unwrap_or("it gets an empty one");
     let machine = machine.unwrap_or_default();
     format!("the disk of {node} went with the machine {machine}, which is gone; {wait}")
-}
-
-/// Returns when a lost disk is replaced, out of a text that first says whose it is.
-fn when(wait: &str) -> &str {
-    wait.split_once("; ").map_or(wait, |(_, when)| when)
 }
 
 fn waiting_for(

@@ -35,11 +35,20 @@ pub struct Losses {
     /// Members whose disk was lost with its machine, by name. The value says what keeps the member from getting another
     /// disk; `None` if its claim is to be given up now. They are replaced once they have another disk.
     pub stranded: BTreeMap<String, Option<String>>,
-    /// Reasons why lost members are not replaced yet, as texts.
+    /// Reasons why lost members are not replaced yet, as texts that do not name the member.
     pub waits: BTreeMap<NodeId, String>,
 }
 
 impl Losses {
+    /// Says of each lost member that waits which one it is, and why it waits.
+    pub(super) fn named_waits(&self, ring: &Placement) -> Vec<String> {
+        let named = |(id, wait): (&NodeId, &String)| {
+            let name = &ring.node_by_id(*id)?.name;
+            Some(format!("{name} lost its disk; {wait}"))
+        };
+        self.waits.iter().filter_map(named).collect()
+    }
+
     /// Whether the member need not wait for another that is being replaced or getting another disk now.
     ///
     /// A member cannot wait for the one whose place it took, nor for a replacement that lacks nodes to end. Without
@@ -121,7 +130,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
         let is_next = given_up && is_due && losses.has_turn(member, ring, observed, desired);
         if has_lost_disk && is_stranded(member, observed) {
             let wait = match kept.as_deref().filter(|_| !confirmed) {
-                Some(why) => Some(not_replaced(&member.name, why)),
+                Some(why) => Some(not_replaced(why)),
                 None if is_next => None,
                 None => Some(why_not_yet(member, observed, desired, brake.as_deref())),
             };
@@ -140,8 +149,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
                  as destroyed",
                 member.id
             );
-            let wait = not_replaced(&member.name, &why);
-            losses.waits.insert(member.id, wait);
+            losses.waits.insert(member.id, not_replaced(&why));
         } else if is_next {
             losses.replaced.insert(member.id);
         } else {
@@ -287,8 +295,8 @@ fn why_kept(
     ))
 }
 
-fn not_replaced(name: &str, why: &str) -> String {
-    format!("{name} lost its disk; it is not replaced: {why}")
+fn not_replaced(why: &str) -> String {
+    format!("it is not replaced: {why}")
 }
 
 fn why_not_yet(
@@ -297,19 +305,16 @@ fn why_not_yet(
     desired: &Desired,
     brake: Option<&str>,
 ) -> String {
-    let name = &member.name;
     if !is_due(member, observed, desired) {
         let after = desired.replace_after.as_secs();
-        return format!("{name} lost its disk; it is replaced {after} s after that");
+        return format!("it is replaced {after} s after that");
     }
     let is_confirmed = observed.written_off(member.id).is_some();
     match brake.filter(|_| !is_confirmed) {
         Some(why) => {
-            let (held, id) = (not_replaced(name, why), member.id);
+            let (held, id) = (not_replaced(why), member.id);
             format!("{held}. If the disk is lost for good, name {id} as destroyed")
         }
-        None => {
-            format!("{name} lost its disk; it is replaced after the one that is being replaced")
-        }
+        None => "it is replaced after the one that is being replaced".to_owned(),
     }
 }

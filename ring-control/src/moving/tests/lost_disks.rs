@@ -12,9 +12,11 @@ fn a_lost_disk_is_replaced_after_its_time_and_not_before() {
     assert_eq!(world.ring.epoch(), RingEpoch::FIRST, "it may come back");
     let plan = world.plan();
     let (node, lost, after) = (name(1), old, REPLACE_AFTER.as_secs());
-    let wait = Some(format!(
-        "{node} lost its disk; it is replaced {after} s after that"
-    ));
+    let observed = world.observed(&BTreeSet::new());
+    let waits = losses(&world.ring, &observed, &world.desired).named_waits(&world.ring);
+    let sentence = format!("{node} lost its disk; it is replaced {after} s after that");
+    assert_eq!(waits, [sentence]);
+    let wait = Some(format!("it is replaced {after} s after that"));
     assert_eq!(plan.findings, [Finding::Replaced { node, lost, wait }]);
     world.wait(REPLACE_AFTER);
     assert_eq!(world.moving().kind, Kind::Replace);
