@@ -55,7 +55,7 @@ pub use encryption::{Keys, VARIABLE};
 pub use format::{BACKUPS, Manifest, Origin};
 pub use keeping::{Removed, remove_older};
 pub use keyspaces::{Kept, RulesText};
-pub use making::{Made, Making};
+pub use making::{Made, NewBackup};
 #[cfg(feature = "simulation")]
 pub use memory::Memory;
 #[cfg(feature = "simulation")]

@@ -20,7 +20,7 @@ use crate::{AT_ONCE, keyspaces, notices};
 
 /// A backup that is to be made.
 #[derive(Debug)]
-pub struct Making<'a> {
+pub struct NewBackup<'a> {
     /// Where it is to be.
     pub store: &'a Store,
     /// The backups that are there already. What has not changed since is not copied again.
@@ -44,7 +44,7 @@ pub struct Made {
     pub left_out: Vec<String>,
 }
 
-impl Making<'_> {
+impl NewBackup<'_> {
     /// Makes the backup. If this fails or is dropped, there is none, and the next one goes on with what was copied.
     pub async fn run(self) -> anyhow::Result<Made> {
         let Self { store, nodes, .. } = self;

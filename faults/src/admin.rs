@@ -76,7 +76,7 @@ pub(crate) async fn moves(address: &str) -> Result<MovesReport> {
     let reports = answer.moves.iter().map(MoveReport::try_from);
     let moves = reports.map(|report| report.map(progress));
     Ok(MovesReport {
-        acked: RingEpoch(answer.acked_epoch),
+        acknowledged: RingEpoch(answer.acked_epoch),
         moves: moves.collect::<Result<_, _>>()?,
     })
 }

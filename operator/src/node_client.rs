@@ -373,7 +373,7 @@ fn seen(peer: &PeerStatus) -> Option<NodeId> {
 /// report would be wrong.
 fn moves(answer: GetMovesResponse) -> Result<MovesReport, NodeError> {
     Ok(MovesReport {
-        acked: RingEpoch(answer.acked_epoch),
+        acknowledged: RingEpoch(answer.acked_epoch),
         moves: answer.moves.into_iter().map(one_move).try_collect()?,
     })
 }
@@ -465,7 +465,7 @@ mod tests {
             ..GetMovesResponse::default()
         };
         let read = moves(wire("e8-p7", &source.to_string())).unwrap();
-        assert_eq!(read.acked, RingEpoch(9));
+        assert_eq!(read.acknowledged, RingEpoch(9));
         assert_eq!(read.moves[0].report.streamed.from, [NodeId(source)]);
         for broken in [wire("seven", &source.to_string()), wire("e8-p7", "three")] {
             assert!(matches!(moves(broken), Err(NodeError::Answer(_))));

@@ -62,9 +62,9 @@ pub fn moves_done(held: &Placement, node: NodeId) -> MovesReport {
         let both = it.add.into_iter().chain(it.remove);
         both.chain(held.syncers(it)).any(is_node)
     };
-    let done = |it: &Move| MoveProgress {
+    let done = |mv: &Move| MoveProgress {
         report: MoveReport {
-            id: it.id,
+            id: mv.id,
             ready: true,
             streamed: Streamed {
                 bytes: 400,
@@ -79,7 +79,7 @@ pub fn moves_done(held: &Placement, node: NodeId) -> MovesReport {
         problem: String::new(),
     };
     MovesReport {
-        acked: held.epoch(),
+        acknowledged: held.epoch(),
         moves: held.moves().iter().filter(concerns).map(done).collect(),
     }
 }

@@ -49,7 +49,7 @@ impl From<&Placement> for HeldPlacement {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MovesReport {
     /// Epoch of the latest placement that it has acknowledged.
-    pub acked: RingEpoch,
+    pub acknowledged: RingEpoch,
     /// Reports of the individual moves.
     pub moves: Vec<MoveProgress>,
 }

@@ -71,9 +71,9 @@ pub use epoch::RingEpoch;
 pub use fingerprint::FINGERPRINT_FORMAT;
 pub use moves::{
     Advance, ApplyError, Batch, Change, Desired, Estimate, Evidence, InvalidMoveId, InvalidStage,
-    Lack, Move, MoveError, MoveId, MoveLimits, MoveReport, NodeReport, OwnerSet, PlannedMove,
-    Round, RoundError, Rules, Stage, Standing, Streamed, SyncSources, Wait, WaitReason, WriteSets,
-    advance, estimate, next_batch, next_batch_except, next_members, outline, round,
+    Lack, Move, MoveError, MoveId, MoveLimits, MoveReport, NextStep, NodeEvidence, OwnerSet,
+    PlannedMove, RoundError, Rules, Stage, Standing, Streamed, SyncSources, Wait, WaitReason,
+    WriteSets, advance, estimate, next_batch, next_batch_except, next_members, outline, round,
 };
 pub use node::{Capacity, Node, NodeAddresses, NodeId, NodeIndex, NodeState, Zone};
 pub use partition::{

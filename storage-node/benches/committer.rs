@@ -72,7 +72,7 @@ impl Target {
             deadline: self.clock.now() + Duration::from_secs(60),
             fence: RingEpoch::FIRST,
         };
-        let minted = self.replica.mint(write).await.expect("mints");
+        let minted = self.replica.write(write).await.expect("mints");
         minted.durable.await.expect("is durable");
     }
 

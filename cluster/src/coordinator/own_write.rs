@@ -66,7 +66,7 @@ impl Coordinator {
         let (sender, verdict) = oneshot::channel();
         let coordinator = self.clone();
         self.0.tasks.spawn(async move {
-            match coordinator.mint(&job, &write).await {
+            match coordinator.write_own_copy(&job, &write).await {
                 Ok(minted) => coordinator.replicate(job, minted, began, sender).await,
                 Err(error) => {
                     let _ = sender.send(Err(error)); // nobody may be waiting any more
@@ -79,7 +79,11 @@ impl Coordinator {
 
     /// Mints the write's dot. In `lww` keyspaces the write's context may be ahead of this copy. Then the copy first
     /// has to learn what the client saw: otherwise the write might lose to what it replaces.
-    async fn mint(&self, job: &Replication, write: &QuorumWrite) -> Result<Minted, RoundError> {
+    async fn write_own_copy(
+        &self,
+        job: &Replication,
+        write: &QuorumWrite,
+    ) -> Result<Minted, RoundError> {
         let to_mint = || Write {
             address: job.address.clone(),
             content: write.value.clone(),
@@ -89,11 +93,11 @@ impl Coordinator {
             deadline: job.deadline,
             fence: job.placement.epoch(),
         };
-        let first = self.0.replica.mint(to_mint()).await;
+        let first = self.0.replica.write(to_mint()).await;
         let minted = match first {
             Err(ReplicaError::NotMinted(MintError::ContextAhead)) => {
                 Box::pin(self.catch_up(&job.placement, &job.address, write, job.deadline)).await?;
-                self.0.replica.mint(to_mint()).await
+                self.0.replica.write(to_mint()).await
             }
             first => first,
         };

@@ -6,7 +6,7 @@
 
 /// How far the merged state is spread among the owners that a read has asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Spread {
+pub struct Staleness {
     /// Number of owners that lack part of the merged state.
     pub stale: usize,
     /// Number of owners that still have to take the merged state before it counts as written, in the set of owners
@@ -27,7 +27,7 @@ pub enum Repair {
 
 /// Decides how to repair. `read` is the number of owners that the reader asked for, `quorum` a majority of all
 /// owners.
-pub fn decide(spread: Spread, read: usize, quorum: usize) -> Repair {
+pub fn decide(spread: Staleness, read: usize, quorum: usize) -> Repair {
     if read >= quorum && spread.missing > 0 {
         Repair::Blocking
     } else if spread.stale > 0 {
@@ -55,7 +55,7 @@ mod tests {
             (0, 1, 1, 2, Repair::None),
         ];
         for (stale, missing, read, quorum, expected) in rows {
-            let spread = Spread { stale, missing };
+            let spread = Staleness { stale, missing };
             assert_eq!(decide(spread, read, quorum), expected, "{spread:?}");
         }
     }

@@ -19,7 +19,7 @@ use super::metrics::{RepairKind, RepairLabels};
 use super::owners::{SharedState, too_few};
 use super::quorum::Tally;
 use super::read_plan::Finding;
-use super::read_repair::{Repair, Spread, decide};
+use super::read_repair::{Repair, Staleness, decide};
 use super::{Coordinator, RoundError};
 use crate::peer::Quorum;
 
@@ -96,7 +96,7 @@ impl Coordinator {
         for place in &finding.holders {
             tally.ack(candidates[*place]);
         }
-        let spread = Spread {
+        let spread = Staleness {
             stale: finding.stale.len(),
             missing: tally.missing(),
         };

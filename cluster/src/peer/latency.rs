@@ -39,9 +39,9 @@ impl Estimate {
 
 /// Latency estimates for all peers that have answered.
 #[derive(Debug, Clone, Default)]
-pub struct Latencies(HashMap<NodeId, Estimate>);
+pub struct PeerLatencies(HashMap<NodeId, Estimate>);
 
-impl Latencies {
+impl PeerLatencies {
     /// Adds a sample: the time after which the peer answered, or for which the caller waited in vain.
     pub fn add(&mut self, peer: NodeId, sample: Duration) {
         let sample = sample.as_secs_f64();
@@ -71,7 +71,7 @@ impl Latencies {
 mod tests {
     #[test]
     fn answers_in_no_time_leave_an_estimate_that_is_a_time() {
-        let (mut latencies, peer) = (Latencies::default(), NodeId(Uuid::from_u128(1)));
+        let (mut latencies, peer) = (PeerLatencies::default(), NodeId(Uuid::from_u128(1)));
         for _ in 0..100 {
             latencies.add(peer, Duration::ZERO);
             assert!(latencies.p95(peer) < Duration::from_millis(1));
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn the_percentile_settles_where_one_in_twenty_is_above() {
         let peer = NodeId(Uuid::from_u128(1));
-        let mut latencies = Latencies::default();
+        let mut latencies = PeerLatencies::default();
         // 100 evenly spread samples of 1 to 100 ms, in a scrambled order, many times.
         for i in 0..20_000_u64 {
             latencies.add(peer, Duration::from_millis(1 + i * 37 % 100));
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_peer_that_turned_slow_is_soon_the_slowest() {
         let (fast, slow) = (NodeId(Uuid::from_u128(1)), NodeId(Uuid::from_u128(2)));
-        let mut latencies = Latencies::default();
+        let mut latencies = PeerLatencies::default();
         for _ in 0..100 {
             latencies.add(fast, Duration::from_millis(2));
             latencies.add(slow, Duration::from_millis(1));

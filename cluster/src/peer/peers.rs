@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use super::latency::Latencies;
+use super::latency::PeerLatencies;
 use super::quorum_write::{QuorumWrite, Written};
 use super::transport::{Call, PeerCallError, Reachability, Transport};
 use super::wire;
@@ -116,7 +116,7 @@ struct Inner {
     transport: Arc<dyn Transport>,
     placement: PlacementStore,
     clock: Arc<dyn Clock>,
-    latencies: Mutex<Latencies>,
+    latencies: Mutex<PeerLatencies>,
     /// For each peer, when it was last sent a placement.
     handed_over: Mutex<HashMap<NodeId, Arc<AsyncMutex<Option<Instant>>>>>,
 }

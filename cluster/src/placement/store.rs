@@ -284,7 +284,7 @@ impl PlacementStore {
         };
         let kept = self.0.replica.keep_trees(placement.partitions()).await;
         kept.map_err(|error| InstallError::Vnodes { epoch, error })?;
-        let made = self.0.replica.hold(held, epoch).await;
+        let made = self.0.replica.set_partitions(held, epoch).await;
         made.map_err(|error| InstallError::Vnodes { epoch, error })?;
         self.0
             .current

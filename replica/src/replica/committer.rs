@@ -118,7 +118,7 @@ impl Committer {
         match operation {
             Operation::Mint(asked, reply) => {
                 let reply = self.if_due(reply)?;
-                let minted = self.mint(&asked, batch);
+                let minted = self.apply_write(&asked, batch);
                 batch.answer(reply, minted);
             }
             Operation::Update(asked, reply) => {

@@ -280,12 +280,12 @@ impl Replica {
     ) -> Result<(), ReplicaError> {
         let held = partitions.into_iter();
         let held = held.map(|partition| HeldPartition::since(partition, epoch));
-        self.hold(held.collect(), epoch).await
+        self.set_partitions(held.collect(), epoch).await
     }
 
     /// Makes this node hold exactly these partitions, as the placement of that epoch says, and raises their fences.
     /// The records of new vnodes are on disk when this returns; replicas for owners that are joining start empty.
-    pub async fn hold(
+    pub async fn set_partitions(
         &self,
         held: Vec<HeldPartition>,
         epoch: RingEpoch,
@@ -295,7 +295,7 @@ impl Replica {
             let (engine, randomness) = (shared.engine.as_ref(), shared.randomness.as_ref());
             let now_ms = shared.clock.wall_ms();
             let vnodes = &shared.vnodes;
-            let owned = vnodes.hold(engine, randomness, held, epoch, now_ms);
+            let owned = vnodes.set_partitions(engine, randomness, held, epoch, now_ms);
             owned.inspect_err(|error| shared.fatal.raise_for(error))
         });
         Ok(owned.await??)
@@ -306,7 +306,7 @@ impl Replica {
     ///
     /// Dropping the future cancels the write only if the committer has not reached it yet; after that, it is applied
     /// anyway.
-    pub fn mint(&self, write: Write) -> impl Future<Output = Result<Minted, ReplicaError>> {
+    pub fn write(&self, write: Write) -> impl Future<Output = Result<Minted, ReplicaError>> {
         // Outside of the future, which would otherwise have room for the write, as would all futures around it.
         let write = Arc::new(write);
         async move {
@@ -325,7 +325,7 @@ impl Replica {
 
     /// Merges another replica's state of a key. Returns when the result is as durable as the keyspace asks.
     pub fn merge(&self, merge: Merge) -> impl Future<Output = Result<Merged, ReplicaError>> {
-        let merge = Arc::new(merge); // as in `mint`
+        let merge = Arc::new(merge); // as in `write`
         async move {
             let merged = self.try_merge(&merge).await;
             self.shared.metrics.counted("merge", merged)

@@ -26,7 +26,7 @@ impl Committer {
     /// Applies a client's write as a new event. `None`: the key's record is only on disk.
     ///
     /// The result is handed out before the log is written; [`Minted::durable`] waits for that.
-    pub(super) fn mint(
+    pub(super) fn apply_write(
         &mut self,
         asked: &Asked<Write>,
         batch: &mut CommitBatch,
@@ -39,7 +39,7 @@ impl Committer {
             return Ok(None);
         };
         let transition = self.leased(vnode, 1, |clock| {
-            transition::mint(clock, now_ms, local.as_deref(), write)
+            transition::write(clock, now_ms, local.as_deref(), write)
         })?;
         let transition = sound(vnode, transition)?;
         let state = Arc::new(transition.state);

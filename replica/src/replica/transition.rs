@@ -37,7 +37,7 @@ pub(super) struct Transition {
 }
 
 /// Applies a write to the local state as a new event, with a dot and a timestamp.
-pub(super) fn mint(
+pub(super) fn write(
     vnode: &mut VnodeClock,
     now_ms: u64,
     local: Option<&KeyState>,

@@ -1,6 +1,6 @@
 //! Translates the nodes' reports into the form that the state machine of moves takes.
 
-use annulus_ring::{Evidence, Node, NodeReport as RingReport, Placement, Standing};
+use annulus_ring::{Evidence, Node, NodeEvidence, Placement, Standing};
 
 use crate::moving::losses::Losses;
 use crate::view::Observed;
@@ -15,13 +15,13 @@ pub(super) fn evidence(ring: &Placement, observed: &Observed, losses: &Losses) -
 ///
 /// A pod that is no longer in the API may still run somewhere, cut off from it. So a node counts as fenced only if
 /// `Observed` says so. That a disk never returns is for a person to say, too.
-fn report(member: &Node, observed: &Observed, losses: &Losses) -> RingReport {
+fn report(member: &Node, observed: &Observed, losses: &Losses) -> NodeEvidence {
     if observed.report_of(member).is_some() {
         let moves = observed.moves_of(member);
         let progress = moves.iter().flat_map(|moves| &moves.moves);
-        return RingReport {
+        return NodeEvidence {
             standing: Standing::Alive,
-            acked: moves.map_or_default(|moves| moves.acked),
+            acknowledged: moves.map_or_default(|moves| moves.acknowledged),
             moves: progress.map(|it| it.report.clone()).collect(),
         };
     }
@@ -31,8 +31,8 @@ fn report(member: &Node, observed: &Observed, losses: &Losses) -> RingReport {
         None if is_given_up => Standing::GivenUp,
         None => Standing::Silent,
     };
-    RingReport {
+    NodeEvidence {
         standing,
-        ..RingReport::default()
+        ..NodeEvidence::default()
     }
 }

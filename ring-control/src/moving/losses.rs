@@ -163,7 +163,7 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
 /// Returns the members whose replacement has already begun, as the placement shows.
 fn begun(ring: &Placement, missing: &[&Node], observed: &Observed) -> BTreeSet<NodeId> {
     let is_lost = |id: NodeId| {
-        let leaver = |it: &Move| it.lost && it.remove.is_some_and(|node| ring.node(node).id == id);
+        let leaver = |mv: &Move| mv.lost && mv.remove.is_some_and(|node| ring.node(node).id == id);
         ring.moves().iter().any(leaver)
     };
     missing

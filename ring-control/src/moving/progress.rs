@@ -27,12 +27,12 @@ pub(super) fn remaining(ring: &Placement, observed: &Observed, left: usize) -> R
     }
 }
 
-fn to_copy(ring: &Placement, observed: &Observed, it: &Move, each: u64) -> u64 {
-    let Some(joins) = it.add.filter(|_| it.stage <= Stage::Stream) else {
+fn to_copy(ring: &Placement, observed: &Observed, mv: &Move, each: u64) -> u64 {
+    let Some(joins) = mv.add.filter(|_| mv.stage <= Stage::Stream) else {
         return 0;
     };
     let moves = observed.moves_of(ring.node(joins));
-    let told = moves.and_then(|moves| moves.moves.iter().find(|told| told.report.id == it.id));
+    let told = moves.and_then(|moves| moves.moves.iter().find(|told| told.report.id == mv.id));
     told.map_or(each, |progress| still_to_copy(progress, each))
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn missing_acks(
 ) -> Vec<NodeId> {
     let id_of = |node: NodeIndex| placement.node(node).id;
     let behind = |node: &NodeId| {
-        !evidence.has_acked(*node, mv.since) && !evidence.standing(*node).cannot_answer()
+        !evidence.has_acknowledged(*node, mv.since) && !evidence.standing(*node).cannot_answer()
     };
     let needed = |node: &NodeId| {
         let lost = mv.lost && mv.remove.map(id_of) == Some(*node);

@@ -83,19 +83,19 @@ impl MoveReport {
 
 /// Reports of a node about its moves, and whether it is alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeReport {
+pub struct NodeEvidence {
     /// Whether the node is alive.
     pub standing: Standing,
     /// Latest epoch that the node has acknowledged: it has persisted that placement, every write that it admitted under
     /// an older one has ended, and in partitions that changed it refuses requests of older epochs.
-    pub acked: RingEpoch,
+    pub acknowledged: RingEpoch,
     /// Reports of the moves that the node takes part in, as a joining or leaving owner or as a source.
     pub moves: Vec<MoveReport>,
 }
 
 /// The reports of all nodes. A node without a report counts as silent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Evidence(pub BTreeMap<NodeId, NodeReport>);
+pub struct Evidence(pub BTreeMap<NodeId, NodeEvidence>);
 
 impl Evidence {
     /// Returns what is known about whether the node is alive; without a report, that it is silent.
@@ -105,10 +105,10 @@ impl Evidence {
             .map_or(Standing::Silent, |report| report.standing)
     }
 
-    pub(crate) fn has_acked(&self, node: NodeId, epoch: RingEpoch) -> bool {
+    pub(crate) fn has_acknowledged(&self, node: NodeId, epoch: RingEpoch) -> bool {
         self.0
             .get(&node)
-            .is_some_and(|report| report.acked >= epoch)
+            .is_some_and(|report| report.acknowledged >= epoch)
     }
 
     pub(crate) fn of_move(&self, node: NodeId, id: MoveId) -> Option<&MoveReport> {

@@ -15,7 +15,7 @@ use crate::transfer_plan::PlanError;
 
 /// Result of a round.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Round {
+pub enum NextStep {
     /// The ring is in its desired state.
     Settled,
     /// No change is possible until nodes have done something; lists the reasons why moves wait. The list is empty if no
@@ -44,19 +44,19 @@ pub fn round(
     desired: &Desired<'_>,
     evidence: &Evidence,
     (rules, limits): (Rules, MoveLimits),
-) -> Result<Round, RoundError> {
+) -> Result<NextStep, RoundError> {
     let planned = next_batch(placement, desired, limits);
     let batch = planned.as_ref().cloned().unwrap_or_default();
     let stages = advance(placement, evidence, rules, &batch.cancel);
     let changes = [stages.changes, batch.changes].concat();
     if !changes.is_empty() {
-        return Ok(Round::Next(Box::new(placement.apply(&changes)?)));
+        return Ok(NextStep::Next(Box::new(placement.apply(&changes)?)));
     }
     planned?;
     Ok(if batch.left == 0 && placement.moves().is_empty() {
-        Round::Settled
+        NextStep::Settled
     } else {
-        Round::Waits(stages.waits)
+        NextStep::Waits(stages.waits)
     })
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use crate::placement::tests::document;
     use crate::transfer_plan::found;
 
-    fn go(ring: &Placement, nodes: &[Node]) -> Result<Round, RoundError> {
+    fn go(ring: &Placement, nodes: &[Node]) -> Result<NextStep, RoundError> {
         let none = BTreeSet::new();
         let desired = Desired {
             nodes,
@@ -112,12 +112,12 @@ mod tests {
             few,
         );
         let ring = found.unwrap();
-        assert_eq!(go(&ring, few), Ok(Round::Settled));
-        let Ok(Round::Next(next)) = go(&ring, all) else {
+        assert_eq!(go(&ring, few), Ok(NextStep::Settled));
+        let Ok(NextStep::Next(next)) = go(&ring, all) else {
             panic!("a node is to join");
         };
         assert!(next.epoch() > ring.epoch() && !next.moves().is_empty());
-        let Ok(Round::Waits(waits)) = go(&next, all) else {
+        let Ok(NextStep::Waits(waits)) = go(&next, all) else {
             panic!("nobody has reported anything");
         };
         assert_eq!(waits.len(), next.moves().len());

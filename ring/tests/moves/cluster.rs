@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use annulus_ring::{
-    Capacity, Evidence, HashSeed, Move, MoveReport, Node, NodeAddresses, NodeId, NodeReport,
+    Capacity, Evidence, HashSeed, Move, MoveReport, Node, NodeAddresses, NodeEvidence, NodeId,
     NodeState, PartitionCount, Placement, ReplicationFactor, Rules, Standing, Zone, found,
 };
 use uuid::Uuid;
@@ -85,14 +85,14 @@ pub(crate) fn done(
 pub(crate) fn willing(placement: &Placement, gone: &BTreeSet<NodeId>) -> Evidence {
     let mut evidence = Evidence::default();
     for node in placement.nodes() {
-        let mut report = NodeReport {
+        let mut report = NodeEvidence {
             standing: Standing::Alive,
-            acked: placement.epoch(),
+            acknowledged: placement.epoch(),
             moves: Vec::new(),
         };
         if gone.contains(&node.id) {
             report.standing = Standing::Destroyed;
-            report.acked = annulus_ring::RingEpoch(0);
+            report.acknowledged = annulus_ring::RingEpoch(0);
         }
         evidence.0.insert(node.id, report);
     }

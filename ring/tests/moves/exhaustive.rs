@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use annulus_ring::{
-    Change, Evidence, MoveId, MoveReport, NodeId, NodeIndex, NodeReport, PartitionId, Placement,
+    Change, Evidence, MoveId, MoveReport, NodeEvidence, NodeId, NodeIndex, PartitionId, Placement,
     PlannedMove, Rules, Stage, Standing, advance,
 };
 
@@ -180,7 +180,7 @@ impl Script {
                 Doubt::Leaver => at == A,
                 Doubt::Joiner => at == D && published > self.stream + 1,
             };
-            let report = NodeReport {
+            let report = NodeEvidence {
                 standing: if believed_fenced {
                     Standing::Fenced
                 } else if zombie {
@@ -188,7 +188,7 @@ impl Script {
                 } else {
                     Standing::Alive
                 },
-                acked: self.placements[learned].epoch(),
+                acknowledged: self.placements[learned].epoch(),
                 moves: vec![done],
             };
             (ids[at], report)

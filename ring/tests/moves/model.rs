@@ -74,7 +74,7 @@ enum Kind {
 #[derive(Clone, Debug)]
 struct Replica {
     held: RingEpoch,
-    acked: RingEpoch,
+    acknowledged: RingEpoch,
     /// Oldest epoch whose requests are accepted.
     fence: RingEpoch,
     data: u128,
@@ -113,7 +113,7 @@ struct World {
     replicas: Vec<Replica>,
     evidence: Evidence,
     operations: Vec<Operation>,
-    acked: u128,
+    acknowledged: u128,
     began: bool,
     cancelled: bool,
     committed: bool,
@@ -139,7 +139,7 @@ impl World {
         let first = Placement::try_from(document).unwrap();
         let replica = Replica {
             held: first.epoch(),
-            acked: first.epoch(),
+            acknowledged: first.epoch(),
             fence: RingEpoch(0),
             data: 0,
             applies: Vec::new(),
@@ -157,7 +157,7 @@ impl World {
             published: vec![first],
             evidence: Evidence::default(),
             operations: Vec::new(),
-            acked: 0,
+            acknowledged: 0,
             began: false,
             cancelled: false,
             committed: false,
@@ -242,7 +242,7 @@ impl World {
             newest.min(3)
         };
         let stamp = RingEpoch((newest - self.below(reach)) as u64);
-        let must_see = self.acked;
+        let must_see = self.acknowledged;
         self.operations.push(Operation {
             is_write,
             stamp,
@@ -349,7 +349,7 @@ impl World {
         });
         if reached {
             self.operations[at].over = true;
-            self.acked |= 1 << at;
+            self.acknowledged |= 1 << at;
         }
     }
 
@@ -363,7 +363,7 @@ impl World {
             .map(place)
             .collect();
         let lost = owners.iter().filter(|it| !self.is_alive(**it)).count();
-        for at in (0..OPERATIONS).filter(|at| self.acked & (1 << at) != 0) {
+        for at in (0..OPERATIONS).filter(|at| self.acknowledged & (1 << at) != 0) {
             let has = |it: &&usize| self.replicas[**it].data & (1 << at) != 0;
             let copies = owners.iter().filter(has).count();
             if copies + lost < quorum(owners.len()) {

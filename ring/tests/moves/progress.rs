@@ -239,7 +239,7 @@ fn partly(mut evidence: Evidence, seed: &mut u64) -> Evidence {
             };
         }
         if chance(4) {
-            report.acked = RingEpoch(report.acked.0.saturating_sub(2));
+            report.acknowledged = RingEpoch(report.acknowledged.0.saturating_sub(2));
         }
         for it in &mut report.moves {
             it.ready &= !chance(3);

@@ -95,7 +95,7 @@ impl TestNode {
             deadline: self.clock.now() + Duration::from_secs(60),
             fence: EPOCH,
         };
-        self.replica.mint(write).await
+        self.replica.write(write).await
     }
 
     /// Writes and waits until it is durable.

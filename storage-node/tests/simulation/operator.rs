@@ -373,10 +373,10 @@ impl Operator {
             recorded: Some(member.id),
             report: told.is_some().then(report),
             moves: told.map(|told| MovesReport {
-                acked: if has_no_barrier {
+                acknowledged: if has_no_barrier {
                     ring.epoch()
                 } else {
-                    told.acked
+                    told.acknowledged
                 },
                 moves: told.moves.into_iter().map(progress).collect(),
             }),

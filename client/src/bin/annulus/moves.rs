@@ -198,8 +198,8 @@ mod tests {
 
     use annulus_proto::admin::v1::MoveReport;
     use annulus_ring::{
-        Desired, Evidence, MoveLimits, NodeReport, Round, Rules, Standing, Streamed, next_batch,
-        round,
+        Desired, Evidence, MoveLimits, NextStep, NodeEvidence, Rules, Standing, Streamed,
+        next_batch, round,
     };
 
     use super::*;
@@ -276,9 +276,9 @@ mod tests {
                 drained: members.clone(),
                 cleaned: true,
             };
-            let report = NodeReport {
+            let report = NodeEvidence {
                 standing: Standing::Alive,
-                acked: ring.epoch(),
+                acknowledged: ring.epoch(),
                 moves: ring.moves().iter().map(|it| done(it.id)).collect(),
             };
             let evidence = members.iter().map(|node| (*node, report.clone()));
@@ -290,7 +290,7 @@ mod tests {
             };
             let bounds = (Rules::of_majorities(&ring), MoveLimits::default());
             let next = round(&ring, &desired, &Evidence(evidence.collect()), bounds);
-            let Ok(Round::Next(next)) = next else {
+            let Ok(NextStep::Next(next)) = next else {
                 return epochs;
             };
             ring = *next;

@@ -53,7 +53,7 @@ impl Copy {
             deadline: SystemClock.now() + PATIENCE,
             fence: RingEpoch::FIRST,
         };
-        let minted = self.replica.mint(write).await.unwrap();
+        let minted = self.replica.write(write).await.unwrap();
         minted.durable.await.unwrap();
     }
 

@@ -14,7 +14,7 @@ use annulus_proto::model::{Condition, TimeToLive};
 use annulus_replica::replica::{next_stamp, version_at};
 
 use super::followed::{Fate, Followed};
-use super::poll::Told;
+use super::poll::MajorityState;
 use crate::peer::intent::{Agreed, Change, Intent};
 
 /// Time of a decision, and what is known of earlier attempts of the request.
@@ -41,7 +41,7 @@ pub enum Decision {
 
 /// Decides how to go on with a request, under a ballot that a majority has promised.
 pub fn decide(
-    told: &Told,
+    told: &MajorityState,
     intent: &Intent,
     ballot: Ballot,
     moment: Moment,
@@ -86,7 +86,12 @@ pub fn decide(
 }
 
 /// Returns the state that a majority has to accept before any answer is given; `None`: the current state is settled.
-fn unfinished(told: &Told, is_wanted: bool, ballot: Ballot, now_ms: u64) -> Option<KeyState> {
+fn unfinished(
+    told: &MajorityState,
+    is_wanted: bool,
+    ballot: Ballot,
+    now_ms: u64,
+) -> Option<KeyState> {
     let state = told.state.as_deref();
     let is_over = |sibling: &Sibling| !sibling.content.is_tombstone() && sibling.is_expired(now_ms);
     let has_expired = state.is_some_and(|state| state.siblings().iter().any(is_over));

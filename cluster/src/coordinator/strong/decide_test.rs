@@ -36,18 +36,18 @@ fn holding(value: Option<&'static str>, expires_at_ms: Option<u64>) -> KeyState 
     KeyState::changed_under(None, ballot(1), write)
 }
 
-fn settled(state: Option<KeyState>) -> Told {
-    Told {
+fn settled(state: Option<KeyState>) -> MajorityState {
+    MajorityState {
         state: state.map(Arc::new),
         is_settled: true,
     }
 }
 
-fn decide_now(told: &Told, intent: &Intent) -> Decision {
+fn decide_now(told: &MajorityState, intent: &Intent) -> Decision {
     decide_for(told, intent, false)
 }
 
-fn decide_for(told: &Told, intent: &Intent, is_again: bool) -> Decision {
+fn decide_for(told: &MajorityState, intent: &Intent, is_again: bool) -> Decision {
     let moment = Moment {
         now_ms: NOW_MS,
         tried_since: HlcStamp::at_ms(NOW_MS),
@@ -104,7 +104,7 @@ fn a_change_is_made_where_its_condition_holds_and_else_nothing() {
 
 #[test]
 fn nothing_is_answered_that_a_majority_does_not_hold() {
-    let told = Told {
+    let told = MajorityState {
         is_settled: false,
         ..settled(Some(holding(Some("a"), None)))
     };

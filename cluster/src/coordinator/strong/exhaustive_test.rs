@@ -90,7 +90,7 @@ enum Phase {
     /// A change asks nodes to accept it.
     Sends,
     /// The client is told the result. Some nodes may still accept the change.
-    Told,
+    MajorityState,
 }
 
 /// A change or a read. `who`: bits of the nodes that have answered in this phase.
@@ -151,14 +151,14 @@ impl State {
     fn told(&self) -> impl Iterator<Item = u8> {
         let ballots = FIRST..;
         let changes = ballots.zip(&self.changes);
-        let told = changes.filter(|(_, change)| change.phase == Phase::Told);
+        let told = changes.filter(|(_, change)| change.phase == Phase::MajorityState);
         told.map(|(ballot, _)| ballot)
     }
 
     /// Whether no order of the changes explains what clients were told.
     fn is_wrong(&self) -> bool {
         let mut seen: Vec<u8> = self.told().map(|ballot| self.history(ballot)).collect();
-        if self.read.phase == Phase::Told {
+        if self.read.phase == Phase::MajorityState {
             let shown = self.history(self.read.found);
             // A later ballot that an owner has accepted can still win.
             let undoes = |it: &Node| {
@@ -420,7 +420,7 @@ impl Search {
             } else if change.phase != Phase::Asks && promised <= ballot {
                 (next.nodes[node].promised, next.nodes[node].accepted) = (ballot, ballot);
                 if self.is_enough(answered) {
-                    answered.phase = Phase::Told;
+                    answered.phase = Phase::MajorityState;
                 }
                 next.changes[which] = answered;
                 self.push(next);
@@ -458,7 +458,7 @@ impl Search {
             next.read.who |= 1 << node;
             if self.is_enough(next.read) {
                 next.read = Request {
-                    phase: Phase::Told,
+                    phase: Phase::MajorityState,
                     epoch: 0,
                     who: 0,
                     ..read

@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use super::decide::{Decision, Moment, decide};
 use super::followed::Followed;
-use super::poll::{Glance, Poll, Sight};
+use super::poll::{Glance, GlanceResult, Poll};
 use crate::coordinator::quorum::{Tally, Verdict};
 use crate::peer::intent::{Agreed, Change, Intent};
 
@@ -593,6 +593,6 @@ fn a_late_copy_shows_no_reader_what_a_later_ballot_has_passed_over() {
         let sight = glance.state(OWNERS[0], one.accepted.as_deref().cloned());
         // What was read is replaced by a change that was made as if it had never been.
         assert!(two.accept(&later, true).is_ok() && three.accept(&later, true).is_ok());
-        assert_eq!(matches!(sight, Sight::Settled(_)), !heeds);
+        assert_eq!(matches!(sight, GlanceResult::Settled(_)), !heeds);
     }
 }

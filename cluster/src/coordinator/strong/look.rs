@@ -14,7 +14,7 @@ use annulus_ring::{NodeIndex, Placement, RingEpoch};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
-use super::poll::{Glance, Sight};
+use super::poll::{Glance, GlanceResult};
 use super::propose::majorities;
 use super::{check_levels, check_no_context};
 use crate::coordinator::replicate::passed_over;
@@ -57,11 +57,13 @@ impl Coordinator {
             let address = KeyAddress::of(&placement, keyspace.clone(), get.key.clone());
             let glance = self.glance(&placement, &address, grace, patience);
             match timeout_at(patience, glance).await {
-                Ok(Ok(Sight::Settled(state))) if !has_expired(&state, self.0.clock.wall_ms()) => {
+                Ok(Ok(GlanceResult::Settled(state)))
+                    if !has_expired(&state, self.0.clock.wall_ms()) =>
+                {
                     return Ok(self.found(state));
                 }
                 Ok(Err(epoch)) => self.await_placement(epoch, deadline).await,
-                Ok(Ok(Sight::Pending)) => grace *= 2,
+                Ok(Ok(GlanceResult::Pending)) => grace *= 2,
                 Ok(Ok(_)) | Err(_) => break,
             }
         }
@@ -92,7 +94,7 @@ impl Coordinator {
         address: &KeyAddress,
         grace: Duration,
         deadline: Instant,
-    ) -> Result<Sight, RingEpoch> {
+    ) -> Result<GlanceResult, RingEpoch> {
         let partition = address.partition();
         let targets = placement.write_sets(partition).targets();
         let best = self.up(placement, self.by_preference(placement, partition));
@@ -111,8 +113,8 @@ impl Coordinator {
             };
             let (owner, shown) = match reply {
                 Ok(Some(reply)) => reply,
-                Ok(None) => return Ok(Sight::Unsettled),
-                Err(_) => return Ok(Sight::Pending),
+                Ok(None) => return Ok(GlanceResult::Unsettled),
+                Err(_) => return Ok(GlanceResult::Pending),
             };
             let sight = match shown {
                 Ok(Shown::State(state)) => glance.state(owner, state),
@@ -120,7 +122,7 @@ impl Coordinator {
                 Err(RoundError::Stale(epoch)) => return Err(epoch),
                 Err(RoundError::Failed(_)) => glance.failed(owner),
             };
-            if sight != Sight::Pending {
+            if sight != GlanceResult::Pending {
                 return Ok(sight);
             }
             // A large state may take longer than digests, and would take as long again.

@@ -14,7 +14,7 @@ use crate::coordinator::quorum::{Tally, Verdict};
 
 /// What a key holds, as a majority of its owners has told a proposer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct MajorityState {
     /// State that was accepted last, as far as these owners know; `None`: none ever was.
     pub state: Option<Arc<KeyState>>,
     /// Whether a majority holds exactly this state.
@@ -69,7 +69,7 @@ impl Poll {
     }
 
     /// Returns what the owners know together; to be called once there are enough promises.
-    pub fn told(self) -> Told {
+    pub fn told(self) -> MajorityState {
         let ballot = |state: &Option<Arc<KeyState>>| state.as_ref().and_then(|it| it.ballot());
         let states = self.promised.iter().map(|(_, state)| state);
         let latest = states.max_by_key(|state| ballot(state)).cloned().flatten();
@@ -79,7 +79,7 @@ impl Poll {
                 holders.ack(*owner);
             }
         }
-        Told {
+        MajorityState {
             is_settled: holders.verdict() == Verdict::Reached,
             state: latest,
         }
@@ -102,7 +102,7 @@ pub struct Glance {
 
 /// Result of a read in one round, as far as it is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sight {
+pub enum GlanceResult {
     /// More answers are needed, and may come.
     Pending,
     /// A majority holds this state, which is empty if none was ever accepted.
@@ -123,7 +123,7 @@ impl Glance {
     }
 
     /// Takes in the state of the owner that was asked for it; `None`: it never accepted any.
-    pub fn state(&mut self, owner: NodeIndex, state: Option<KeyState>) -> Sight {
+    pub fn state(&mut self, owner: NodeIndex, state: Option<KeyState>) -> GlanceResult {
         let own = state.as_ref().map(KeyState::digest);
         self.shown = Some((state, own));
         for (other, digest) in std::mem::take(&mut self.early) {
@@ -139,7 +139,7 @@ impl Glance {
     }
 
     /// Takes in the digest of another owner.
-    pub fn digest(&mut self, owner: NodeIndex, digest: Option<u64>) -> Sight {
+    pub fn digest(&mut self, owner: NodeIndex, digest: Option<u64>) -> GlanceResult {
         match self.shown {
             Some((_, own)) => self.compare(owner, digest == own),
             None => self.early.push((owner, digest)),
@@ -148,7 +148,7 @@ impl Glance {
     }
 
     /// Counts an owner that does not answer.
-    pub fn failed(&mut self, owner: NodeIndex) -> Sight {
+    pub fn failed(&mut self, owner: NodeIndex) -> GlanceResult {
         self.same.fail(owner);
         self.sight()
     }
@@ -162,13 +162,13 @@ impl Glance {
         }
     }
 
-    fn sight(&mut self) -> Sight {
+    fn sight(&mut self) -> GlanceResult {
         match (self.same.verdict(), &mut self.shown) {
-            (Verdict::Impossible, _) => Sight::Unsettled,
+            (Verdict::Impossible, _) => GlanceResult::Unsettled,
             (Verdict::Reached, Some((state, _))) => {
-                Sight::Settled(Arc::new(state.take().unwrap_or_default()))
+                GlanceResult::Settled(Arc::new(state.take().unwrap_or_default()))
             }
-            _ => Sight::Pending,
+            _ => GlanceResult::Pending,
         }
     }
 }
@@ -235,17 +235,20 @@ mod tests {
     fn a_read_is_over_when_a_majority_shows_the_same() {
         let mut glance = Glance::new(Tally::of_majorities([OLD]));
         let digest = |round| Some(state(round).digest());
-        assert_eq!(glance.digest(NodeIndex(2), digest(2)), Sight::Pending);
+        assert_eq!(
+            glance.digest(NodeIndex(2), digest(2)),
+            GlanceResult::Pending
+        );
         assert!(!glance.has_compared_majority());
         let mut other = glance.clone();
         let found = glance.state(NodeIndex(1), Some(state(2)));
-        assert_eq!(found, Sight::Settled(Arc::new(state(2))));
+        assert_eq!(found, GlanceResult::Settled(Arc::new(state(2))));
         assert_eq!(
             other.state(NodeIndex(1), Some(state(1))),
-            Sight::Pending,
+            GlanceResult::Pending,
             "the third may hold the same"
         );
         assert!(other.has_compared_majority());
-        assert_eq!(other.failed(NodeIndex(3)), Sight::Unsettled);
+        assert_eq!(other.failed(NodeIndex(3)), GlanceResult::Unsettled);
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::decide::{Decision, Moment, decide};
 use super::followed::Followed;
-use super::poll::{Poll, Told};
+use super::poll::{MajorityState, Poll};
 use crate::backoff::Backoff;
 use crate::coordinator::last_moment::{last_moment, missed_turn};
 use crate::coordinator::owners::too_few;
@@ -265,7 +265,7 @@ impl Coordinator {
     }
 
     /// Begins a ballot and has a majority promise it.
-    async fn prepare(&self, proposing: &mut Proposing) -> Result<(Ballot, Told), Setback> {
+    async fn prepare(&self, proposing: &mut Proposing) -> Result<(Ballot, MajorityState), Setback> {
         let placement = proposing.placement.clone();
         let placement: &Placement = &placement;
         let (address, deadline) = (&proposing.address, proposing.deadline);

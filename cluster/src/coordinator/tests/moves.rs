@@ -9,7 +9,7 @@ use annulus_proto::peer::v1::{Request, ScanStates, reply, request};
 use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::storage::Persistence;
 use annulus_ring::{
-    Change, Evidence, Move, MoveId, NodeIndex, NodeReport, PartitionId, Placement,
+    Change, Evidence, Move, MoveId, NodeEvidence, NodeIndex, PartitionId, Placement,
     PlacementDocument, PlannedMove, RingEpoch, Rules, Stage, Standing, advance,
 };
 use tokio::time::sleep;
@@ -502,11 +502,11 @@ fn evidence(cluster: &Cluster) -> Evidence {
         ..annulus_ring::MoveReport::new(report.id)
     };
     let nodes = cluster.nodes.iter().map(|node| {
-        let acked = node.placement.acknowledged();
+        let acknowledged = node.placement.acknowledged();
         let moves = node.components.moves.report().into_iter().map(report);
-        let shown = NodeReport {
+        let shown = NodeEvidence {
             standing: Standing::Alive,
-            acked,
+            acknowledged,
             moves: moves.collect(),
         };
         (node.id, shown)

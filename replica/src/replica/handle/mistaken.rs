@@ -27,7 +27,7 @@ impl Replica {
                 deadline,
                 fence,
             };
-            let _ = self.mint(write).await; // whatever comes of a mistake
+            let _ = self.write(write).await; // whatever comes of a mistake
         }
     }
 }

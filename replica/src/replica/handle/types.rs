@@ -88,7 +88,7 @@ pub struct MemberKnown {
 }
 
 impl Replica {
-    /// Applies an update on the partition's committer. Like [`Replica::mint`], this returns before the update is
+    /// Applies an update on the partition's committer. Like [`Replica::write`], this returns before the update is
     /// durable.
     pub async fn apply(&self, apply: Apply) -> Result<Applied, ReplicaError> {
         let applied = self.apply_in_turn(apply).await;

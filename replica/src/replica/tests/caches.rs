@@ -95,7 +95,7 @@ async fn a_key_shows_its_last_value_or_none() {
                 content: None,
                 ..write(&key, "")
             };
-            let deleted = fixture.replica.mint(delete).await.unwrap();
+            let deleted = fixture.replica.write(delete).await.unwrap();
             deleted.durable.await.unwrap();
             last.remove(&number);
         } else {
@@ -215,7 +215,7 @@ async fn caches_keep_nearly_what_an_exact_order_would() {
 async fn a_late_hint_does_not_bring_back_what_a_cache_has_forgotten() {
     let (fixture, other) = (Fixture::new().await, Fixture::new().await);
     let cached = fixture.at(&cache(Eviction::Lru), "k");
-    let old = other.replica.mint(write(&cached, "old")).await.unwrap();
+    let old = other.replica.write(write(&cached, "old")).await.unwrap();
     let later_ms = fixture.clock.wall_ms() + 100;
     fixture.clock.set_wall_ms(later_ms);
     other.clock.set_wall_ms(later_ms);
@@ -223,7 +223,7 @@ async fn a_late_hint_does_not_bring_back_what_a_cache_has_forgotten() {
     replica.forget_caches(cached.partition()).await.unwrap();
     replica.merge(merge(&cached, &old.state)).await.unwrap();
     assert!(fixture.values(&cached).await.is_empty());
-    let new = other.replica.mint(write(&cached, "new")).await.unwrap();
+    let new = other.replica.write(write(&cached, "new")).await.unwrap();
     replica.merge(merge(&cached, &new.state)).await.unwrap();
     assert_eq!(fixture.values(&cached).await, ["new"]);
 }
@@ -247,7 +247,7 @@ async fn a_late_hint_does_not_bring_back_a_value_whose_successor_is_gone() {
         let pages = cache(Eviction::Lru);
         let cached = fixture.at(&pages, "k");
         fixture.replica.bound_caches(3_000).await.unwrap();
-        let old = other.replica.mint(write(&cached, "old")).await.unwrap();
+        let old = other.replica.write(write(&cached, "old")).await.unwrap();
         fixture.clock.set_wall_ms(fixture.clock.wall_ms() + 60_000);
         fixture.put(&cached, "new").await;
         if crashes {
@@ -280,7 +280,7 @@ async fn a_key_that_its_writer_loses_again_and_again_keeps_a_short_clock() {
         writer.clock.set_wall_ms(now_ms);
         let partition = cached.partition();
         writer.replica.forget_caches(partition).await.unwrap();
-        let minted = writer.replica.mint(write(&cached, value)).await.unwrap();
+        let minted = writer.replica.write(write(&cached, value)).await.unwrap();
         let sent = merge(&cached, &minted.state);
         keeper.replica.merge(sent).await.unwrap();
         assert_eq!(keeper.values(&cached).await, [value]);

@@ -46,7 +46,7 @@ async fn a_write_is_handed_out_before_the_log_and_held_only_after_it() {
     fixture.engine.hold();
     let minted = fixture
         .replica
-        .mint(write(&fixture.kv("k"), "v"))
+        .write(write(&fixture.kv("k"), "v"))
         .await
         .unwrap();
     let mut durable = minted.durable;
@@ -72,11 +72,11 @@ async fn the_writes_of_a_group_are_handed_out_together_after_its_last_operation(
     let fixture = Fixture::new().await;
     fixture.engine.hold();
     let first = write(&fixture.kv("other"), "v");
-    let first = fixture.replica.mint(first).await.unwrap();
+    let first = fixture.replica.write(first).await.unwrap();
     let key = fixture.kv("k");
     let wakes = Arc::new(Wakes::default());
     let waker = Waker::from(wakes.clone());
-    let mut minting = Box::pin(fixture.replica.mint(write(&key, "v")));
+    let mut minting = Box::pin(fixture.replica.write(write(&key, "v")));
     let polled = minting.as_mut().poll(&mut Context::from_waker(&waker));
     assert!(polled.is_pending(), "the log is busy");
     let seen = wakes.clone();
@@ -106,7 +106,7 @@ async fn who_looks_at_a_vnode_does_not_wait_for_a_disk_that_hangs() {
         fixture.put(&key, "v").await;
     }
     fixture.engine.hold();
-    let minted = fixture.replica.mint(write(&keys.next().unwrap(), "v"));
+    let minted = fixture.replica.write(write(&keys.next().unwrap(), "v"));
     let minted = timeout(Duration::from_millis(50), minted).await;
     let replica = fixture.replica.clone();
     #[expect(clippy::disallowed_methods, reason = "it would wait for a lock")]
@@ -122,13 +122,13 @@ async fn what_a_write_found_in_its_group_is_remembered_without_the_rest_of_the_r
     let fixture = Fixture::new().await;
     fixture.engine.hold();
     let other = write(&fixture.kv("other"), "v");
-    let other = fixture.replica.mint(other).await.unwrap();
+    let other = fixture.replica.write(other).await.unwrap();
     let (key, message) = (fixture.kv("k"), Bytes::from(vec![b'v'; 1 << 20]));
     let first = Write {
         content: Some(message.slice(..1)),
         ..write(&key, "")
     };
-    let mut both = [first, write(&key, "next")].map(|it| Box::pin(fixture.replica.mint(it)));
+    let mut both = [first, write(&key, "next")].map(|it| Box::pin(fixture.replica.write(it)));
     for minting in &mut both {
         begin(minting).await;
     }
@@ -150,12 +150,12 @@ async fn what_gathers_during_one_fsync_shares_the_next_and_sees_each_other() {
     fixture.engine.hold();
     let first = fixture
         .replica
-        .mint(write(&fixture.kv("other"), "v"))
+        .write(write(&fixture.kv("other"), "v"))
         .await
         .unwrap();
     let key = fixture.data("k");
     let mut later: Vec<_> = (0..5)
-        .map(|_| Box::pin(fixture.replica.mint(write(&key, "v"))))
+        .map(|_| Box::pin(fixture.replica.write(write(&key, "v"))))
         .collect();
     for minting in &mut later {
         begin(minting).await;
@@ -200,7 +200,7 @@ async fn others_do_not_wait_for_the_disk_with_a_key_that_left_memory() {
     fixture.engine.hold_reads(true);
     let before = fixture.engine.reads();
     let replica = fixture.replica.clone();
-    let cold = tokio::spawn(async move { replica.mint(write(&key, "w")).await });
+    let cold = tokio::spawn(async move { replica.write(write(&key, "w")).await });
     while fixture.engine.reads() < before + 2 {
         tokio::task::yield_now().await; // in memory first, then on the disk
     }
@@ -229,13 +229,13 @@ async fn writes_keep_their_order_while_the_durability_of_their_keyspace_changes(
     let buffered = fixture.at(&rules.into(), "k");
     fixture.engine.hold();
     let first = write(&fixture.kv("other"), "v");
-    let first = fixture.replica.mint(first).await.unwrap();
+    let first = fixture.replica.write(first).await.unwrap();
     let writes = [
         write(&buffered, "before"),
         write(&synced, "synced"),
         write(&buffered, "after"),
     ];
-    let mut group = writes.map(|write| Box::pin(fixture.replica.mint(write)));
+    let mut group = writes.map(|write| Box::pin(fixture.replica.write(write)));
     for minting in &mut group {
         begin(minting).await;
     }
@@ -267,7 +267,7 @@ async fn what_was_written_without_an_fsync_gets_one_before_it_counts_as_synced()
                 request_id: Some(request(1)),
                 ..write(address, "v")
             };
-            let minted = fixture.replica.mint(write).await.unwrap();
+            let minted = fixture.replica.write(write).await.unwrap();
             minted.durable.await.unwrap();
             minted.state
         };
@@ -294,7 +294,7 @@ async fn concurrent_writers_of_one_key_lose_nothing() {
     for _ in 0..50 {
         let (replica, write) = (fixture.replica.clone(), write(&key, "v"));
         writers.spawn(async move {
-            let minted = replica.mint(write).await.unwrap();
+            let minted = replica.write(write).await.unwrap();
             minted.durable.await.unwrap();
         });
     }
@@ -310,18 +310,18 @@ async fn a_full_queue_answers_at_once_that_nothing_happened() {
     fixture.engine.hold();
     let blocking = fixture
         .replica
-        .mint(write(&fixture.kv("k"), "v"))
+        .write(write(&fixture.kv("k"), "v"))
         .await
         .unwrap();
     let mut queued: Vec<_> = (0..3)
-        .map(|_| Box::pin(fixture.replica.mint(write(&fixture.kv("k"), "v"))))
+        .map(|_| Box::pin(fixture.replica.write(write(&fixture.kv("k"), "v"))))
         .collect();
     for minting in &mut queued {
         begin(minting).await;
     }
     let refused = fixture
         .replica
-        .mint(write(&fixture.kv("k"), "v"))
+        .write(write(&fixture.kv("k"), "v"))
         .await
         .unwrap_err();
     let error = RequestError::from(refused);
@@ -344,10 +344,10 @@ async fn what_nobody_waits_for_any_more_or_comes_too_late_is_not_begun() {
     fixture.engine.hold();
     let blocking = fixture
         .replica
-        .mint(write(&fixture.kv("other"), "v"))
+        .write(write(&fixture.kv("other"), "v"))
         .await
         .unwrap();
-    let mut abandoned = Box::pin(fixture.replica.mint(write(&fixture.kv("k"), "abandoned")));
+    let mut abandoned = Box::pin(fixture.replica.write(write(&fixture.kv("k"), "abandoned")));
     begin(&mut abandoned).await;
     drop(abandoned);
     let deadline = Instant::now() + Duration::from_millis(1);
@@ -355,7 +355,7 @@ async fn what_nobody_waits_for_any_more_or_comes_too_late_is_not_begun() {
         deadline,
         ..write(&fixture.kv("k"), "late")
     };
-    let mut late = Box::pin(fixture.replica.mint(late));
+    let mut late = Box::pin(fixture.replica.write(late));
     begin(&mut late).await;
     tokio::time::sleep_until(deadline).await;
     fixture.engine.release();
@@ -376,14 +376,14 @@ async fn after_a_failed_log_write_nothing_is_acknowledged_any_more() {
     fixture.put(&other, "before").await;
     let state = fixture.replica.read(&other).await.unwrap().unwrap();
     fixture.engine.fail_writes();
-    let minted = fixture.replica.mint(write(&key, "v")).await.unwrap();
+    let minted = fixture.replica.write(write(&key, "v")).await.unwrap();
     let error = minted.durable.await.unwrap_err();
     assert_eq!(
         (error.code(), error.outcome()),
         (ErrorCode::Unavailable, Outcome::Unknown)
     );
     assert!(fixture.replica.fatal().await.contains("fsync failed"));
-    let later = fixture.replica.mint(write(&key, "w")).await.unwrap_err();
+    let later = fixture.replica.write(write(&key, "w")).await.unwrap_err();
     assert_eq!(later, ReplicaError::Stopped { applied: false });
     let later = fixture
         .replica

@@ -18,12 +18,12 @@ async fn writes_at_the_same_time_share_a_log_write_and_cost_three_changes_each()
     let fixture = Fixture::new().await;
     fixture.engine.hold();
     let first = write(&fixture.data("first"), "v");
-    let first = fixture.replica.mint(first).await.unwrap();
+    let first = fixture.replica.write(first).await.unwrap();
     let (reads, syncs) = (fixture.engine.reads(), fixture.engine.syncs());
     let (changes, bytes) = fixture.engine.changed();
     let writes = (0..WRITES).map(|number| {
         let address = fixture.data(&format!("k{number}"));
-        fixture.replica.mint(Write {
+        fixture.replica.write(Write {
             content: Some(Bytes::from(vec![b'v'; VALUE_BYTES])),
             ..write(&address, "")
         })

@@ -16,7 +16,7 @@ async fn delete(fixture: &Fixture, key: &KeyAddress) {
         content: None,
         ..write(key, "")
     };
-    let minted = fixture.replica.mint(delete).await.unwrap();
+    let minted = fixture.replica.write(delete).await.unwrap();
     minted.durable.await.unwrap();
 }
 
@@ -37,7 +37,7 @@ async fn answers_unavailable(fixture: &Fixture, key: &KeyAddress) {
     let errors = [
         fixture.replica.read(key).await.unwrap_err(),
         fixture.replica.digest(key).await.unwrap_err(),
-        fixture.replica.mint(write(key, "new")).await.unwrap_err(),
+        fixture.replica.write(write(key, "new")).await.unwrap_err(),
         fixture
             .replica
             .merge(merge(key, &KeyState::new()))
@@ -68,7 +68,7 @@ async fn a_nearly_full_disk_refuses_values_but_takes_deletes_and_reads() {
     roomy.put(&key, "v").await;
     let state = roomy.replica.read(&key).await.unwrap().unwrap();
     let errors = [
-        fixture.replica.mint(write(&key, "v")).await.unwrap_err(),
+        fixture.replica.write(write(&key, "v")).await.unwrap_err(),
         fixture
             .replica
             .merge(merge(&key, &state))

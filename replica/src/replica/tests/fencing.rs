@@ -13,7 +13,7 @@ async fn an_older_epoch_is_refused_and_nothing_happens() {
     let fence = RingEpoch(EPOCH.0 - 1);
     let refused = fixture
         .replica
-        .mint(Write {
+        .write(Write {
             fence,
             ..write(&key, "v")
         })
@@ -41,7 +41,7 @@ async fn a_fence_that_rises_meanwhile_makes_the_outcome_unknown() {
     let fixture = Fixture::new().await;
     let key = fixture.kv("k");
     fixture.engine.hold();
-    let minted = fixture.replica.mint(write(&key, "v")).await.unwrap();
+    let minted = fixture.replica.write(write(&key, "v")).await.unwrap();
     // All vnodes exist already, so this writes nothing and does not wait for the delayed log.
     fixture
         .replica
@@ -69,7 +69,7 @@ async fn the_fence_never_falls() {
     fixture.replica.own(partitions(), EPOCH).await.unwrap();
     let refused = fixture
         .replica
-        .mint(write(&fixture.kv("k"), "v"))
+        .write(write(&fixture.kv("k"), "v"))
         .await
         .unwrap_err();
     assert!(matches!(refused, ReplicaError::StaleEpoch { .. }));
@@ -97,6 +97,6 @@ async fn a_partition_that_is_not_owned_answers_nothing() {
         }
     );
     assert_eq!(refused.code(), ErrorCode::Unavailable, "not absent");
-    assert!(fixture.replica.mint(write(&key, "w")).await.is_err());
+    assert!(fixture.replica.write(write(&key, "w")).await.is_err());
     assert_eq!(fixture.replica.vnodes().len(), partitions().len() - 1);
 }

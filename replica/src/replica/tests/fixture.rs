@@ -248,7 +248,7 @@ impl Fixture {
 
     /// Writes a value without a causal context, and waits until it is durable.
     pub(super) async fn put(&self, address: &KeyAddress, value: &'static str) -> VersionVector {
-        let minted = self.replica.mint(write(address, value)).await.unwrap();
+        let minted = self.replica.write(write(address, value)).await.unwrap();
         let clock = minted.clock.clone();
         minted.durable.await.unwrap();
         clock

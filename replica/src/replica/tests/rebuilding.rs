@@ -58,7 +58,7 @@ async fn what_was_given_up_is_unavailable_and_not_absent() {
     let errors = [
         replica.read(&key).await.unwrap_err(),
         replica.digest(&key).await.unwrap_err(),
-        replica.mint(write(&key, "new")).await.unwrap_err(),
+        replica.write(write(&key, "new")).await.unwrap_err(),
         replica.digests(key.partition(), None).await.unwrap_err(),
         replica
             .states(key.partition(), None, 1000)

@@ -45,7 +45,7 @@ impl Fixture {
             context,
             ..write(address, "")
         };
-        let minted = self.replica.mint(delete).await.unwrap();
+        let minted = self.replica.write(delete).await.unwrap();
         minted.durable.await.unwrap();
         self.replica.read(address).await.unwrap().unwrap()
     }
@@ -111,7 +111,7 @@ async fn keys_are_counted_at_once_without_the_deleted_ones() {
                 context: known.unwrap().context(),
                 ..write(&fixture.kv("a"), "")
             };
-            let minted = fixture.replica.mint(delete).await.unwrap();
+            let minted = fixture.replica.write(delete).await.unwrap();
             minted.durable.await.unwrap();
         }
         while after.is_some() {
@@ -183,17 +183,17 @@ async fn in_one_group_a_write_after_a_removal_finds_nothing_and_one_before_it_is
     fixture.engine.hold();
     let held_up = fixture
         .replica
-        .mint(write(&fixture.kv("other"), "v"))
+        .write(write(&fixture.kv("other"), "v"))
         .await
         .unwrap();
     let (mut gone, mut kept) = (
         Box::pin(remove(&first, digests[0])),
-        Box::pin(fixture.replica.mint(write(&second, "before"))),
+        Box::pin(fixture.replica.write(write(&second, "before"))),
     );
     assert!(futures::poll!(&mut gone).is_pending());
     assert!(futures::poll!(&mut kept).is_pending());
     let (mut after, mut changed) = (
-        Box::pin(fixture.replica.mint(write(&first, "after"))),
+        Box::pin(fixture.replica.write(write(&first, "after"))),
         Box::pin(remove(&second, digests[1])),
     );
     assert!(futures::poll!(&mut after).is_pending());
@@ -266,7 +266,7 @@ async fn a_merge_that_waited_past_its_deadline_is_refused() {
     let state = fixture.deleted(&key).await;
     // A write is delayed in the log, and the merge waits behind it.
     fixture.engine.hold();
-    let held_up = fixture.replica.mint(write(&other, "v")).await.unwrap();
+    let held_up = fixture.replica.write(write(&other, "v")).await.unwrap();
     let deadline = Instant::now() + Duration::from_millis(50);
     let late = fixture.kv("late");
     let mut merged = Box::pin(fixture.replica.merge(Merge {
@@ -286,7 +286,7 @@ async fn an_expired_value_leaves_its_dot_and_a_late_copy_does_not_bring_it_back(
     let fixture = Fixture::new().await;
     let key = fixture.kv("k");
     let ttl = Some(TimeToLive::from_seconds(60).unwrap());
-    let minted = fixture.replica.mint(Write {
+    let minted = fixture.replica.write(Write {
         ttl,
         ..write(&key, "value")
     });
@@ -485,7 +485,7 @@ async fn a_removal_takes_the_key_out_of_the_hash_tree_in_the_same_write() {
     fixture.put(&kept, "value").await;
     let mut expiring = write(&dropped, "value");
     expiring.ttl = Some(TimeToLive::from_seconds(1).unwrap());
-    let minted = fixture.replica.mint(expiring).await.unwrap();
+    let minted = fixture.replica.write(expiring).await.unwrap();
     minted.durable.await.unwrap();
     let digest = fixture.deleted(&gone).await.record_digest();
     assert_eq!(fixture.check_trees().await, 3, "and is in memory from here");

@@ -17,7 +17,7 @@ async fn a_clean_restart_goes_on_under_the_same_epochs() {
     fixture.put(&key, "v").await;
     let (before, generation) = (fixture.replica.vnodes(), fixture.replica.generation());
     fixture.replica.stop().await.unwrap();
-    let refused = fixture.replica.mint(write(&key, "w")).await.unwrap_err();
+    let refused = fixture.replica.write(write(&key, "w")).await.unwrap_err();
     assert_eq!(refused, ReplicaError::Stopped { applied: false });
     let fixture = fixture.restart().await;
     assert_eq!(fixture.replica.vnodes(), before);
@@ -60,7 +60,7 @@ async fn a_crash_ends_all_epochs_but_not_the_identity_of_a_vnode() {
         assert_eq!(before.vnode_id, after.vnode_id);
         assert!(after.min_valid_epoch > before.min_valid_epoch);
     }
-    let minted = fixture.replica.mint(write(&key, "w")).await.unwrap();
+    let minted = fixture.replica.write(write(&key, "w")).await.unwrap();
     let epochs: Vec<_> = minted
         .state
         .siblings()
@@ -164,7 +164,7 @@ async fn a_vnode_that_has_used_up_its_key_epochs_is_to_be_rebuilt() {
     assert_eq!(status.epochs_left, 4, "people can see it come");
     let keys = (0..).map(|number| fixture.kv(&format!("k{number}")));
     for key in keys.filter(|key| key.partition() == partition).take(10) {
-        if let Err(error) = fixture.replica.mint(write(&key, "v")).await {
+        if let Err(error) = fixture.replica.write(write(&key, "v")).await {
             assert!(
                 matches!(error, ReplicaError::VnodeUnsound { .. }),
                 "{error}"
@@ -182,7 +182,7 @@ async fn a_vnode_with_few_key_epochs_goes_on_under_a_new_id_with_its_data() {
     let key = fixture.kv("k");
     let fixture = with_record(fixture, key.partition(), u32::MAX - 4).await;
     let replica = &fixture.replica;
-    let minted = replica.mint(write(&key, "v")).await.unwrap();
+    let minted = replica.write(write(&key, "v")).await.unwrap();
     let before = replica.vnodes();
     replica.rename_spent_vnodes().await.unwrap();
     for (before, after) in before.iter().zip(replica.vnodes()) {
@@ -196,7 +196,7 @@ async fn a_vnode_with_few_key_epochs_goes_on_under_a_new_id_with_its_data() {
         .filter(|it| it.partition() == key.partition())
         .take(10)
     {
-        replica.mint(write(&other, "v")).await.unwrap();
+        replica.write(write(&other, "v")).await.unwrap();
     }
     assert_eq!(
         replica.read(&key).await.unwrap().as_ref(),

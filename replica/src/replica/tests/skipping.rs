@@ -41,7 +41,7 @@ async fn each_scan_reads_around_a_tombstone_until_it_is_gone() {
         context: fixture.put(&key, "v").await,
         ..write(&key, "")
     };
-    let minted = fixture.replica.mint(delete).await.unwrap();
+    let minted = fixture.replica.write(delete).await.unwrap();
     minted.durable.await.unwrap();
     for _ in 0..3 {
         let (read, found) = fixture.read_and_found().await;

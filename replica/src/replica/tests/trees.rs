@@ -61,7 +61,7 @@ async fn a_tree_is_that_of_the_data_whatever_wrote_it() {
         content: None,
         ..write(&fixture.kv("key-2"), "")
     };
-    let minted = fixture.replica.mint(delete).await.unwrap();
+    let minted = fixture.replica.write(delete).await.unwrap();
     minted.durable.await.unwrap();
     let elsewhere = Fixture::new().await;
     elsewhere.fill(10..30).await;

@@ -22,7 +22,7 @@ async fn blind_writes_are_siblings_and_a_context_replaces_what_it_saw() {
     };
     fixture
         .replica
-        .mint(next)
+        .write(next)
         .await
         .unwrap()
         .durable
@@ -44,7 +44,7 @@ async fn last_writer_wins_with_a_version_that_grows_even_if_the_wall_clock_goes_
         if step == 2500 {
             fixture.clock.set_wall_ms(NOW_MS - 400);
         }
-        let minted = fixture.replica.mint(write(&key, "v")).await.unwrap();
+        let minted = fixture.replica.write(write(&key, "v")).await.unwrap();
         assert!(minted.version > last, "step {step}");
         assert_eq!(minted.version, version_of(&minted.state));
         assert_eq!(minted.state.siblings().len(), 1);
@@ -60,8 +60,8 @@ async fn a_retry_gets_its_first_answer_and_makes_no_sibling() {
         request_id: Some(request(number)),
         ..write(&key, "v")
     };
-    let first = fixture.replica.mint(send(1)).await.unwrap();
-    let retry = fixture.replica.mint(send(1)).await.unwrap();
+    let first = fixture.replica.write(send(1)).await.unwrap();
+    let retry = fixture.replica.write(send(1)).await.unwrap();
     assert!(retry.replayed && !first.replayed);
     assert_eq!((&retry.clock, retry.version), (&first.clock, first.version));
     assert_eq!(fixture.values(&key).await, ["v"]);
@@ -72,13 +72,13 @@ async fn a_retry_gets_its_first_answer_and_makes_no_sibling() {
     };
     fixture
         .replica
-        .mint(replace)
+        .write(replace)
         .await
         .unwrap()
         .durable
         .await
         .unwrap();
-    let late = fixture.replica.mint(send(1)).await.unwrap();
+    let late = fixture.replica.write(send(1)).await.unwrap();
     assert_eq!((late.replayed, late.version), (true, first.version));
     late.durable.await.unwrap();
     assert_eq!(fixture.values(&key).await, ["w"]);
@@ -94,10 +94,10 @@ async fn a_delete_leaves_a_tombstone_also_when_it_is_repeated() {
         context: seen,
         ..write(&key, "")
     };
-    let deleted = fixture.replica.mint(delete.clone()).await.unwrap();
+    let deleted = fixture.replica.write(delete.clone()).await.unwrap();
     let again = fixture
         .replica
-        .mint(Write {
+        .write(Write {
             context: deleted.clock,
             ..delete
         })
@@ -118,7 +118,7 @@ async fn time_to_live_is_absolute_and_hides_the_value_when_over() {
     let ttl = Some(TimeToLive::from_seconds(60).unwrap());
     let minted = fixture
         .replica
-        .mint(Write {
+        .write(Write {
             ttl,
             ..write(&key, "v")
         })
@@ -147,7 +147,7 @@ async fn too_many_siblings_are_refused_by_the_minter_but_never_by_a_merge() {
     for _ in 0..SIBLINGS_MAX {
         fixture.put(&full, "v").await;
     }
-    let refused = fixture.replica.mint(write(&full, "v")).await.unwrap_err();
+    let refused = fixture.replica.write(write(&full, "v")).await.unwrap_err();
     assert!(matches!(
         refused,
         ReplicaError::NotMinted(MintError::SiblingLimit { .. })
@@ -214,14 +214,14 @@ async fn a_remembered_request_from_the_future_is_refused_as_well() {
         request_id: Some(request(1)),
         ..write(&key, "future")
     };
-    let future = ahead.replica.mint(named).await.unwrap();
+    let future = ahead.replica.write(named).await.unwrap();
     // Another replica, which does not have this value, overwrites it. Only the remembered request of the old write
     // remains.
     let over = Write {
         context: future.clock.clone(),
         ..write(&key, "now")
     };
-    let mut state = KeyState::clone(&right.replica.mint(over).await.unwrap().state);
+    let mut state = KeyState::clone(&right.replica.write(over).await.unwrap().state);
     state.sync(&future.state);
     assert_eq!(state.max_stamp(), Some(HlcStamp::at_ms(NOW_MS)));
     let refused = other.replica.merge(merge(&key, &state)).await.unwrap_err();
@@ -247,7 +247,7 @@ async fn clocks_that_were_all_set_back_keep_nobody_from_writing() {
     other.replica.merge(merge(&key, &state)).await.unwrap();
     assert_eq!(other.values(&key).await, ["set right"]);
     let fresh = fixture.data("another");
-    let minted = fixture.replica.mint(write(&fresh, "v")).await.unwrap();
+    let minted = fixture.replica.write(write(&fresh, "v")).await.unwrap();
     let stamp = minted.state.max_stamp();
     assert_eq!(stamp, Some(HlcStamp::at_ms(NOW_MS)), "not ahead of it");
 }
@@ -261,14 +261,14 @@ async fn who_doubts_its_clock_stamps_nothing_drops_nothing_and_takes_what_others
         ttl,
         ..write(&key, "v")
     };
-    let minted = other.replica.mint(short).await.unwrap();
+    let minted = other.replica.write(short).await.unwrap();
     fixture.clock.set_doubtful(true);
     fixture
         .replica
         .merge(merge(&key, &minted.state))
         .await
         .unwrap();
-    let refused = fixture.replica.mint(write(&key, "w")).await.unwrap_err();
+    let refused = fixture.replica.write(write(&key, "w")).await.unwrap_err();
     assert!(
         matches!(refused, ReplicaError::ClockInDoubt(_)),
         "{refused}"
@@ -307,7 +307,7 @@ async fn a_clock_that_leaps_between_two_readings_stamps_no_write() {
     for readings in 0..6 {
         let fixture = Fixture::new().await;
         fixture.clock.leap_after(readings);
-        match fixture.replica.mint(write(&fixture.data("k"), "v")).await {
+        match fixture.replica.write(write(&fixture.data("k"), "v")).await {
             Ok(minted) => assert_eq!(minted.state.max_stamp(), Some(HlcStamp::at_ms(NOW_MS))),
             Err(error) => assert!(matches!(error, ReplicaError::ClockInDoubt(_)), "{error}"),
         }
@@ -323,7 +323,7 @@ async fn a_clock_that_leaps_between_two_readings_drops_no_value() {
             ttl: Some(TimeToLive::from_seconds(60).unwrap()),
             ..write(&key, "v")
         };
-        fixture.replica.mint(short).await.unwrap();
+        fixture.replica.write(short).await.unwrap();
         fixture.clock.leap_after(readings);
         let reclaimed = fixture.replica.reclaim(drop_expired(&key)).await;
         let is_dropped = matches!(reclaimed, Ok(Reclaimed::Dropped { values: 1.., .. }));
@@ -359,7 +359,7 @@ async fn what_is_sent_to_other_owners_is_the_resulting_state() {
     let fixture = Fixture::new().await;
     let minted = fixture
         .replica
-        .mint(write(&fixture.kv("k"), "v"))
+        .write(write(&fixture.kv("k"), "v"))
         .await
         .unwrap();
     assert_eq!(
@@ -397,7 +397,7 @@ async fn what_concurrent_values_began_with_outlives_other_writes() {
     assert_eq!(fixture.replica.ancestries(&calm).len(), 1);
     for number in 0..2000 {
         let other = fixture.kv(&format!("other-{number}"));
-        fixture.replica.mint(write(&other, "v")).await.unwrap();
+        fixture.replica.write(write(&other, "v")).await.unwrap();
     }
     let remembered = fixture.replica.ancestries(&torn);
     let found = remembered.iter().map(|write| write.found.is_some());
@@ -413,7 +413,7 @@ async fn large_values_are_not_remembered_after_they_were_replaced() {
         content: Some(Bytes::from(vec![b'v'; 100_000])),
         ..write(&key, "")
     };
-    fixture.replica.mint(large).await.unwrap();
+    fixture.replica.write(large).await.unwrap();
     fixture.put(&key, "small").await;
     assert_eq!(fixture.replica.ancestries(&key).len(), 1);
 }

@@ -133,7 +133,7 @@ async fn a_lease_is_not_taken_back_by_an_earlier_one_that_is_written_with_it() {
     let fixture = Fixture::new().await;
     fixture.engine.hold();
     let other = write(&fixture.kv("other"), "v");
-    let first = fixture.replica.mint(other).await.unwrap();
+    let first = fixture.replica.write(other).await.unwrap();
     // These two steps wait in the queue while the first write is delayed, and so form one group.
     let mut accepting = Box::pin(ask(&fixture, accept(ballot(0))));
     let prepare = ProposalStep::Prepare(ballot(3 * SECOND));

@@ -160,7 +160,7 @@ impl Vnodes {
     ///
     /// If a node joins a partition by a move but has an old replica of it, that one is released. The replica for the
     /// move is created after the old one is erased: see [`Self::erase`].
-    pub(in crate::replica) fn hold(
+    pub(in crate::replica) fn set_partitions(
         &self,
         engine: &dyn Engine,
         randomness: &dyn Randomness,

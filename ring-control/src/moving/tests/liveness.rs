@@ -334,7 +334,7 @@ fn no_copy_moves_back_and_forth_while_surplus_copies_have_to_wait() {
     };
     story.lost.insert(story.world.disk(2).id);
     story.world.wipe(2);
-    let is_late = |it: &Move| it.stage == Stage::Commit && it.partition() == PartitionId(7);
+    let is_late = |mv: &Move| mv.stage == Stage::Commit && mv.partition() == PartitionId(7);
     let has_come = (0..MAX_ROUNDS).any(|_| {
         story.tick();
         story.world.ring.moves().iter().any(is_late)

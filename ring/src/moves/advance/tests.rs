@@ -2,7 +2,7 @@ use super::*;
 use crate::document::PlacementDocument;
 use crate::epoch::RingEpoch;
 use crate::moves::plan::{Desired, next_batch};
-use crate::moves::{MoveLimits, MoveReport, NodeReport, PlannedMove};
+use crate::moves::{MoveLimits, MoveReport, NodeEvidence, PlannedMove};
 use crate::partition::{PartitionId, ReplicationFactor};
 use crate::placement::tests::document;
 
@@ -53,9 +53,9 @@ impl Story {
             placement,
         };
         for node in 0..4 {
-            let report = NodeReport {
+            let report = NodeEvidence {
                 standing: Standing::Alive,
-                acked: RingEpoch(0),
+                acknowledged: RingEpoch(0),
                 moves: vec![MoveReport::new(story.id())],
             };
             let id = story.node(node);
@@ -72,7 +72,7 @@ impl Story {
             assert!(story.goes_on());
         }
         for report in story.evidence.0.values_mut() {
-            report.acked = RingEpoch(0);
+            report.acknowledged = RingEpoch(0);
             report.moves = vec![MoveReport::new(report.moves[0].id)];
         }
         story
@@ -98,7 +98,7 @@ impl Story {
     fn ack(&mut self, nodes: &[usize]) {
         for node in nodes {
             let (id, epoch) = (self.node(*node), self.placement.epoch());
-            self.evidence.0.get_mut(&id).unwrap().acked = epoch;
+            self.evidence.0.get_mut(&id).unwrap().acknowledged = epoch;
         }
     }
 

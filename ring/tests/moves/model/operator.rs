@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use annulus_ring::{Change, NodeReport, PlannedMove, Rules, Stage, Standing, advance};
+use annulus_ring::{Change, NodeEvidence, PlannedMove, Rules, Stage, Standing, advance};
 
 use super::{JOINER, Kind, P, World};
 
 impl World {
     pub(super) fn poll(&mut self, node: usize) {
         let replica = &self.replicas[node];
-        let mut report = NodeReport {
+        let mut report = NodeEvidence {
             standing: replica.standing,
-            acked: replica.acked,
+            acknowledged: replica.acknowledged,
             moves: replica.report.clone().into_iter().collect(),
         };
         if report.standing != Standing::Alive {
@@ -45,7 +45,7 @@ impl World {
     }
 
     pub(super) fn begin(&mut self) {
-        if self.acked == 0 {
+        if self.acknowledged == 0 {
             return;
         }
         let lost = self.kind == Kind::Replace;

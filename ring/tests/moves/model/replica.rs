@@ -64,7 +64,7 @@ impl World {
             Mistake::OnlyCheckAfter | Mistake::NeitherWaitNorCheckAfter
         );
         if ignores || !waits {
-            replica.acked = replica.held;
+            replica.acknowledged = replica.held;
         }
     }
 
@@ -119,7 +119,7 @@ impl World {
         if self.replicas[source].held < self.replicas[node].held {
             self.learn(source, self.replicas[node].held);
         }
-        let allowed = self.replicas[source].acked >= mv.since;
+        let allowed = self.replicas[source].acknowledged >= mv.since;
         if allowed || self.mistake == Mistake::SnapshotBeforeBarrier {
             let data = self.replicas[source].data;
             self.replicas[node].snapshots.push((source, data));
@@ -138,7 +138,7 @@ impl World {
             return;
         }
         let source = sources[self.below(sources.len())];
-        if !self.is_alive(source) || self.replicas[source].acked < mv.since {
+        if !self.is_alive(source) || self.replicas[source].acknowledged < mv.since {
             return;
         }
         if mv.add.is_none() {
@@ -149,7 +149,7 @@ impl World {
     }
 
     pub(super) fn drain(&mut self, node: usize, mv: &Move) {
-        if self.replicas[node].acked < mv.since {
+        if self.replicas[node].acknowledged < mv.since {
             return;
         }
         let new = self.at(self.replicas[node].held).new_owners(P);

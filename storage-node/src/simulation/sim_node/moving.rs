@@ -1,19 +1,19 @@
 //! Progress of moves on a simulated node.
 
 use annulus_cluster::moves::MoveReport as Reported;
-use annulus_ring::{MoveReport, NodeReport, RingEpoch, Standing, Streamed};
+use annulus_ring::{MoveReport, NodeEvidence, RingEpoch, Standing, Streamed};
 
 use super::SimNode;
 
 impl SimNode {
     /// Returns the node's report on moves, as the operator gets it (`GetMoves`); `None` while it is down.
-    pub fn moves_report(&self) -> Option<NodeReport> {
+    pub fn moves_report(&self) -> Option<NodeEvidence> {
         let running = self.running.lock().clone()?;
         // Read first, because the acknowledged epoch can only grow.
-        let acked = running.parts.placement.acknowledged();
-        Some(NodeReport {
+        let acknowledged = running.parts.placement.acknowledged();
+        Some(NodeEvidence {
             standing: Standing::Alive,
-            acked,
+            acknowledged,
             moves: running
                 .components
                 .moves

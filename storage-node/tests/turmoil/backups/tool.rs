@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_backup::{
-    Catalogue, Checkpoints, Cluster, Kept, Keys, Making, Manifest, Nodes, Rate, Reading, Store,
+    Catalogue, Checkpoints, Cluster, Kept, Keys, Manifest, NewBackup, Nodes, Rate, Reading, Store,
     restore,
 };
 use annulus_causality::KeyState;
@@ -128,7 +128,7 @@ impl Tool {
 
     /// Makes a backup that begins at this time of the simulation.
     pub(super) async fn back_up(self, began: Duration, rate: Option<u64>) -> Result<Manifest> {
-        let making = Making {
+        let making = NewBackup {
             store: &self.store,
             catalogue: &Catalogue::read(&self.store).await?,
             nodes: &Nodes::of(self.from.clone(), &()).await?,

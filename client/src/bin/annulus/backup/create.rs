@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_backup::{
-    Catalogue, Made, Making, Manifest, Nodes, Rate, Removed, Store, VARIABLE, remove_older,
+    Catalogue, Made, Manifest, NewBackup, Nodes, Rate, Removed, Store, VARIABLE, remove_older,
 };
 use anyhow::bail;
 use serde::Serialize;
@@ -121,7 +121,7 @@ pub(super) async fn run(
     let nodes = Nodes::of(reached, &progress).await?;
     let (cluster, key) = (nodes.origin().await, store.keys().fingerprint());
     let last_verified_ms = catalogue.last_verified_ms(&cluster, key.as_deref());
-    let making = Making {
+    let making = NewBackup {
         store: &store,
         catalogue: &catalogue,
         nodes: &nodes,

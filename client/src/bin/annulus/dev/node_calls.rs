@@ -67,7 +67,7 @@ async fn moves(address: &str) -> Option<MovesReport> {
     // A report that can't be read is dropped; its move counts as not begun.
     let moves = answer.moves.iter().flat_map(MoveReport::try_from);
     Some(MovesReport {
-        acked: RingEpoch(answer.acked_epoch),
+        acknowledged: RingEpoch(answer.acked_epoch),
         moves: moves.map(progress).collect(),
     })
 }
