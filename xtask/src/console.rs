@@ -18,7 +18,7 @@ pub(crate) fn test() -> Result<()> {
         println!("left out: there is no Node.js here");
         return Ok(());
     }
-    let folder = root().join("console/tests");
+    let folder = root().join("storage-node/console/tests");
     let entries = fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))?;
     let mut files = Vec::new();
     for entry in entries {
@@ -41,7 +41,7 @@ pub(crate) fn test() -> Result<()> {
 pub(crate) fn in_browser() -> Result<()> {
     let axe = tools::axe()?;
     for file in ["look.test.mjs", "pages.test.mjs"] {
-        let file = Path::new("console/tests/browser").join(file);
+        let file = Path::new("storage-node/console/tests/browser").join(file);
         let mut tests = node();
         tests.arg("--test").arg(file);
         // Without axe, the test that needs it reports that.
@@ -68,7 +68,7 @@ pub(crate) fn take_pictures() -> Result<()> {
     let all = target().join("pictures");
     execute(
         node()
-            .arg("console/tests/browser/pictures.mjs")
+            .arg("storage-node/console/tests/browser/pictures.mjs")
             .arg(&all)
             .arg("docs/console.png"),
     )

@@ -9,7 +9,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Ring } from '../../../console/tests/browser/ring.mjs';
+import { Ring } from '../../../storage-node/console/tests/browser/ring.mjs';
 
 const FILES = fileURLToPath(new URL('../files/monitoring/', import.meta.url));
 

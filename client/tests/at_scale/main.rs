@@ -20,7 +20,7 @@ mod dev_process;
 mod failing_backups;
 mod group;
 mod load;
-#[path = "../../../e2e/src/long_way.rs"]
+#[path = "../../../e2e/kubernetes/src/long_way.rs"]
 #[allow(unreachable_pub, reason = "it is a part of a library there")]
 mod long_way;
 mod sites;

@@ -21,7 +21,7 @@ const SERVED: &str = "/console/";
 
 macro_rules! files {
     ($($path:literal),+ $(,)?) => {
-        &[$(($path, include_str!(concat!("../../../console/", $path)))),+]
+        &[$(($path, include_str!(concat!("../../console/", $path)))),+]
     };
 }
 
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_console_is_served_and_all_together_are_small() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../console");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let mut there = files_in(&folder);
         there.sort();
         let mut served: Vec<_> = FILES.iter().map(|(path, _)| folder.join(path)).collect();

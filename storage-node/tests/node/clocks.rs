@@ -4,9 +4,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SOURCES: [&str; 3] = [
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../faults/src/wall_clock.c"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../faults/src/hanging_disk.c"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../faults/src/bad_sector.c"),
+    concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../e2e/faults/src/wall_clock.c"
+    ),
+    concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../e2e/faults/src/hanging_disk.c"
+    ),
+    concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../e2e/faults/src/bad_sector.c"
+    ),
 ];
 
 /// Offsets that a process adds to the machine's clocks, in milliseconds.

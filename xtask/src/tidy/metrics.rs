@@ -8,10 +8,7 @@ use super::{Finding, Source};
 
 /// Prefixes of metric names, with the files in which the metrics are registered.
 const KINDS: [(&str, &[&str]); 2] = [
-    (
-        "annulus_node_",
-        &["replica/src", "cluster/src", "storage-node/src"],
-    ),
+    ("annulus_node_", &["storage-node"]),
     ("annulus_operator_", &["operator/src"]),
 ];
 

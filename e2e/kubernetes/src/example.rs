@@ -20,7 +20,7 @@ read -r _ _ address _ <&3
 
 /// Applies `docs/examples/orders.yaml` in the default namespace and uses the cluster. Running it again is harmless.
 pub fn serve(lab: &Lab) -> Result<()> {
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/orders.yaml");
+    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/examples/orders.yaml");
     run(lab.command("kubectl").args(["apply", "-f"]).arg(&manifest))?;
     let wait = [
         "wait",

@@ -1,5 +1,5 @@
 // The pages as they are in the tree, so that a change is seen without a build. Before a node that runs:
-// `node console/tests/browser/tree.mjs 127.0.0.1:9701`
+// `node storage-node/console/tests/browser/tree.mjs 127.0.0.1:9701`
 
 import { readFile } from 'node:fs/promises';
 import { createServer, request } from 'node:http';

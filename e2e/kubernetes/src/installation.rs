@@ -43,7 +43,7 @@ pub fn install(lab: &Lab, tag: &str) -> Result<()> {
 
 /// Returns the path of the operator's chart.
 pub fn operator_chart() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/annulus-operator")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../charts/annulus-operator")
 }
 
 /// Returns an annotation that changes with the operator's image, so that Kubernetes notices a new image under the same
@@ -60,7 +60,7 @@ fn image_annotation(tag: &str) -> Result<String> {
 /// Returns Cargo's target directory, which also contains the archives from `e2e/lab/image`.
 pub(crate) fn target_directory() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target"),
+        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"),
         PathBuf::from,
     )
 }

@@ -4,7 +4,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::cluster::{Ask, Cluster};
 
-#[path = "../../../../storage-node/tests/long_clock/mod.rs"]
+#[path = "../../../../tests/long_clock/mod.rs"]
 mod long_clock;
 
 use long_clock::{ACTORS, written_by};

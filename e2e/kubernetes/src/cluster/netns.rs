@@ -15,7 +15,7 @@ pub struct Netns {
 impl Netns {
     /// Returns the lab, or the list of what this machine lacks for it.
     pub(super) fn find() -> Result<Self, String> {
-        let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("lab/lab");
+        let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../lab/lab");
         let check = Command::new(&script)
             .arg("check")
             .output()

@@ -6,7 +6,7 @@ mod costs;
 mod damage;
 mod fencing;
 mod fixture;
-#[path = "../../../../storage-node/tests/one_node/mod.rs"]
+#[path = "../../../../tests/one_node/mod.rs"]
 mod one_node;
 mod rebuilding;
 mod reclaiming;

@@ -10,11 +10,11 @@ use super::cluster::{Ask, Cluster};
 use crate::components::Job;
 use crate::peer::Grant;
 
-#[path = "../../../../storage-node/tests/hostile/any_message.rs"]
+#[path = "../../../../tests/hostile/any_message.rs"]
 pub(super) mod any_message;
-#[path = "../../../../storage-node/tests/hostile/killers.rs"]
+#[path = "../../../../tests/hostile/killers.rs"]
 mod killers;
-#[path = "../../../../storage-node/tests/hostile/panics.rs"]
+#[path = "../../../../tests/hostile/panics.rs"]
 mod panics;
 
 use any_message::AnyMessage;

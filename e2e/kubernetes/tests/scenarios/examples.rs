@@ -17,15 +17,15 @@ use kube::{
 };
 use serde_json::{Value, json};
 
-const PAGE: &str = include_str!("../../../docs/operations/manifest.md");
-const CRD: &str = include_str!("../../../crds/kvclusters.yaml");
-const CHART: &str = include_str!("../../../charts/annulus-cluster/templates/kvcluster.yaml");
+const PAGE: &str = include_str!("../../../../docs/operations/manifest.md");
+const CRD: &str = include_str!("../../../../crds/kvclusters.yaml");
+const CHART: &str = include_str!("../../../../charts/annulus-cluster/templates/kvcluster.yaml");
 /// Time that the API server may take to apply a new role.
 const NOTICE: Duration = Duration::from_secs(30);
 
 /// Returns the manifests in `docs/examples`.
 fn examples() -> Result<Vec<DynamicObject>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/examples");
     let mut examples = Vec::new();
     for file in fs::read_dir(folder).context("read docs/examples")? {
         let path = file?.path();

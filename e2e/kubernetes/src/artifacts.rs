@@ -34,7 +34,7 @@ const KINDS: [(&str, &str, &str); 13] = [
 /// Writes all evidence to `e2e/artifacts/<scenario>/`, replacing that of an earlier run.
 pub async fn write(namespace: &TestNamespace, scenario: &str) -> Result<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("artifacts")
+        .join("../artifacts")
         .join(scenario);
     if directory.exists() {
         std::fs::remove_dir_all(&directory)

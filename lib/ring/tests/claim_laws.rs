@@ -1,4 +1,4 @@
-//! Tests of the laws of placement (`ring/src/claim.rs`) on generated clusters: 1 to 40 nodes, 1 to 6 zones, capacities
+//! Tests of the laws of placement (`src/claim.rs`) on generated clusters: 1 to 40 nodes, 1 to 6 zones, capacities
 //! 1 to 4, 16 to 1024 partitions.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
