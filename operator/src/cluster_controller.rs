@@ -101,7 +101,6 @@ use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
 use crate::cluster_controller::former_pools::with_former_pools;
 use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
 use crate::cluster_controller::kept_claims::{name_before_owning, name_until_released};
-use crate::cluster_controller::orphaned_pods::orphaned_pod;
 pub(crate) use crate::cluster_controller::ownership::is_left_over;
 pub(crate) use crate::cluster_controller::safe::Safe;
 use crate::cluster_controller::scale::scaled;
@@ -207,10 +206,6 @@ async fn run<N: NodeClient>(
         confirm_named(valid, &context.client).await;
         let named = Box::pin(name_before_owning(cluster, valid, &context.client)).await;
         round.errors.extend(named.err());
-        if let Some(orphaned) = orphaned_pod(cluster, &world) {
-            valid.rollout.paused = true; // a node that restarts alone would be cut off
-            round.errors.push(orphaned);
-        }
         match certify(valid, &mut world, context).await {
             Ok(certified) => round.certified = certified,
             Err(error) => round.errors.push(error),

@@ -105,7 +105,7 @@ pub struct Origin {
     #[serde(rename = "cluster")]
     pub id: Uuid,
     /// Name of the cluster, on Kubernetes `namespace/name`.
-    /// Empty if it has none, or if an earlier program wrote the file.
+    /// Empty if it has none.
     #[serde(
         rename = "cluster_name",
         default,
@@ -130,8 +130,8 @@ pub(crate) struct PartitionList {
     pub(crate) partition: u16,
     /// Pages in ascending order of their slices.
     pub(crate) pages: Vec<Page>,
-    /// Hash of the pages as JSON. `None`: the list was written before there were seals.
-    seal: Option<ObjectName>,
+    /// Hash of the pages as JSON.
+    seal: ObjectName,
 }
 
 impl PartitionList {
@@ -148,7 +148,7 @@ impl PartitionList {
 
     /// Returns whether the pages are known to be as they were written, without a manifest that says so.
     pub(crate) fn is_sealed(&self) -> bool {
-        self.seal.is_some() && self.seal == seal_of(&self.pages)
+        self.seal == seal_of(&self.pages)
     }
 
     /// Returns the folder with the lists of a backup.
@@ -167,16 +167,15 @@ impl PartitionList {
     }
 }
 
-fn seal_of(pages: &[Page]) -> Option<ObjectName> {
-    Some(ObjectName::of(&serde_json::to_vec(pages).ok()?))
+fn seal_of(pages: &[Page]) -> ObjectName {
+    ObjectName::of(&serde_json::to_vec(pages).expect("pages are plain data"))
 }
 
 /// Manifest of a backup: its metadata and the hashes of its partition lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub(crate) format: u32,
-    /// Hash of the manifest's own text, computed with zeros in this field. `None`: the manifest was written before
-    /// there were seals.
+    /// Hash of the manifest's own text, computed with zeros in this field. `None`: it is not written yet.
     pub(crate) seal: Option<ObjectName>,
     /// Name of the backup. Names sort by age.
     pub id: String,
@@ -238,11 +237,12 @@ impl Manifest {
     /// Reads a manifest and checks its seal. `path` appears in error messages.
     pub(crate) fn read(path: &str, content: &[u8]) -> anyhow::Result<Self> {
         let manifest: Self = read(path, content)?;
-        if let Some(seal) = manifest.seal {
+        let is_sealed = manifest.seal.is_some_and(|seal| {
             let text = with_seal(&String::from_utf8_lossy(content), seal, UNSEALED);
-            if ObjectName::of(text.as_bytes()) != seal {
-                bail!("{path} is damaged: it is not what was written");
-            }
+            ObjectName::of(text.as_bytes()) == seal
+        });
+        if !is_sealed {
+            bail!("{path} is damaged: it is not what was written");
         }
         Ok(manifest)
     }
@@ -306,17 +306,15 @@ mod tests {
     fn lists_are_a_stored_format() {
         let text = serde_json::to_string(&list()).unwrap();
         let hash = "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262";
-        let older = format!(
+        let unsealed = format!(
             r#"{{"format":1,"cluster":"00000000-0000-0000-0000-000000000009","partition":7,"pages":[{{"slices":{{"start":0,"end":4096}},"sum":{{"hash":18446744073709551615,"keys":2}},"keys":{{"kv":1}},"objects":[{{"name":"{hash}","bytes":7,"records":2}}]}}]}}"#
         );
         let seal = "d7c35cdee3796684674a8d35bef5193834576662afdda80b14decab584855b2c";
         assert_eq!(
             text,
-            older.replace("]}]}", &format!(r#"]}}],"seal":"{seal}"}}"#))
+            unsealed.replace("]}]}", &format!(r#"]}}],"seal":"{seal}"}}"#))
         );
         assert_eq!(read::<PartitionList>("x", text.as_bytes()).unwrap(), list());
-        let older = read::<PartitionList>("x", older.as_bytes()).unwrap();
-        assert!(older.pages == list().pages && !older.is_sealed());
     }
 
     #[test]
@@ -341,14 +339,8 @@ mod tests {
         for at in 0..text.len() {
             let mut damaged = text.to_vec();
             damaged[at] ^= 1;
-            // If the damage hit the seal's field name, the manifest looks like one from before there were seals;
-            // everything else must be intact.
-            if let Ok(read) = Manifest::read("x", &damaged) {
-                assert_eq!(read, manifest, "{at}");
-            }
+            assert!(Manifest::read("x", &damaged).is_err(), "{at}");
         }
-        let older = serde_json::to_vec(&manifest).unwrap();
-        assert_eq!(Manifest::read("x", &older).unwrap(), manifest);
     }
 
     #[test]

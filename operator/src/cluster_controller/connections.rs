@@ -25,14 +25,9 @@ impl Connections {
         last: Option<&KVClusterSpec>,
     ) -> Result<Self, InvalidSpec> {
         let asked = asked.cloned().unwrap_or_default();
-        // Earlier operators left out what was plain.
-        let last = last.map(|last| last.tls.clone().unwrap_or_default());
-        let last_nodes = last
-            .as_ref()
-            .map(|it| it.nodes.unwrap_or(Encryption::Disabled));
-        let last_clients = last.map(|it| it.clients.unwrap_or(ClientEncryption::Disabled));
-        let nodes = asked.nodes.or(last_nodes).unwrap_or(Encryption::Required);
-        let clients = asked.clients.or(last_clients).unwrap_or(match nodes {
+        let last = last.and_then(|last| last.tls.clone()).unwrap_or_default();
+        let nodes = asked.nodes.or(last.nodes).unwrap_or(Encryption::Required);
+        let clients = asked.clients.or(last.clients).unwrap_or(match nodes {
             Encryption::Required => ClientEncryption::Authenticated,
             Encryption::Optional | Encryption::Disabled => ClientEncryption::Disabled,
         });
@@ -109,15 +104,12 @@ mod tests {
 
     #[test]
     fn a_cluster_that_runs_changes_only_in_what_its_spec_says() {
+        let plain = json!({"nodes": "Disabled", "clients": "Disabled"});
         let secure = json!({"nodes": "Required", "clients": "Authenticated"});
         for (asked, last, expected) in [
-            (Value::Null, &Value::Null, "Disabled Disabled"),
-            (
-                json!({"nodes": "Required"}),
-                &Value::Null,
-                "Required Disabled",
-            ),
-            (json!({"clients": "Authenticated"}), &Value::Null, "refused"),
+            (Value::Null, &plain, "Disabled Disabled"),
+            (json!({"nodes": "Required"}), &plain, "Required Disabled"),
+            (json!({"clients": "Authenticated"}), &plain, "refused"),
             (Value::Null, &secure, "Required Authenticated"),
             (json!({"authority": "2"}), &secure, "Required Authenticated"),
             (json!({"nodes": "Disabled"}), &secure, "refused"),

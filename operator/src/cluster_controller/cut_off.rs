@@ -33,7 +33,6 @@ pub(super) async fn withhold_readiness<N: NodeClient>(
 ) {
     stream::iter(to_tell(world))
         .for_each_concurrent(CONCURRENT_CALLS, |(address, seconds)| async move {
-            // A node of an earlier version refuses, and stays ready.
             if let Err(error) = context.nodes.withhold_readiness(&address, seconds).await {
                 tracing::debug!(%address, %error, "cannot tell a node that it is cut off");
             }

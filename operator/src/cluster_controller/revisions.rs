@@ -18,7 +18,6 @@ use crate::cluster_controller::rollout::Rollout;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
-use crate::names::DEFAULT_IMAGE;
 
 /// The revisions of a cluster, by their identifiers.
 pub(crate) struct Revisions(BTreeMap<String, (Revision, ConfigMap)>);
@@ -38,9 +37,6 @@ impl Revisions {
             all.add(map);
         }
         all.adopt(cluster, context, errors).await;
-        if cluster.image.is_none() {
-            all.note_default_image(cluster, context, errors).await;
-        }
         let image = all.default_image();
         let image = image.unwrap_or_else(|| usual_image(cluster, world));
         for pool in cluster.pools.values() {
@@ -114,26 +110,6 @@ impl Revisions {
                 }
                 let owner = json!({"metadata": {"ownerReferences": [cluster_owner(cluster)]}});
                 errors.extend(merge(&maps, map, owner).await.err());
-            }
-        }
-    }
-
-    /// Labels the revisions of a spec without an image. Earlier operators made them without the label, and the default
-    /// image would be forgotten once the spec names another.
-    async fn note_default_image<N>(
-        &mut self,
-        cluster: &ValidCluster,
-        context: &Context<N>,
-        errors: &mut Vec<WriteError>,
-    ) {
-        let maps: Api<ConfigMap> = context.api(&cluster.namespace);
-        for pool in cluster.pools.values() {
-            let found = self.0.get_mut(&revision_id(cluster, pool));
-            if let Some((revision, map)) = found.filter(|(it, _)| !it.has_default_image) {
-                revision.has_default_image = true;
-                // The metadata may change, though the data may not.
-                let label = json!({"metadata": {"labels": {DEFAULT_IMAGE: "true"}}});
-                errors.extend(merge(&maps, map, label).await.err());
             }
         }
     }

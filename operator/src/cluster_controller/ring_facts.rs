@@ -102,12 +102,7 @@ fn doubtful(
         if !serving.contains(&node.id) || silent.contains_key(&node.name) {
             return None;
         }
-        let Some(report) = world.report(&node.name) else {
-            return Some(&none);
-        };
-        // An earlier version only says how many.
-        let is_told = report.mending == 0 || !report.mends.is_empty();
-        is_told.then_some(&report.mends)
+        Some(world.report(&node.name).map_or(&none, |it| &it.mends))
     };
     let mended: Vec<_> = ring.nodes().iter().map(mended).collect();
     let is_doubtful = |partition: &PartitionId| {

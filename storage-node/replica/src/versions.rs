@@ -34,9 +34,6 @@ pub const ROCKSDB: &str = "11.8.1";
 /// Latest version of the protocol between nodes that this program speaks.
 pub const PEER: u32 = 2;
 
-/// First protocol version in which nodes know typed values and members of keys.
-pub const KNOWS_TYPES: u32 = 2;
-
 /// The versions that a process writes, reads and speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {

@@ -145,23 +145,6 @@ async fn a_spec_that_names_an_image_no_longer_brings_the_default_back() {
 }
 
 #[tokio::test]
-async fn the_default_comes_back_although_an_earlier_operator_did_not_label_it() {
-    let lab = Lab::ready(3).await;
-    let mut kept = lab.api.all::<ConfigMap>("configmaps").remove(0);
-    let label = kept.labels_mut().remove(names::DEFAULT_IMAGE);
-    assert!(label.is_some());
-    lab.api
-        .put("configmaps", serde_json::to_value(kept).unwrap());
-    lab.run().await.unwrap();
-    for (image, expected) in [(Some("node:2"), "node:2"), (None, "node:1")] {
-        lab.edit(|cluster| cluster.spec.image = image.map(str::to_owned));
-        lab.run_until("Ready").await;
-        lab.run().await.unwrap();
-        assert_eq!(lab.images(), [expected; 3]);
-    }
-}
-
-#[tokio::test]
 async fn while_it_lasts_the_cluster_is_not_ready() {
     let lab = Lab::ready(3).await;
     lab.edit(|cluster| cluster.spec.consistency.read = "one".into());

@@ -235,13 +235,13 @@ async fn a_user_whose_cluster_is_there_and_admits_nobody_yet_is_referred_to_it()
 }
 
 #[tokio::test]
-async fn a_cluster_that_an_earlier_operator_left_plain_stays_so_even_without_its_status() {
+async fn a_plain_cluster_stays_so_even_without_its_status() {
     for is_remembered in [true, false] {
         let lab = Lab::ready(3).await;
         lab.edit(|cluster| {
             cluster.spec.tls = None;
             let status = cluster.status.as_mut().unwrap();
-            status.accepted_spec = is_remembered.then(|| json!(cluster.spec));
+            status.accepted_spec.take_if(|_| !is_remembered);
         });
         lab.run_times(3).await;
         assert_eq!(lab.condition("Encrypted").1, "ConnectionsPlain");

@@ -21,7 +21,7 @@ use crate::tasks::blocking;
 /// File with [`CHECKSUM_TAG`], the CRC-32C of the document, and the document as it was received.
 const FILE: &str = "access.bin";
 
-/// Protobuf's tag of field 15 with 32 bits, which `Access` reserves. Earlier programs skip it, and don't write it.
+/// Protobuf's tag of field 15 with 32 bits, which `Access` reserves.
 const CHECKSUM_TAG: u8 = (15 << 3) | 5;
 
 /// Why new rules were not stored.
@@ -145,8 +145,7 @@ fn read(file: &Path) -> Result<Option<Rules>, String> {
     let Some(content) = atomic_file::read(file).map_err(|error| error.to_string())? else {
         return Ok(None);
     };
-    if let [CHECKSUM_TAG, _, _, _, _, document @ ..] = &content[..]
-        && with_checksum(document) != content
+    if !matches!(&content[..], [_, _, _, _, _, document @ ..] if with_checksum(document) == content)
     {
         return Err("its checksum is wrong".to_owned());
     }
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_flipped_bit_changes_no_rule_and_earlier_programs_share_the_file() {
+    async fn a_flipped_bit_changes_no_rule() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join(FILE);
         let document = pb::Access {
@@ -220,11 +219,11 @@ mod tests {
             std::fs::write(&file, content).unwrap();
             Some(read(&file).ok()??.issue().to_owned())
         };
-        assert_eq!(issue_in(document.encode_to_vec()).unwrap(), "orders");
+        assert_eq!(issue_in(sound.clone()).unwrap(), "orders");
         for bit in 0..sound.len() * 8 {
             let mut damaged = sound.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(issue_in(damaged).is_none_or(|it| it == "orders"), "{bit}");
+            assert_eq!(issue_in(damaged), None, "{bit}");
         }
     }
 

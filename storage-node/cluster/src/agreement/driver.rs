@@ -23,7 +23,6 @@ use super::tried::Tried;
 use super::upkeep::Round;
 use super::vote::{Answer, Ballot, Record, Tally, Vote, is_quorum};
 use crate::parts::NodeParts;
-use crate::peer::PeerFailure;
 
 /// Most changes that this node carries out or queues at a time. More are refused at once.
 const MAX_CHANGES: usize = 16;
@@ -464,8 +463,6 @@ impl Agreement {
                 }
                 learned.is_ok()
             }
-            // The node runs an earlier version, which has no document of keyspaces.
-            Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unsupported => true,
             Err(error) => {
                 tracing::debug!(peer = %node, %error, "keyspaces not shared");
                 false

@@ -15,7 +15,6 @@ use annulus_replica::types::{
     Content, CountMembers, Counted, Field, Head, Kind, Member, MembersFound, MembersVersion,
     Precision, ReadMembers, ReadValue, ValuePage, Whole, id_of, member_at, member_named,
 };
-use annulus_replica::versions::KNOWS_TYPES;
 use annulus_ring::Placement;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
@@ -93,17 +92,12 @@ impl Coordinator {
         self.in_rounds(asked.deadline, round).await
     }
 
-    /// Returns the keyspace of that name, if its values are typed and all nodes run a version that knows such values.
+    /// Returns the keyspace of that name, if its values are typed.
     pub(super) fn typed(&self, name: &KeyspaceName) -> Result<Arc<Keyspace>, RequestError> {
         let keyspace = self.0.keyspaces.get(name)?;
         if keyspace.conflict != ConflictPolicy::Types {
             let message = format!("keyspace: the values of {name} have no types");
             return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
-        }
-        if !self.0.membership.all_speak(KNOWS_TYPES) {
-            let message = "a node runs an earlier version, which does not know values with types; \
-                           they can be used once all nodes are upgraded";
-            return Err(RequestError::rejected(ErrorCode::Unavailable, message));
         }
         Ok(keyspace)
     }

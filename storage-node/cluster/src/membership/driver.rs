@@ -325,12 +325,6 @@ impl Membership {
             parts.tasks.spawn((parts.own.remember)(record));
         }
         let sightings = gossip.sightings(now);
-        let spoken = sightings.iter().filter_map(|seen| {
-            let facts = seen.facts.filter(|_| seen.liveness != Liveness::Down)?;
-            Some(facts.speaks.max(1))
-        });
-        let spoken = spoken.min().unwrap_or(u32::MAX);
-        self.0.parts.view.set_spoken(spoken);
         let mends = |seen: &&Sighting| seen.facts.is_some_and(|it| it.disk == DiskState::Damaged);
         let mending = sightings.iter().filter(mends).map(|seen| seen.node);
         self.0.parts.view.set_mending(mending.collect());

@@ -16,14 +16,11 @@ use super::rumor::MemberState;
 /// Longest time before news of how far others have written is recorded. A new run is recorded at once.
 const KEPT_EVERY: Duration = Duration::from_secs(10);
 
-/// Format of the record. The first format had no run that reported how far the node had written.
+/// Format of the record.
 const FORMAT: u8 = 2;
 
 /// Bytes of an entry: a node's id, its restart count, its run, how far it had written, and the run that reported that.
-const ENTRY_BYTES: usize = FIRST_ENTRY_BYTES + 8;
-
-/// Bytes of an entry in the first format.
-const FIRST_ENTRY_BYTES: usize = 16 + 8 + 4 + 8;
+const ENTRY_BYTES: usize = 16 + 8 + 4 + 8 + 8;
 
 /// The last known run of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +73,7 @@ impl Remembered {
         record.extend_from_slice(&self.written_in.to_le_bytes());
     }
 
-    fn decode(entry: &[u8]) -> Option<Self> {
+    fn decode(entry: &[u8; ENTRY_BYTES]) -> Option<Self> {
         let (node, rest) = entry.split_first_chunk::<16>()?;
         let (generation, rest) = rest.split_first_chunk::<8>()?;
         let (run, rest) = rest.split_first_chunk::<4>()?;
@@ -86,23 +83,18 @@ impl Remembered {
             generation: u64::from_le_bytes(*generation),
             run: u32::from_le_bytes(*run),
             written: u64::from_le_bytes(*written),
-            written_in: rest.try_into().map_or(0, u64::from_le_bytes),
+            written_in: u64::from_le_bytes(rest.try_into().ok()?),
         })
     }
 }
 
 /// Reads the record. Returns nothing if its format is unknown.
 pub(super) fn decode(record: &[u8]) -> Vec<Remembered> {
-    let Some((format, entries)) = record.split_first() else {
+    let Some((&FORMAT, entries)) = record.split_first() else {
         return Vec::new();
     };
-    let bytes = match *format {
-        1 => FIRST_ENTRY_BYTES,
-        FORMAT => ENTRY_BYTES,
-        _ => return Vec::new(),
-    };
-    let entries = entries.chunks_exact(bytes);
-    entries.filter_map(Remembered::decode).collect()
+    let (entries, _) = entries.as_chunks();
+    entries.iter().filter_map(Remembered::decode).collect()
 }
 
 /// The record that is on disk, and when it was written.
@@ -306,18 +298,6 @@ mod tests {
         for record in [&b""[..], b"\x03abc", b"\x02abc", b"\x01abc"] {
             assert_eq!(decode(record), []);
         }
-    }
-
-    #[test]
-    fn a_record_of_the_first_format_is_read() {
-        let mut record = vec![1];
-        run(4, 70).encode(&mut record);
-        record.truncate(1 + FIRST_ENTRY_BYTES);
-        let expected = Remembered {
-            written_in: 0,
-            ..run(4, 70)
-        };
-        assert_eq!(decode(&record), [expected]);
     }
 
     #[test]

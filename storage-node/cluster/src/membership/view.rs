@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use annulus_replica::watched::Watched;
 use annulus_ring::NodeId;
@@ -49,8 +49,6 @@ pub struct MembershipView(Arc<Inner>);
 struct Inner {
     nodes: ArcSwap<HashMap<NodeId, Arc<AtomicU8>>>,
     changes: Watched<u64>,
-    /// Earliest protocol version that any of these nodes speaks, as far as they have reported it.
-    spoken: AtomicU32,
     absence: Mutex<Absence>,
     unreached: Mutex<Unreached>,
     mending: ArcSwap<Vec<NodeId>>,
@@ -61,7 +59,6 @@ impl Default for Inner {
         Self {
             nodes: ArcSwap::default(),
             changes: Watched::new(0),
-            spoken: AtomicU32::new(u32::MAX),
             absence: Mutex::default(),
             unreached: Mutex::default(),
             mending: ArcSwap::default(),
@@ -90,17 +87,6 @@ impl MembershipView {
     /// Sets the nodes that report copies that are damaged or incomplete.
     pub(super) fn set_mending(&self, nodes: Vec<NodeId>) {
         self.0.mending.store(Arc::new(nodes));
-    }
-
-    /// Returns whether all nodes that may be asked speak this protocol version. Nodes that have not reported theirs
-    /// count as if they did.
-    pub fn all_speak(&self, version: u32) -> bool {
-        self.0.spoken.load(Ordering::Acquire) >= version
-    }
-
-    /// Sets the earliest protocol version that any other node speaks.
-    pub(super) fn set_spoken(&self, version: u32) {
-        self.0.spoken.store(version, Ordering::Release);
     }
 
     /// Locks what is known of this node's own last absence.

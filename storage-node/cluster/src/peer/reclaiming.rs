@@ -7,7 +7,7 @@
 //! Leaves to others: when to ask (`reaping`), and finding out the answers (`replica`).
 
 use annulus_causality::VnodeId;
-use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName};
+use annulus_proto::model::{FieldRefused, Key, KeyspaceName};
 use annulus_proto::peer::v1::{
     ConfirmTombstones, CountHints, ForgetCaches, KnownSites, RemoveTombstones, Tombstone,
     TombstoneFound as FoundCode, TombstonesReply, request,
@@ -79,14 +79,11 @@ impl Peer<'_> {
         Ok(reply.undelivered)
     }
 
-    /// Asks the peer to forget what its caches hold of a partition. A peer whose version does not know caches has none.
+    /// Asks the peer to forget what its caches hold of a partition.
     pub async fn forget_caches(self, partition: PartitionId) -> Result<(), PeerFailure> {
         let partition = partition.0.into();
         let body = request::Body::ForgetCaches(ForgetCaches { partition });
-        match self.ask(body, reply_of!(ForgetCaches)).await {
-            Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unsupported => Ok(()),
-            answer => answer.map(drop),
-        }
+        self.ask(body, reply_of!(ForgetCaches)).await.map(drop)
     }
 
     async fn ask_about(

@@ -3,9 +3,8 @@
 //! ```text
 //! {"checksum":"1a2b3c4d",FIELDS,"copy":   4 KiB of spaces   {"checksum":"1a2b3c4d",FIELDS}}
 //! ```
-//! The spaces keep the copies in different sectors. To earlier programs this is the same object with two unknown
-//! fields. They write it without those, so a file that has neither is taken as it is. A second file would not do: an
-//! earlier program would leave it behind, outdated and with a correct checksum.
+//! The spaces keep the copies in different sectors. Directories without a format mark hold plain objects, so a file
+//! without a checksum is taken as it is, and then written in this form.
 
 use std::fs::{self, File};
 use std::io;
@@ -139,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_programs_read_the_file_and_theirs_gets_a_second_copy() {
+    fn a_plain_file_is_read_and_gets_a_second_copy() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         assert_eq!(read(&path).unwrap(), None);
