@@ -31,7 +31,7 @@ fn rendered(chart: &str, arguments: &[&str]) -> Vec<Value> {
     );
     let text = String::from_utf8(output.stdout).unwrap();
     text.split("\n---")
-        .map(|document| serde_yaml::from_str::<Value>(document).unwrap())
+        .map(|document| serde_saphyr::from_str::<Value>(document).unwrap())
         .filter(|object| !object.is_null())
         .collect()
 }
@@ -378,7 +378,7 @@ fn fields_refused(path: &str, field: &Value, value: &Value, chart: &Value) -> Ve
 
 #[test]
 fn the_values_may_have_every_field_of_a_cluster() {
-    let crd: Value = serde_yaml::from_str(include_str!("../../crds/kvclusters.yaml")).unwrap();
+    let crd: Value = serde_saphyr::from_str(include_str!("../../crds/kvclusters.yaml")).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let chart = include_str!("../../charts/annulus-cluster/values.schema.json");
     let chart: Value = serde_json::from_str(chart).unwrap();

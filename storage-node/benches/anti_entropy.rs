@@ -23,12 +23,10 @@ use annulus_replica::storage::{
     key_encoding,
 };
 use annulus_ring::{HashSeed, PartitionCount, PartitionId, Placement, RingEpoch, Token};
+use annulus_test_support::one_node;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use prometheus_client::registry::Registry;
-
-#[path = "../tests/one_node/mod.rs"]
-mod one_node;
 
 const KEYS: u64 = 1_000_000;
 const DIFFERENT: u64 = 10;

@@ -17,14 +17,12 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::replica::{KeyAddress, Replica, ReplicaOptions, Write};
 use annulus_replica::storage::{DataDir, RocksOptions, Store};
 use annulus_ring::{Placement, RingEpoch};
+use annulus_test_support::one_node;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use prometheus_client::registry::Registry;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
-
-#[path = "../tests/one_node/mod.rs"]
-mod one_node;
 
 const KEYS: u64 = 2000;
 

@@ -10,6 +10,7 @@ use annulus_node::telemetry::{LogOutput, start_logging};
 use anyhow::Context as _;
 use clap::Parser;
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

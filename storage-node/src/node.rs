@@ -49,9 +49,9 @@ use self::own_state::own_state;
 use self::sites::SitesPort;
 use crate::config::{Config, ConfigError};
 use crate::server::admin::{Sources, Withheld};
-use crate::server::contexts::Contexts;
-use crate::server::phase::{Phase, PhaseSetter};
 use crate::telemetry::{CertificateCollector, Metrics};
+use annulus_edge::contexts::Contexts;
+use annulus_edge::phase::{Phase, PhaseSetter};
 
 #[cfg(feature = "simulation")]
 pub use self::simulated::Simulated;

@@ -1,8 +1,7 @@
 //! `make bench`: runs the libraries' benchmarks, then puts load on local rings of three nodes, then measures how
-//! background work slows down clients. Results are ratios from one run on one machine; `docs/benchmarks.md` has a dated
-//! set.
+//! background work slows down clients. Results are ratios from one run on one machine; `docs/performance.md` has the current
+//! ones.
 
-use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,9 +11,11 @@ use clap::ValueEnum;
 
 use crate::cache::target;
 use crate::in_turns::{Side, compare};
+use crate::optimized;
 use crate::steps::{Steps, cargo, execute};
-use crate::test_programs::TestPrograms;
-use crate::{agreed, collections, growth, hot, redis_bench, secured, viewers};
+use crate::{
+    agreed, collections, console, growth, hot, redis_bench, scenarios, secured, tools, viewers,
+};
 
 pub(crate) const PORT_OF_NODE_1: &str = "127.0.0.1:9700";
 /// Port of the first node for Redis clients.
@@ -58,6 +59,10 @@ pub(crate) enum Part {
     Backups,
     /// What clients notice of moves, comparisons and hints
     Background,
+    /// How soon the console shows a thousand nodes; needs Node.js and Chromium
+    Console,
+    /// What clients notice while a cluster on Kubernetes is scaled; needs root, and runs only if it is named
+    Scaling,
 }
 
 impl Part {
@@ -67,14 +72,14 @@ impl Part {
             Self::Redis | Self::Collections => {
                 ("redis-benchmark", "Debian's package `redis-tools`")
             }
+            Self::Console => ("chromium-headless-shell", "Debian's package of that name"),
             Self::Profile => ("perf", "Debian's package `linux-perf`"),
             Self::Growth => ("gnuplot", "Debian's package `gnuplot-nox`"),
             Self::Backups => ("minio", "conda-forge's package `minio-server`"),
             _ => return Ok(()),
         };
-        let path = env::var_os("PATH").unwrap_or_default();
         ensure!(
-            env::split_paths(&path).any(|folder| folder.join(program).is_file()),
+            tools::in_path(program).is_some(),
             "`{program}` is not in PATH: install {source}, or name only parts that do without it"
         );
         Ok(())
@@ -88,11 +93,11 @@ pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> R
     let mut parts = parts.to_vec();
     if parts.is_empty() && against.is_none() {
         parts.extend(Part::value_variants());
-        parts.retain(|part| ![Part::Profile, Part::Growth].contains(part));
+        parts.retain(|part| ![Part::Profile, Part::Growth, Part::Scaling].contains(part));
     }
     parts.iter().try_for_each(|part| part.check_tool())?;
     let (mut build, folder) = if test_build {
-        (TestPrograms::programs(), "debug")
+        (optimized::build(), optimized::PROFILE)
     } else {
         let mut build = cargo(&["build", "--release", "--workspace", "--locked"]);
         build.args(["--bin", "annulus", "--bin", "annulus-node"]);
@@ -141,8 +146,10 @@ pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> R
             Part::Collections => steps.run("large collections and queues", || {
                 collections::run(&annulus)
             }),
-            Part::Sites => steps.command("sites", &mut at_scale(&annulus, "sites::")),
+            Part::Sites => steps.command("sites", &mut at_scale(&annulus, "at_scale::sites::")),
             Part::Backups => steps.command("backups", &mut at_scale(&annulus, "backups::")),
+            Part::Console => steps.run("console", console::measure),
+            Part::Scaling => steps.run("scaling on Kubernetes", scenarios::measure_scaling),
             Part::Background => {
                 beside_clients(&mut steps, &annulus.with_file_name("annulus-faults"))
             }
@@ -152,14 +159,14 @@ pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> R
     Ok(())
 }
 
-/// Returns the command that runs these tests of `client/tests/at_scale` one after the other, on the measured programs.
+/// Returns the command that runs these tests of `client/tests/programs/at_scale` one after the other, on the measured programs.
 fn at_scale(annulus: &Path, which: &str) -> Command {
     let mut tests = cargo(&[
         "test",
         "--workspace",
         "--locked",
         "--test",
-        "at_scale",
+        "programs",
         "--",
     ]);
     tests.args([which, "--ignored", "--test-threads=1", "--nocapture"]);

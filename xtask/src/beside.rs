@@ -9,10 +9,10 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::cache::{root, target};
-use crate::failures;
+use crate::steps::tail;
 
 /// Shell script that sets the priority, and passes the signal of its parent's death on to all processes of the command. On
 /// systems without autogroups the first line has no effect. At the end it unlocks the log, which processes that the command
@@ -74,7 +74,8 @@ impl Beside {
         let said = fs::read_to_string(&self.log)
             .with_context(|| format!("read {}", self.log.display()))?;
         println!("{}", said.trim_end());
-        failures::judge(status, &said)
+        ensure!(status.success(), "it ended with {status}\n{}", tail(&said));
+        Ok(())
     }
 }
 

@@ -8,16 +8,12 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::cache::{root, target};
+use crate::optimized;
 use crate::steps::execute;
-use crate::test_programs::TestPrograms;
 use crate::tools;
 
-/// Runs the tests that need no browser, unless Node.js is missing.
+/// Runs the tests that need no browser.
 pub(crate) fn test() -> Result<()> {
-    if Command::new("node").arg("--version").output().is_err() {
-        println!("left out: there is no Node.js here");
-        return Ok(());
-    }
     let folder = root().join("storage-node/console/tests");
     let entries = fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))?;
     let mut files = Vec::new();
@@ -36,8 +32,8 @@ pub(crate) fn test() -> Result<()> {
     Ok(())
 }
 
-/// Runs the tests of the pages in a real browser, one file after the other, because they measure times and expect nodes
-/// to answer within seconds.
+/// Runs the tests of the pages in a real browser, one file after the other, because they expect nodes to answer within
+/// seconds.
 pub(crate) fn in_browser() -> Result<()> {
     let axe = tools::axe()?;
     for file in ["look.test.mjs", "pages.test.mjs"] {
@@ -53,6 +49,11 @@ pub(crate) fn in_browser() -> Result<()> {
     Ok(())
 }
 
+/// Prints how soon the pages show the largest ring, and their longest tasks.
+pub(crate) fn measure() -> Result<()> {
+    execute(node().arg("storage-node/console/tests/browser/speed.mjs"))
+}
+
 /// Runs all queries of the dashboard and the alerts on a Prometheus that watches a local ring.
 pub(crate) fn ask_queries() -> Result<()> {
     execute(
@@ -64,7 +65,7 @@ pub(crate) fn ask_queries() -> Result<()> {
 
 /// Takes pictures of all pages into `target/pictures`, and updates those in the README.
 pub(crate) fn take_pictures() -> Result<()> {
-    execute(&mut TestPrograms::programs())?;
+    execute(&mut optimized::build())?;
     let all = target().join("pictures");
     execute(
         node()
@@ -79,6 +80,6 @@ fn node() -> Command {
     let mut command = Command::new("node");
     command
         .current_dir(root())
-        .env("ANNULUS", target().join("debug/annulus"));
+        .env("ANNULUS", optimized::program("annulus"));
     command
 }

@@ -8,20 +8,16 @@ use anyhow::{Context, Result};
 use crate::cache::{root, target};
 use crate::steps::{cargo, execute};
 
-/// Profile that compiles fastest, and the folder of its programs.
-const PROFILE: &str = "quick";
-
 /// Builds the node and the command, then replaces this process by a local ring of three nodes. Returns only on failure.
 pub(crate) fn run() -> Result<()> {
-    let annulus = target().join(PROFILE).join("annulus");
+    let annulus = target().join("debug/annulus");
     if !annulus.exists() {
         println!(
             "compiling the storage node and the `annulus` command: some minutes the first time"
         );
     }
-    let mut build = cargo(&["build", "--workspace", "--locked", "--profile", PROFILE]);
-    // The allocator's own build would optimise it, which takes minutes.
-    build.env("EXTRA_CFLAGS", "-O0");
+    let mut build = cargo(&["build", "--workspace", "--locked"]);
+    build.arg("--no-default-features"); // the system's allocator
     execute(build.args(["--bin", "annulus", "--bin", "annulus-node"]))?;
     println!("these programs are not optimised; `make bench` measures those that are");
     let failed = Command::new(&annulus).arg("dev").current_dir(root()).exec();

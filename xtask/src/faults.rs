@@ -5,8 +5,8 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::cache::{root, target};
+use crate::optimized;
 use crate::steps::execute;
-use crate::test_programs::TestPrograms;
 
 /// Builds the programs and runs them. Prints a table and the verdict; fails if any promise was broken.
 pub(crate) fn run(seed: u64, minutes: u64, nodes: u64, increments: bool) -> Result<()> {
@@ -44,11 +44,11 @@ pub(crate) fn outage(minutes: u64) -> Result<()> {
 }
 
 fn build() -> Result<()> {
-    execute(&mut TestPrograms::programs())
+    execute(&mut optimized::build())
 }
 
 fn program() -> Command {
-    let mut faults = Command::new(target().join("debug/annulus-faults"));
+    let mut faults = Command::new(optimized::program("annulus-faults"));
     faults
         .arg("--dir")
         .arg(target().join("faults"))

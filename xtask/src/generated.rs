@@ -8,7 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::cache::{root, target};
-use crate::steps::{cargo, execute, output};
+use crate::nextest;
+use crate::steps::{execute, output};
 
 /// A generated file: its path from the root, and its content.
 type File = (PathBuf, String);
@@ -46,14 +47,7 @@ fn differing() -> Result<Vec<File>> {
 
 fn generate() -> Result<Vec<File>> {
     // Builds the operator with the same features as its tests, so that one build of the workspace is enough.
-    execute(&mut cargo(&[
-        "test",
-        "--workspace",
-        "--locked",
-        "--no-run",
-        "--test",
-        "charts",
-    ]))?;
+    execute(nextest::build().args(["--test", "charts"]))?;
     let folder = tempfile_folder()?;
     let operator = target().join("debug/annulus-operator");
     output(

@@ -7,11 +7,14 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::cache::{root, target};
-use crate::rocksdb;
 use crate::steps::execute;
+use crate::{nextest, optimized, rocksdb};
 
 /// The program that controls clusters, in the target directory.
 const PROGRAM: &str = "debug/annulus-e2e";
+
+/// Time after which that program, or a scenario that it runs, is taken to hang.
+const HANGS_AFTER: &str = "15m";
 
 /// Environment variable that tells program and scripts which cluster is meant.
 const NUMBER: &str = "ANNULUS_LAB_NUMBER";
@@ -28,10 +31,13 @@ pub(crate) fn kubernetes() -> Command {
     script("lab", &["build"])
 }
 
-/// Builds images of this tree's programs, and what [`kubernetes`] builds.
+/// Builds images of this tree's programs, the program that controls clusters, and what [`kubernetes`] builds.
 pub(crate) fn build_images() -> Result<()> {
+    execute(&mut optimized::build())?;
+    // Cargo builds the programs of each package whose tests are asked for.
+    execute(nextest::build().args(["--test", "scenarios"]))?;
     execute(&mut kubernetes())?;
-    execute(&mut script("image", &["--profile", "debug"]))
+    execute(&mut script("image", &["--profile", optimized::PROFILE]))
 }
 
 /// Fails with the reason if this machine can't build images.
@@ -117,7 +123,9 @@ impl Lab {
     }
 
     fn program(self) -> Command {
-        let mut command = Command::new(target().join(PROGRAM));
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", "--verbose", HANGS_AFTER]);
+        command.arg(target().join(PROGRAM));
         command.envs(rocksdb::environment()).env(NUMBER, self.0);
         // The backtrace of an error shows only the runtime, and pushes the reason out of sight.
         command.env("RUST_LIB_BACKTRACE", "0");

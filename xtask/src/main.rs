@@ -12,14 +12,14 @@ mod check_history;
 mod collections;
 mod console;
 mod dev;
-mod failures;
 mod faults;
 mod generated;
 mod growth;
 mod hot;
 mod in_turns;
 mod lab;
-mod promises;
+mod nextest;
+mod optimized;
 mod redis_bench;
 mod redis_clients;
 mod redis_tests;
@@ -31,14 +31,12 @@ mod simulate;
 mod steps;
 mod supply;
 mod test;
-mod test_programs;
 mod tidy;
 mod tools;
 mod up;
 mod upgrade;
 mod verify;
 mod viewers;
-mod watchdog;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -59,7 +57,7 @@ enum Task {
     Dev,
     /// Fetch the prebuilt RocksDB that development and tests link, unless the cache has it.
     Rocksdb,
-    /// Print the environment for calling cargo directly, for a shell's `eval`.
+    /// Print the environment for calling cargo and nextest directly, for a shell's `eval`.
     Env,
     /// Write the generated files: CRDs, the charts' copies of them, the tables in the docs.
     Generate,
@@ -81,25 +79,19 @@ enum Task {
         #[arg(long)]
         prebuilt_rocksdb: bool,
     },
-    /// Run the commands on which a release rests, and print each promise with its figures and its verdict.
-    Promises {
-        /// Names from `xtask/promises.txt`, or `all`, which takes nine hours. For the others, their latest run counts.
-        runs: Vec<String>,
-        /// Write the tables into the release's page in `docs`.
-        #[arg(long)]
-        write: bool,
-    },
     /// Check the tree against the rules that no other tool knows.
     Tidy,
-    /// Run every test: `verify`, the workspace's tests, and those on a real Kubernetes.
-    Test {
+    /// Run the quick tier: format, lints, unit and property tests, and a few tests of whole nodes.
+    Test,
+    /// Run all that the quick tier leaves out, the cheapest first.
+    TestRest {
         /// Leave out the tests that need a cluster.
         #[arg(long)]
         without_cluster: bool,
     },
     /// Upgrade a local ring and a cluster on Kubernetes from the node of an earlier commit under load, and set them back.
     Upgrade {
-        /// The earlier commit or tag; by default the first one that had a data format.
+        /// The earlier commit or tag; by default the oldest one whose nodes work with these.
         #[arg(long, default_value = upgrade::OLDEST)]
         from: String,
         /// Leave out Kubernetes.
@@ -111,7 +103,7 @@ enum Task {
     Pictures,
     /// Start a cluster with the operator and a KVCluster of three nodes, and write and read a key.
     Up,
-    /// End the clusters of `up`, or of an interrupted `test`.
+    /// End the clusters of `up`, or of an interrupted `make test-all`.
     Down,
     /// Run a whole cluster in one thread under the faults of a seed, and judge what it did.
     Simulate(simulate::Asked),
@@ -182,16 +174,16 @@ fn main() -> ExitCode {
         }
         Task::Env => {
             rocksdb::print_environment();
-            Ok(())
+            nextest::print_environment()
         }
         Task::Generate => generated::write(),
         Task::Verify => verify::run(),
         Task::Advisories { offline } => supply::advisories(offline),
         Task::Sbom => supply::bill_of_materials(),
         Task::Release { prebuilt_rocksdb } => release::run(prebuilt_rocksdb),
-        Task::Promises { runs, write } => promises::run(&runs, write),
         Task::Tidy => tidy::run(),
-        Task::Test { without_cluster } => test::run(without_cluster),
+        Task::Test => test::quick(),
+        Task::TestRest { without_cluster } => test::rest(without_cluster),
         Task::Upgrade {
             from,
             without_cluster,

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use crate::cache::{root, target};
+use crate::optimized;
 use crate::steps::{execute, now};
-use crate::test_programs::TestPrograms;
 use crate::{bench, tools};
 
 const NODES: u16 = 3;
@@ -31,7 +31,7 @@ const PATIENCE: u64 = 90;
 
 /// Builds the ring's programs, and runs the applications.
 pub(crate) fn build_and_run(seconds: u64) -> Result<()> {
-    execute(&mut TestPrograms::programs())?;
+    execute(&mut optimized::build())?;
     run(seconds)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn run(seconds: u64) -> Result<()> {
         return Ok(());
     }
     let data = bench::empty("redis-clients")?;
-    let mut ring = bench::dev(&target().join("debug/annulus"));
+    let mut ring = bench::dev(&optimized::program("annulus"));
     ring.arg(&data)
         .args(["--respawn", "--base-port", &BASE_PORT.to_string()]);
     let mut ring = bench::start(&mut ring)?;

@@ -8,9 +8,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::bench;
-use crate::cache::{cache, target};
+use crate::cache::cache;
+use crate::optimized;
 use crate::steps::execute;
-use crate::test_programs::TestPrograms;
 
 /// Redis version that the nodes report.
 const VERSION: &str = "7.0.15";
@@ -64,8 +64,8 @@ const PATIENCE: &str = "1200";
 /// if a file ends early.
 pub(crate) fn run() -> Result<()> {
     let tests = fetch()?;
-    execute(&mut TestPrograms::programs())?;
-    let annulus = target().join("debug/annulus");
+    execute(&mut optimized::build())?;
+    let annulus = optimized::program("annulus");
     let mut ring = bench::start(bench::dev(&annulus).arg(bench::empty("redis-tests")?))?;
     let done = run_all(&tests);
     bench::stop(&mut ring)?;

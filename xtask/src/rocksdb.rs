@@ -11,6 +11,7 @@ use std::{env, fs};
 use anyhow::{Context, Result, bail};
 
 use crate::cache::cache;
+use crate::tools;
 
 /// Version of RocksDB for which `librocksdb-sys` has bindings; `cargo xtask tidy` compares it with `Cargo.lock`.
 pub(crate) const VERSION: &str = "11.8.1";
@@ -90,6 +91,7 @@ fn fetch() -> Result<()> {
     let arch = env::consts::ARCH;
     let build = BUILDS.iter().find(|build| build.arch == arch);
     let build = build.with_context(|| format!("there is none for {arch}"))?;
+    tools::in_path("mvn").context("Maven, which fetches it, is not installed")?;
     let folder = folder()?;
     let unpacked = folder.join("unpacked");
     println!("fetching RocksDB {VERSION}");

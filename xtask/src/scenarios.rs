@@ -6,10 +6,10 @@ use std::thread::ScopedJoinHandle;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::lab::{Lab, NEXT};
-use crate::steps::{cargo, execute, output};
+use crate::lab::{self, Lab, NEXT};
+use crate::steps::{cargo, execute, output, tail};
 
-/// Scenario that measures response times: nothing else may run at the same time.
+/// Scenario that prints response times.
 const MEASURES: &str = "scales_under_load";
 
 /// Scenario that needs the image of an earlier version, and so runs only when that is asked for.
@@ -19,13 +19,12 @@ const NEEDS_FORMER: &str = "there_and_back";
 const LAST: &str = "namespaces_end";
 
 /// Scenarios that stop machines or the operator, and so need a cluster to themselves; the longest first.
-const ALONE: [&str; 6] = [
+const ALONE: [&str; 5] = [
     "changes_over",
     "machines_drained",
+    MEASURES,
     "operator_upgraded",
     "survives_a_zone",
-    "operator_killed",
-    "nodes_can_be_lost",
 ];
 
 /// Scenario that stops the API server. The first cluster may be kind's, which can't do that.
@@ -46,7 +45,20 @@ pub(crate) fn prepare(lab: Lab) -> Result<()> {
     lab.load(NEXT)
 }
 
-/// Program with all scenarios. It is started without cargo, which would wait for checks that compile at the same time.
+/// Scales a cluster under load while nothing else runs, and prints the response times.
+pub(crate) fn measure_scaling() -> Result<()> {
+    lab::requirements()?;
+    lab::build_images()?;
+    let scenarios = Scenarios::find()?;
+    Lab::FIRST.up()?;
+    Lab::FIRST.install()?;
+    // Images would otherwise be written beside the requests.
+    execute(&mut Command::new("sync"))?;
+    let measured = execute(&mut scenarios.scenario(Lab::FIRST, MEASURES));
+    measured.and(Lab::FIRST.down())
+}
+
+/// Program with all scenarios. It is started without cargo, because there is no network inside a cluster.
 pub(crate) struct Scenarios {
     program: String,
 }
@@ -73,13 +85,6 @@ impl Scenarios {
         })
     }
 
-    /// Runs the scenario that measures response times, on the first cluster.
-    pub(crate) fn measured(&self) -> Result<()> {
-        // Images would otherwise be written beside the requests.
-        execute(&mut Command::new("sync"))?;
-        execute(&mut self.scenario(Lab::FIRST, MEASURES))
-    }
-
     /// Runs the scenario that begins and ends with the image of an earlier version, on the first cluster.
     pub(crate) fn there_and_back(&self) -> Result<()> {
         execute(&mut self.scenario(Lab::FIRST, NEEDS_FORMER))
@@ -92,12 +97,7 @@ impl Scenarios {
         let tests = listing.lines().filter_map(|line| line.split_once("::"));
         let mut waiting: Vec<&str> = tests.map(|(module, _)| module).collect();
         waiting.dedup();
-        let placed = [
-            &ALONE[..],
-            &UNDER_LOAD,
-            &[MEASURES, NEEDS_FORMER, ON_SECOND, LAST],
-        ]
-        .concat();
+        let placed = [&ALONE[..], &UNDER_LOAD, &[NEEDS_FORMER, ON_SECOND, LAST]].concat();
         for name in placed {
             let at = waiting.iter().position(|it| *it == name);
             waiting.remove(at.with_context(|| format!("there is no scenario `{name}`"))?);
@@ -130,8 +130,13 @@ impl Scenarios {
             let ended = self.scenario(lab, name).output();
             let ended = ended.with_context(|| format!("start {name}"))?;
             let said = [ended.stdout, ended.stderr].concat();
-            println!("{}", String::from_utf8_lossy(&said).trim());
-            ensure!(ended.status.success(), "{name} failed in {lab}");
+            let said = String::from_utf8_lossy(&said);
+            println!("{}", said.trim());
+            ensure!(
+                ended.status.success(),
+                "{name} failed in {lab}:\n{}\n",
+                tail(&said)
+            );
             Ok(())
         }))
     }

@@ -10,8 +10,9 @@ use clap::ValueEnum;
 
 use crate::cache::root;
 use crate::steps::{cargo, execute};
+use crate::{nextest, optimized};
 
-/// Number of seeds that `make test` runs. They are always the same, so that only changes of the code make a difference;
+/// Number of seeds that `make test-all` runs. They are always the same, so that only changes of the code make a difference;
 /// `make soak` tries new ones.
 const SEEDS: u64 = 60;
 
@@ -21,7 +22,7 @@ const MINUTES: u64 = 3;
 /// Default duration of `make soak`, in minutes.
 pub(crate) const SOAK_MINUTES: u64 = 30;
 
-/// How much of the node is real: a test of the storage node each.
+/// How much of the node is real: a module of the simulation each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Layer {
     /// The node's parts, over a network of requests.
@@ -31,7 +32,7 @@ enum Layer {
 }
 
 impl Layer {
-    fn target(self) -> &'static str {
+    fn module(self) -> &'static str {
         match self {
             Self::Simulation => "simulation",
             Self::Turmoil => "turmoil",
@@ -74,11 +75,18 @@ pub(crate) fn run(asked: &Asked) -> Result<()> {
     }
 }
 
-/// Makes the storage node's tests run the seeds of `make test`; by default they run only a few short ones.
-pub(crate) fn ask_for_many(tests: &mut Command) {
+/// Returns the command that runs all tests of the simulation, optimised and with many seeds.
+pub(crate) fn all() -> Result<Command> {
+    let mut tests = nextest::run(&[
+        "--cargo-profile",
+        optimized::PROFILE,
+        "--test",
+        "simulation",
+    ])?;
     tests
         .env("ANNULUS_SEEDS", SEEDS.to_string())
         .env("ANNULUS_SIMULATED_MINUTES", MINUTES.to_string());
+    Ok(tests)
 }
 
 /// Runs new seeds on all processors, for this many minutes or until one fails.
@@ -107,8 +115,18 @@ fn new_seed() -> Result<u64> {
 /// as in every other build.
 fn test(layer: Layer, name: &str) -> Command {
     let mut command = cargo(&["test", "--workspace", "--locked", "--quiet"]);
-    command.args(["--test", layer.target(), "--"]);
-    command.args(["--exact", name, "--nocapture"]);
+    command.args([
+        "--profile",
+        optimized::PROFILE,
+        "--test",
+        "simulation",
+        "--",
+    ]);
+    command.args([
+        "--exact",
+        &format!("{}::{name}", layer.module()),
+        "--nocapture",
+    ]);
     command
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::cache::root;
-use crate::{rocksdb, watchdog};
+use crate::rocksdb;
 
 /// The steps of one task.
 pub(crate) struct Steps {
@@ -33,16 +33,6 @@ impl Steps {
             self.print("failed");
         }
         result.with_context(|| format!("{}: {name}", self.task))
-    }
-
-    /// Runs a step that may hang. After `limit` it fails, and all processes that the task has started are killed.
-    pub(crate) fn within(
-        &mut self,
-        limit: Duration,
-        name: &str,
-        step: impl FnOnce() -> Result<()>,
-    ) -> Result<()> {
-        self.run(name, || watchdog::within(limit, step))
     }
 
     /// Runs a command as a step.
@@ -99,6 +89,13 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         );
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Returns the end of a failed command's output, for the error: that is printed last, where people look.
+pub(crate) fn tail(output: &str) -> String {
+    const LINES: usize = 40;
+    let lines: Vec<_> = output.trim_end().lines().collect();
+    lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 
 /// Returns a `cargo` command with arguments; it links the prebuilt RocksDB if there is one.

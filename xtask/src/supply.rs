@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cache::{root, target};
-use crate::steps::execute;
+use crate::steps::{execute, output};
 use crate::tools;
 
 /// Folders of the packages that are released, with the packages' names.
@@ -31,39 +31,32 @@ pub(crate) fn advisories(offline: bool) -> Result<()> {
 pub(crate) fn bill_of_materials() -> Result<()> {
     let tool = tools::cargo_cyclonedx()?;
     // With build dependencies: the sources of the Lua interpreter come as one.
-    let written = execute(Command::new(tool).args([
+    execute(Command::new(tool).args([
         "cyclonedx",
         "--format",
         "json",
         "--spec-version",
         "1.5",
         "--all",
-    ]));
+    ]))?;
     let folder = target().join("sbom");
     fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
     // The tool writes a file next to each Cargo.toml.
-    for entry in fs::read_dir(root())? {
-        let member = entry?.path();
-        let Ok(files) = fs::read_dir(&member) else {
-            continue;
-        };
-        for file in files {
-            let file = file?;
-            let name = file.file_name().to_string_lossy().into_owned();
-            let Some(package) = name.strip_suffix(".cdx.json") else {
-                continue;
-            };
-            if SHIPPED
-                .iter()
-                .any(|(at, it)| *it == package && member.ends_with(at))
-            {
-                let kept = folder.join(&name);
-                fs::copy(file.path(), &kept)
-                    .with_context(|| format!("write {}", kept.display()))?;
-                println!("{}", kept.display());
+    for (member, package) in SHIPPED {
+        let name = format!("{package}.cdx.json");
+        let kept = folder.join(&name);
+        fs::copy(root().join(member).join(name), &kept)
+            .with_context(|| format!("write {}", kept.display()))?;
+        println!("{}", kept.display());
+    }
+    let manifests = output(Command::new("git").args(["ls-files", "*/Cargo.toml"]))?;
+    for manifest in manifests.lines() {
+        for file in fs::read_dir(root().join(manifest).with_file_name(""))? {
+            let file = file?.path();
+            if file.to_string_lossy().ends_with(".cdx.json") {
+                fs::remove_file(file)?;
             }
-            fs::remove_file(file.path())?;
         }
     }
-    written
+    Ok(())
 }

@@ -1,9 +1,9 @@
 //! Tools that the checks need and that a machine may lack. They are installed from their registries in a fixed version,
 //! and kept in the cache.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs, io};
 
 use anyhow::{Context, Result};
 
@@ -13,6 +13,8 @@ use crate::steps::{cargo, execute};
 const BUF: &str = "1.76.0";
 const CARGO_CYCLONEDX: &str = "0.5.10";
 const CARGO_DENY: &str = "0.22.3";
+/// The release of cargo-nextest that is compiled; conda-forge may have an earlier one.
+const NEXTEST: &str = "0.9.155";
 const AXE: &str = "4.14.2";
 const IOREDIS: &str = "6.2.0";
 const REDIS_PY: &str = "8.2.1";
@@ -112,6 +114,45 @@ fn fetch_by_npm(package: &str, folder: &Path) -> Result<bool> {
     Ok(true)
 }
 
+/// Returns the path of cargo-nextest: the one in `PATH`, or conda-forge's if micromamba is there. Otherwise it is compiled,
+/// which takes minutes.
+pub(crate) fn nextest() -> Result<PathBuf> {
+    const NAME: &str = "cargo-nextest";
+    if let Some(installed) = in_path(NAME) {
+        return Ok(installed);
+    }
+    let folder = folder_of(NAME, "conda-forge")?;
+    let fetched = folder.join("bin").join(NAME);
+    if !fetched.exists()
+        && let Some(micromamba) = in_path("micromamba")
+    {
+        let mut fetch = Command::new(micromamba);
+        fetch.args([
+            "create",
+            "--quiet",
+            "--yes",
+            "--channel",
+            "conda-forge",
+            "--prefix",
+        ]);
+        if let Err(error) = execute(fetch.arg(&folder).arg(NAME).stdout(io::stderr())) {
+            eprintln!("{error:#}; {NAME} is compiled instead");
+        }
+    }
+    if fetched.exists() {
+        return Ok(fetched);
+    }
+    from_crates(NAME, NEXTEST)
+}
+
+/// Returns where `PATH` has a program.
+pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH")?;
+    env::split_paths(&path)
+        .map(|folder| folder.join(name))
+        .find(|program| program.is_file())
+}
+
 /// Returns the path of cargo-deny, which checks licences, banned crates, import directions and advisories.
 pub(crate) fn cargo_deny() -> Result<PathBuf> {
     from_crates("cargo-deny", CARGO_DENY)
@@ -127,7 +168,7 @@ fn from_crates(name: &str, version: &str) -> Result<PathBuf> {
     let folder = folder_of(name, version)?;
     let program = folder.join("bin").join(name);
     if !program.exists() {
-        println!("building {name} {version}");
+        eprintln!("building {name} {version}");
         execute(
             cargo(&[
                 "install",

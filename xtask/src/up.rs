@@ -3,17 +3,13 @@
 use anyhow::Result;
 
 use crate::lab::{self, Lab};
-use crate::steps::{Steps, cargo};
+use crate::steps::Steps;
 
 /// Starts a Kubernetes, installs the operator, applies the example and uses it.
 pub(crate) fn up() -> Result<()> {
     lab::requirements()?;
     let mut steps = Steps::new("up");
-    steps.command(
-        "build",
-        &mut cargo(&["build", "--workspace", "--locked", "--bins"]),
-    )?;
-    steps.run("images", lab::build_images)?;
+    steps.run("programs and images", lab::build_images)?;
     steps.run("cluster up", || Lab::FIRST.up())?;
     steps.run("operator installed", || Lab::FIRST.install())?;
     steps.run("example serves", || Lab::FIRST.example())?;

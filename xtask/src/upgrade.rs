@@ -8,11 +8,15 @@ use anyhow::{Context, Result};
 
 use crate::cache::{cache, target};
 use crate::lab::{self, Lab};
+use crate::nextest;
 use crate::scenarios::Scenarios;
 use crate::steps::{Steps, cargo, execute, output};
 
-/// The first commit whose nodes write their data format into their directory.
-pub(crate) const OLDEST: &str = "c2c6c698179dc453c1b598b9d2409e213732d1e9";
+/// The oldest commit whose nodes work together with those of this tree.
+pub(crate) const OLDEST: &str = "69987a2e77517ea2cc2d3d1f858c349415619ec5";
+
+/// Crates of the node for which earlier commits set a level of their own.
+const UNOPTIMISED: [&str; 3] = ["node", "cluster", "replica"];
 
 /// Upgrades a local ring from the commit `from`, and sets it back; then a cluster on Kubernetes, unless that is left out.
 pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
@@ -21,11 +25,9 @@ pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
     if !former.exists() {
         steps.run("former node", || build(from, &former))?;
     }
-    steps.command("build", &mut programs(without_cluster))?;
     steps.command(
         "local ring",
-        cargo(&["test", "--workspace", "--locked", "--test", "two_versions"])
-            .args(["--", "--ignored", "--nocapture"])
+        nextest::run(&["--run-ignored", "only", "--no-capture", "two_versions::"])?
             .env("ANNULUS_FORMER_NODE", &former),
     )?;
     if !without_cluster {
@@ -44,17 +46,6 @@ pub(crate) fn run(from: &str, without_cluster: bool) -> Result<()> {
     }
     steps.finish();
     Ok(())
-}
-
-/// Returns the command that builds the tests and programs that this task needs. Cargo builds the programs of each package
-/// whose tests are asked for: `crash_recovery` stands for the node, and `charts` for the operator.
-fn programs(without_cluster: bool) -> Command {
-    let mut command = cargo(&["test", "--workspace", "--locked", "--no-run"]);
-    command.args(["--test", "two_versions", "--test", "crash_recovery"]);
-    if !without_cluster {
-        command.args(["--test", "scenarios", "--test", "charts"]);
-    }
-    command
 }
 
 /// Returns where the cache keeps the node of a commit.
@@ -86,6 +77,12 @@ fn build(commit: &str, program: &Path) -> Result<()> {
         cargo(&["build", "--locked", "--package", "annulus-node"])
             .args(["--config", "profile.dev.opt-level=0"])
             .args(["--config", "profile.dev.debug=false"])
+            .args(UNOPTIMISED.iter().flat_map(|it| {
+                [
+                    "--config".to_owned(),
+                    format!("profile.dev.package.annulus-{it}.opt-level=0"),
+                ]
+            }))
             .args(["--target-dir", "target"])
             .current_dir(&tree),
     )?;

@@ -13,19 +13,15 @@ pub(crate) fn run() -> Result<()> {
     let mut steps = Steps::new("verify");
     steps.run("tidy", tidy::run)?;
     steps.command("format", &mut format())?;
+    steps.command("lints", &mut lints())?;
+    with_other_tools(&mut steps)?;
+    steps.finish();
+    Ok(())
+}
+
+/// Runs the checks that the quick tier leaves out, most of which need more tools than Rust's.
+pub(crate) fn with_other_tools(steps: &mut Steps) -> Result<()> {
     steps.run("console", console::test)?;
-    steps.command(
-        "lints",
-        &mut cargo(&[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--locked",
-            "--",
-            "-D",
-            "warnings",
-        ]),
-    )?;
     steps.command(
         "documentation",
         cargo(&[
@@ -68,9 +64,14 @@ pub(crate) fn run() -> Result<()> {
             "rules",
             "charts/annulus-operator/tests/alerts.yaml",
         ]))
-    })?;
-    steps.finish();
-    Ok(())
+    })
+}
+
+/// Returns the command that fails if clippy finds anything.
+pub(crate) fn lints() -> Command {
+    let mut clippy = cargo(&["clippy", "--workspace", "--all-targets", "--locked"]);
+    clippy.args(["--", "-D", "warnings"]);
+    clippy
 }
 
 /// Returns the command that fails if a file is not formatted.

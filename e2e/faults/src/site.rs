@@ -172,7 +172,7 @@ impl Site {
         if settings.scrubs {
             config["anti_entropy"] = json!({"scrub_interval": "60s"});
         }
-        let yaml = serde_yaml::to_string(&config).context("write a configuration")?;
+        let yaml = serde_saphyr::to_string(&config).context("write a configuration")?;
         std::fs::write(self.config_file(node), yaml).context("write a configuration")
     }
 

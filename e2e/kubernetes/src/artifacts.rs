@@ -75,7 +75,7 @@ async fn objects(
     for mut object in api.list(&ListParams::default()).await?.items {
         object.metadata.managed_fields = None;
         text += "---\n";
-        text += &serde_yaml::to_string(&object)?;
+        text += &serde_saphyr::to_string(&object)?;
     }
     Ok(text)
 }

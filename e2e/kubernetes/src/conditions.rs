@@ -41,7 +41,7 @@ where
 
 fn describe(object: &impl Serialize) -> String {
     let value = serde_json::to_value(object).unwrap_or(Value::Null);
-    serde_yaml::to_string(value.get("status").unwrap_or(&value))
+    serde_saphyr::to_string(value.get("status").unwrap_or(&value))
         .unwrap_or_else(|error| format!("(cannot be shown: {error})"))
 }
 

@@ -106,7 +106,7 @@ impl KvCluster {
     /// Creates a cluster from YAML. Errors of the API server are returned unchanged, so that scenarios can examine
     /// them.
     pub async fn create(namespace: &TestNamespace, yaml: &str) -> Result<Self> {
-        let object: DynamicObject = serde_yaml::from_str(yaml).context("read the manifest")?;
+        let object: DynamicObject = serde_saphyr::from_str(yaml).context("read the manifest")?;
         let name = object
             .metadata
             .name
@@ -376,12 +376,12 @@ mod tests {
 
     #[test]
     fn the_standard_manifest_is_yaml() {
-        let object: DynamicObject = serde_yaml::from_str(&three_nodes("orders")).unwrap();
+        let object: DynamicObject = serde_saphyr::from_str(&three_nodes("orders")).unwrap();
         assert_eq!(object.metadata.name.as_deref(), Some("orders"));
         assert_eq!(object.data["spec"]["pools"][0]["nodes"], 3);
         assert_eq!(object.data["spec"]["tls"]["nodes"], "Disabled");
         let secure = three_secure_nodes("orders");
-        let object: DynamicObject = serde_yaml::from_str(&secure).unwrap();
+        let object: DynamicObject = serde_saphyr::from_str(&secure).unwrap();
         assert!(object.data["spec"]["tls"].is_null());
     }
 }

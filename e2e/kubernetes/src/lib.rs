@@ -12,7 +12,6 @@
 //! - [`conditions`]: waits for conditions, with a deadline.
 //! - [`kvcluster`]: a `KVCluster` as its user handles it.
 //! - [`large_values`]: data that takes a while to move.
-//! - [`long_way`]: a slow link between sites, which can be cut.
 //! - [`network_disks`]: disks that outlive their machine.
 //! - [`operator`]: finds and kills the operator's pods.
 //! - [`picture`]: snapshot of what an operator must not change on its own.
@@ -37,7 +36,6 @@ pub mod example;
 pub mod installation;
 pub mod kvcluster;
 pub mod large_values;
-pub mod long_way;
 pub mod namespace;
 pub mod network_disks;
 pub mod operator;

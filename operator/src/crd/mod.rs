@@ -87,7 +87,7 @@ fn cluster_manifest() -> String {
 fn manifest(crd: CustomResourceDefinition) -> String {
     let mut value = serde_json::to_value(crd).expect("a CRD is plain data");
     strip_unknown_formats(&mut value);
-    serde_yaml::to_string(&value).expect("a JSON value can be written as YAML")
+    serde_saphyr::to_string(&value).expect("a JSON value can be written as YAML")
 }
 
 /// Formats such as `uint8` would make the API server warn at every apply.

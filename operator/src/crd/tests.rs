@@ -7,7 +7,7 @@ use crate::fixtures;
 
 fn schema(name: &str) -> Value {
     let (_, yaml) = all().into_iter().find(|(file, _)| *file == name).unwrap();
-    let crd: Value = serde_yaml::from_str(&yaml).unwrap();
+    let crd: Value = serde_saphyr::from_str(&yaml).unwrap();
     crd["spec"]["versions"][0].clone()
 }
 

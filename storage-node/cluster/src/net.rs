@@ -5,7 +5,7 @@
 //!
 //! Invariant: without the feature `simulation` there are only the system's TCP connections, encrypted or not.
 //!
-//! Leaves to others: what is spoken over a connection (`server::listener`, `peer::link`).
+//! Leaves to others: what is spoken over a connection (`server::connections`, `peer::link`).
 
 mod resolver;
 

@@ -40,14 +40,14 @@ use http::Uri;
 use serde::Deserialize;
 use uuid::Uuid;
 
-pub use limits::Limits;
 pub use moves::Moves;
 pub use reaping::Reaping;
-pub use redis::Redis;
 pub use sites::Sites;
 pub use storage::{EngineKind, Rebuild, Storage};
 
 pub use annulus_cluster::hints::HintLimits;
+pub use annulus_edge::Limits;
+pub use annulus_redis::Options as Redis;
 use annulus_replica::config_fields as fields;
 pub use annulus_replica::keyspace::{KeyspaceRules, Levels};
 
@@ -344,14 +344,14 @@ impl Config {
                 return refuse(path, "must be given");
             }
         }
-        self.limits.validate()?;
+        limits::validate(&self.limits)?;
         hints::validate(&self.hints)?;
         self.storage.validate()?;
         gossip::validate(&self.gossip)?;
         anti_entropy::validate(&self.anti_entropy)?;
         self.moves.validate()?;
         self.reaping.validate(&self.limits, &self.hints)?;
-        self.redis.validate()?;
+        redis::validate(&self.redis)?;
         self.sites.validate(&self.tls_dir)?;
         self.traces.validate()?;
         self.first_keyspaces()?;

@@ -18,18 +18,19 @@ use tonic_health::server::{HealthReporter, HealthService};
 use super::{Addresses, StartError};
 use crate::config::{Config, Listen};
 use crate::server::admin::{self, Sources};
-use crate::server::answer_bytes::AnswerBytes;
-use crate::server::client_edge::{ClientEdge, Parts};
-use crate::server::contexts::Contexts;
-use crate::server::headers::Marks;
-use crate::server::listener::{Door, Listener, Protocol, Stop};
+use crate::server::connections;
 use crate::server::overview::Overview;
 use crate::server::peer::PeerService;
-use crate::server::phase::{Phase, PhaseSetter};
-use crate::server::request_bytes::RequestBytes;
 use crate::server::served::Served;
-use crate::server::{grpc, http, redis};
-use crate::telemetry::Traces;
+use crate::server::{grpc, http};
+use annulus_edge::Traces;
+use annulus_edge::answer_bytes::AnswerBytes;
+use annulus_edge::client_edge::{ClientEdge, Parts};
+use annulus_edge::contexts::Contexts;
+use annulus_edge::headers::Marks;
+use annulus_edge::listener::{Door, Listener, Protocol, Stop};
+use annulus_edge::phase::{Phase, PhaseSetter};
+use annulus_edge::request_bytes::RequestBytes;
 
 /// Longest time that the admin port's last answers may take when the node stops.
 const ADMIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -152,9 +153,13 @@ impl Edges {
         }
 
         let (admin, admin_stop) = (admin::router(sources.clone(), limits), Stop::default());
-        let admin = listeners
-            .admin
-            .serve(admin, limits.clone(), metrics, admin_stop.clone());
+        let admin = connections::serve(
+            listeners.admin,
+            admin,
+            limits.clone(),
+            metrics,
+            admin_stop.clone(),
+        );
         let edges = Self {
             addresses,
             clients: TaskTracker::new(),
@@ -193,7 +198,13 @@ impl Edges {
         let (coordinator, metrics) = (&sources.coordinator, edge.metrics());
         let serve = |listener: Listener, served: Served| {
             let limits = config.limits.clone();
-            clients.spawn(listener.serve(served, limits, metrics.clone(), clients_stop.clone()));
+            clients.spawn(connections::serve(
+                listener,
+                served,
+                limits,
+                metrics.clone(),
+                clients_stop.clone(),
+            ));
         };
         let (own, addresses) = (sources.node.placement.node(), self.addresses);
         let for_clients = |router| {
@@ -212,15 +223,16 @@ impl Edges {
         serve(grpc_port, grpc);
         let port = |address: SocketAddr| i32::from(address.port());
         let above_grpc = port(addresses.redis_cluster) - port(addresses.grpc);
-        let listeners_of_channels = Arc::new(redis::Listeners::default());
+        let listeners_of_channels = Arc::new(annulus_redis::Listeners::default());
         coordinator.be_heard_by(listeners_of_channels.clone());
         for (listener, port_above_grpc) in
             [(redis_port, None), (redis_cluster_port, Some(above_grpc))]
         {
-            let cluster = redis::Cluster::new(coordinator.clone(), own, port_above_grpc);
+            let cluster = annulus_redis::Cluster::new(coordinator.clone(), own, port_above_grpc);
             let outside = (sources.node.clock.clone(), coordinator.randomness());
             let heard = listeners_of_channels.clone();
-            let door = redis::Door::new(edge.clone(), outside, cluster, heard, &config.redis);
+            let door =
+                annulus_redis::Door::new(edge.clone(), outside, cluster, heard, &config.redis);
             clients.spawn(door.serve(listener, metrics.clone(), clients_stop.clone()));
         }
     }
@@ -257,7 +269,7 @@ fn client_edge(
     requests: TaskTracker,
 ) -> ClientEdge {
     let (node, limits, metrics) = (&sources.node, &config.limits, &sources.metrics.requests);
-    let (traces, export) = Traces::new(&config.traces, &config.name);
+    let (traces, export) = Traces::new(&config.traces.endpoint, &config.name);
     if let Some(export) = export {
         node.tasks.until_stopped(export);
     }
@@ -294,7 +306,13 @@ fn serve_peers(listener: Listener, responder: Responder, sources: &Sources, conf
         ..Stop::default()
     };
     let (limits, metrics) = (config.limits.clone(), sources.metrics.requests.clone());
-    background.spawn(listener.serve(service.router(), limits, metrics, stop));
+    background.spawn(connections::serve(
+        listener,
+        service.router(),
+        limits,
+        metrics,
+        stop,
+    ));
 }
 
 /// Lets the node serve once it has a placement of this cluster, vouches for its disk and knows the keyspaces.

@@ -11,9 +11,10 @@ use prometheus_client::registry::Registry;
 use super::edges::bind;
 use super::{CERTIFICATES_READ_EVERY, StartError};
 use crate::config::{Config, ConfigError};
-use crate::server::listener::{Door, Listener, Protocol, Stop};
+use crate::server::connections;
 use crate::server::sites::SitesDoor;
 use crate::telemetry::Metrics;
+use annulus_edge::listener::{Door, Listener, Protocol, Stop};
 
 /// The bound port for other sites; `None` inside if no other sites are configured.
 #[derive(Debug)]
@@ -112,7 +113,7 @@ impl SitesServing {
             ..Stop::default()
         };
         let (limits, metrics) = (config.limits.clone(), metrics.requests.clone());
-        let serving = self.listener.serve(door.router(), limits, metrics, stop);
+        let serving = connections::serve(self.listener, door.router(), limits, metrics, stop);
         node.tasks.background.spawn(serving);
     }
 }

@@ -18,7 +18,7 @@ use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
-use super::request_bytes::{RequestBytes, Room};
+use annulus_edge::request_bytes::{RequestBytes, Room};
 
 /// Flow-control window of one HTTP/2 stream: bytes that may arrive before they are read.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 2 << 20;

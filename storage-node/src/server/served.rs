@@ -11,13 +11,13 @@ use axum::extract::Request;
 use axum::response::Response;
 use tower::ServiceExt as _;
 
-use super::answer_bytes::AnswerPlaces;
-use super::client_edge::ClientEdge;
 use super::grpc::framing::PREFIX_BYTES;
 use super::grpc::{KeyValueCalls, parts};
-use super::headers::Marks;
 use super::reflection::{MAX_OPEN_MESSAGE_BYTES, read_ahead};
-use super::request_bytes::RequestBytes;
+use annulus_edge::answer_bytes::AnswerPlaces;
+use annulus_edge::client_edge::ClientEdge;
+use annulus_edge::headers::Marks;
+use annulus_edge::request_bytes::RequestBytes;
 
 /// Start of the paths of all calls of the gRPC service `KeyValue`.
 const KEY_VALUE: &str = "/annulus.kv.v1.KeyValue/";

@@ -8,8 +8,8 @@ use axum::response::{IntoResponse as _, Response};
 use http::HeaderMap;
 use tonic::Status;
 
-use super::headers::is_grpc;
 use super::http::HttpError;
+use annulus_edge::headers::is_grpc;
 
 /// Makes a router refuse all other paths. `served` tells humans what the port does serve.
 pub(super) fn refuse_others(router: Router, served: &'static str) -> Router {

@@ -9,19 +9,13 @@
 
 mod certificates;
 mod disk;
-mod lately;
 mod log_output;
 mod process;
 mod registry;
-mod request_metrics;
 mod ring_metrics;
-mod traces;
 mod tracing;
 
 pub(crate) use certificates::CertificateCollector;
-pub(crate) use lately::{Lately, ROW_TIME, Row};
 pub use log_output::LogOutput;
 pub(crate) use registry::{Metrics, OPENMETRICS};
-pub(crate) use request_metrics::{Counted, Operation, RequestMetrics};
-pub(crate) use traces::{Parent, Span, Traces};
 pub use tracing::start_logging;

@@ -12,8 +12,8 @@ use prometheus_client::registry::Registry;
 use super::disk::DiskCollector;
 use super::log_output::LOST_LINES;
 use super::process::ProcessCollector;
-use super::request_metrics::RequestMetrics;
 use super::ring_metrics::RingMetrics;
+use annulus_edge::RequestMetrics;
 
 /// Prefix of every metric except those of the process.
 const PREFIX: &str = "annulus_node";
@@ -78,7 +78,7 @@ mod tests {
     use annulus_proto::model::{Consistency, KeyspaceName};
 
     use super::*;
-    use crate::telemetry::Operation;
+    use annulus_edge::Operation;
 
     #[test]
     fn metrics_are_encoded_under_the_prefix_and_the_process_under_the_usual_names() {

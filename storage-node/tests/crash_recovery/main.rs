@@ -7,9 +7,7 @@ mod files;
 mod killed;
 mod log_gaps;
 mod lost_database;
-#[path = "../no_destructors/mod.rs"]
-mod no_destructors;
 mod node;
-#[path = "../one_node/mod.rs"]
-mod one_node;
 mod torn_log;
+
+annulus_test_support::no_destructors!();

@@ -16,7 +16,7 @@ use annulus_ring::{Placement, RingEpoch};
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 
-use crate::one_node;
+use annulus_test_support::one_node;
 
 pub(crate) const EPOCH: RingEpoch = RingEpoch::FIRST;
 

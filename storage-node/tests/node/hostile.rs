@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use annulus_node::config::EngineKind;
 use annulus_proto::peer::v1::{Hello, RequestFrame};
+use annulus_test_support::panics;
+use annulus_test_support::ports::free_address;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures::future::select_all;
 use futures::{StreamExt as _, stream};
@@ -20,15 +22,9 @@ use tonic::{Code, Request, Status};
 
 use crate::anti_entropy::metrics;
 use crate::cluster::{Cluster, SOON};
-use crate::process::free_address;
 use crate::sites::name_an_absent_site;
 
-#[path = "../hostile/any_message.rs"]
-mod any_message;
-#[path = "../hostile/panics.rs"]
-mod panics;
-
-use any_message::AnyMessage;
+use annulus_test_support::any_message::AnyMessage;
 
 /// Number of calls of each method.
 const CALLS: usize = 60;

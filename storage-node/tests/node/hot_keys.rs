@@ -10,10 +10,7 @@ use serde_json::{Value, json};
 
 use crate::trio::Trio;
 
-#[path = "../long_clock/mod.rs"]
-mod long_clock;
-
-use long_clock::{ACTORS, written_by};
+use annulus_test_support::long_clock::{ACTORS, written_by};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_takes_the_context_that_it_gave_after_a_thousand_crashes() {

@@ -27,8 +27,6 @@ mod last_writer;
 mod limits;
 mod listing;
 mod mending;
-#[path = "../no_destructors/mod.rs"]
-mod no_destructors;
 mod older_disks;
 mod open_batches;
 mod openapi;
@@ -56,3 +54,5 @@ mod types;
 mod types_under_faults;
 mod way_back;
 mod wrong_clocks;
+
+annulus_test_support::no_destructors!();

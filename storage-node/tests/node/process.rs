@@ -9,6 +9,7 @@ use annulus_node::Addresses;
 use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::admin_client::AdminClient;
 use annulus_ring::{HashSeed, Node, PartitionCount, ReplicationFactor, found};
+use annulus_test_support::ports::free_address;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -217,30 +218,6 @@ pub(crate) fn peak_memory(process: &Child) -> u64 {
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kibibytes = peak.unwrap().trim().strip_suffix(" kB").unwrap();
     kibibytes.parse::<u64>().unwrap() * 1024
-}
-
-/// Returns a free address. Each is returned only once in this process, and its port is below those that the system
-/// assigns automatically, so it stays free until a node starts.
-pub(crate) fn free_address() -> SocketAddr {
-    const FIRST: u32 = 20_000;
-    const COUNT: u32 = 12_000;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let number = std::process::id() * 97 + GIVEN.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(FIRST + number % COUNT).unwrap();
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        if is_free(address) {
-            return address;
-        }
-    }
-}
-
-/// Whether a node could listen at this address. The probe itself does not listen: a process that another test starts
-/// meanwhile inherits it until it has loaded its program, and would keep the node out.
-fn is_free(address: SocketAddr) -> bool {
-    let probe = TcpSocket::new_v4().unwrap();
-    probe.set_reuseaddr(true).unwrap();
-    probe.bind(address).is_ok()
 }
 
 /// Returns addresses that were free a moment ago.

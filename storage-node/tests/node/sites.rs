@@ -10,6 +10,7 @@ use annulus_proto::kv::v1::PutRequest;
 use annulus_proto::site::v1::sites_client::SitesClient;
 use annulus_proto::site::v1::{MergeRequest, NodeTime, Record, RecordState};
 use annulus_ring::HashSeed;
+use annulus_test_support::ports::free_address;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
@@ -21,7 +22,6 @@ use uuid::Uuid;
 
 use crate::cluster::{Cluster, SOON, until, until_within};
 use crate::plain_http;
-use crate::process::free_address;
 use crate::reaping::{hurry, keys, status};
 
 const ORDERS: &str = "/v1/keyspaces/orders";

@@ -28,10 +28,7 @@ use crate::process::Process;
 use crate::trio::Trio;
 use crate::wrong_clocks::{put_all, wrong_values};
 
-#[path = "../hostile/killers.rs"]
-mod killers;
-
-use killers::{Target, killers};
+use annulus_test_support::killers::{Target, killers};
 
 const KEYS: usize = 30;
 

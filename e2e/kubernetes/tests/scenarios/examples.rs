@@ -29,7 +29,10 @@ fn examples() -> Result<Vec<DynamicObject>> {
     let mut examples = Vec::new();
     for file in fs::read_dir(folder).context("read docs/examples")? {
         let path = file?.path();
-        let example = serde_yaml::from_str(&fs::read_to_string(&path)?);
+        if path.is_dir() {
+            continue; // programs, and objects of other kinds
+        }
+        let example = serde_saphyr::from_str(&fs::read_to_string(&path)?);
         examples.push(example.with_context(|| format!("read {}", path.display()))?);
     }
     Ok(examples)
@@ -108,7 +111,7 @@ fn every_field_on_the_page_has_an_example() -> Result<()> {
 
 #[test]
 fn every_field_that_there_is_has_its_place_on_the_page_and_an_example() -> Result<()> {
-    let crd: Value = serde_yaml::from_str(CRD).context("read the CRD")?;
+    let crd: Value = serde_saphyr::from_str(CRD).context("read the CRD")?;
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let mut fields = BTreeSet::new();
     add_schema(&schema["properties"]["spec"], "", &mut fields);
@@ -130,7 +133,7 @@ fn every_field_that_there_is_has_its_place_on_the_page_and_an_example() -> Resul
 
 #[test]
 fn the_chart_has_every_field_as_a_value() -> Result<()> {
-    let crd: Value = serde_yaml::from_str(CRD).context("read the CRD")?;
+    let crd: Value = serde_saphyr::from_str(CRD).context("read the CRD")?;
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let fields = schema["properties"]["spec"]["properties"].as_object();
     // `nodes` is what `kubectl scale` sets.

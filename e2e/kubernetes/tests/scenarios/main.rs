@@ -1,5 +1,5 @@
 //! All scenarios, one module each. They are one program because linking takes longer than compiling them;
-//! `cargo xtask test` runs each in its own process.
+//! `make test-all` runs each in its own process.
 
 mod backs_up;
 mod bad_manifests;
@@ -13,8 +13,6 @@ mod made_anew;
 mod moves_survive_deaths;
 mod namespace_restored;
 mod namespaces_end;
-mod nodes_can_be_lost;
-mod operator_killed;
 mod operator_upgraded;
 mod own_certificate;
 mod replaces_a_lost_disk;
@@ -22,7 +20,6 @@ mod rolls_out;
 mod scales_under_load;
 mod serves_reads_and_writes;
 mod survives_a_zone;
-mod survives_claim_deletion;
 mod survives_pod_deletion;
 mod there_and_back;
 mod two_sites;

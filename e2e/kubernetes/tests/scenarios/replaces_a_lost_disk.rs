@@ -1,4 +1,5 @@
-//! A node loses its disk for good. Its copies must be restored without help.
+//! A node loses its disk for good. Its data must stay readable, the status must say what is wrong, and its replicas
+//! must be restored without help.
 
 use std::{cell::Cell, time::Duration};
 
@@ -10,12 +11,14 @@ use annulus_e2e::{
     operator::seed,
     recorded::Load,
     scaling::is_settled,
+    workload::{Workload, read_back},
 };
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 const KEYS: usize = 800;
+const SMALL_KEYS: usize = 100;
 const REQUESTS_PER_SECOND: u64 = 60;
 const REPLACING: Duration = Duration::from_secs(600);
 const VICTIM: &str = "orders-default-1";
@@ -32,6 +35,11 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
             .await?;
         cluster.await_ready(FOUNDING).await?;
         write_large_values(&cluster, KEYS).await?;
+        let small = Workload::new(&cluster).await?.write(SMALL_KEYS, 200).await?;
+        assert_eq!(small.acknowledged.len(), SMALL_KEYS);
+        let epoch = cluster.ring_epoch().await?;
+        let mut survivors = cluster.all_endpoints(3).await?;
+        survivors.retain(|node| node.pod != VICTIM);
         let load = Load::start(&cluster, REQUESTS_PER_SECOND, seed).await?;
         let nodes = annulus_api(&namespace, "KVNode");
         let lost = nodes.get(VICTIM).await?.data["spec"]["nodeId"].clone();
@@ -39,6 +47,19 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
 
         let lost_at = Instant::now();
         cluster.delete_disk(VICTIM).await?;
+        eventually("the status names the lost disk", REPLACING, || async {
+            let degraded = cluster.condition("Degraded").await?;
+            let degraded = degraded.context("no such condition")?;
+            ensure!(degraded.status == "True", "{degraded:?}");
+            ensure!(degraded.reason == "NodeReplaced", "{degraded:?}");
+            ensure!(!degraded.message.is_empty(), "{degraded:?}");
+            Ok(())
+        })
+        .await?;
+        eventually("the survivors have all keys", REPLACING, || {
+            read_back(&survivors, &small.acknowledged)
+        })
+        .await?;
         let copies_at = eventually("its copies are made anew", REPLACING, || async {
             let operation = cluster.status().await?["operation"].clone();
             ensure!(operation["type"] == "Replace", "{operation}");
@@ -61,6 +82,7 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
         cluster
             .await_condition("DisruptionAllowed", "True", REPLACING)
             .await?;
+        ensure!(cluster.ring_epoch().await? >= epoch, "a second ring was founded");
         let gigabytes = (KEYS * VALUE_BYTES) as f64 / 1e9;
         let copied = copies_at.elapsed().as_secs_f64();
         eprintln!(

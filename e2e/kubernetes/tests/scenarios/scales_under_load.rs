@@ -1,17 +1,19 @@
-//! Scales from three nodes to five and then to four under recorded load, while the operator is killed again and again.
-//! No acknowledged write may be lost, no read may be stale, and clients must notice almost nothing.
+//! Founds three nodes, and scales to five and to four under recorded load, while the operator is killed again and again.
+//! No acknowledged write may be lost, no read may be stale, and almost no request may fail. `cargo xtask bench scaling`
+//! runs it on a quiet machine, for its response times.
 
-use std::{cell::Cell, time::Duration};
+use std::time::Duration;
 
 use annulus_e2e::{
     conditions::eventually,
     kvcluster::{FOUNDING, KvCluster},
     namespace::with_namespace,
     operator::{kill_within, seed},
+    picture::Picture,
     recorded::{Load, Told},
     ring::Owners,
     scaling::{SCALING, in_one_zone, is_moving, is_settled, limit_rate, scale},
-    workload::{Workload, read_back},
+    workload::{HttpClient, Workload, read_back},
 };
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
@@ -26,37 +28,22 @@ const KEYS: usize = 3_000;
 const KEYS_PER_SECOND: u32 = 600;
 const SLOWLY: &str = "20Ki";
 const KILLS: u32 = 2;
+const KILLS_WHILE_FOUNDING: u32 = 6;
+const KILLS_AT_REST: u32 = 5;
+const SHORT_LIFE: Duration = Duration::from_millis(2500);
 const LONGEST_LIFE: Duration = Duration::from_secs(4);
 /// Largest number of failed attempts, in a thousand.
 const MOST_REFUSALS: usize = 1;
 const COPIES: usize = 3;
-/// Largest 99th percentile of response times in a typical second of moves, as a multiple of that without moves.
-const MOST_SLOWER: u32 = 2;
-/// Response time below which the ratio is ignored: with Kubernetes, five nodes and the load on two processors, it is
-/// then random.
-const FAST_ENOUGH: Duration = Duration::from_millis(50);
-/// Largest 99th percentile of all response times while vnodes move. Pauses of a shared machine stay below it.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a cluster with Annulus installed: e2e/README.md"]
 async fn no_write_is_lost_while_nodes_join_and_leave() -> Result<()> {
-    // Other programs may use the machine. Only the time gets a second try.
-    if !scale_out_and_in().await? {
-        eprintln!("THAT WAS TOO SLOW; it is measured once more");
-        ensure!(scale_out_and_in().await?, "that was too slow twice");
-    }
-    Ok(())
-}
-
-/// Returns whether requests were fast enough beside the moves. Fails on everything else that is wrong.
-async fn scale_out_and_in() -> Result<bool> {
-    let (seed, is_fast) = (seed()?, &Cell::new(false));
+    let seed = seed()?;
     let mut random = StdRng::seed_from_u64(seed);
     with_namespace("scales-under-load", |namespace| async move {
         let cluster = KvCluster::create(&namespace, &in_one_zone("orders")).await?;
-        limit_rate(&cluster, SLOWLY).await?;
-        cluster.await_ready(FOUNDING).await?;
+        is_founded_whenever_the_operator_is_killed(&cluster, &mut random).await?;
         let written = Workload::new(&cluster).await?;
         let written = written.write(KEYS, KEYS_PER_SECOND).await?.acknowledged;
         let load = Load::start(&cluster, REQUESTS_PER_SECOND, seed).await?;
@@ -105,15 +92,45 @@ async fn scale_out_and_in() -> Result<bool> {
         .await?;
 
         let told = load.stop().await?;
-        is_fast.set(is_noticed_little(
-            &told,
-            [asked, moving, spared, moved, rested],
-        )?);
+        is_noticed_little(&told, [asked, moving, spared, moved, rested])?;
         told.judge()?;
         read_back(&cluster.all_endpoints(4).await?, &written).await
     })
-    .await?;
-    Ok(is_fast.get())
+    .await
+}
+
+/// Kills the operator while it founds the ring, and again at rest. This may only cost time.
+async fn is_founded_whenever_the_operator_is_killed(
+    cluster: &KvCluster,
+    random: &mut StdRng,
+) -> Result<()> {
+    let client = &cluster.namespace().client;
+    for _ in 0..KILLS_WHILE_FOUNDING {
+        kill_within(client, SHORT_LIFE, random).await?;
+    }
+    cluster.await_ready(FOUNDING * 2).await?;
+    let founded = Picture::take(cluster).await?;
+    assert_eq!(founded.rings.len(), 1, "one ring only: {:?}", founded.rings);
+    assert_eq!(founded.pods.len(), 3);
+    every_node_serves_one_epoch(cluster).await?;
+
+    for _ in 0..KILLS_AT_REST {
+        kill_within(client, SHORT_LIFE, random).await?;
+    }
+    // Any change makes the new operator check the whole cluster again.
+    limit_rate(cluster, SLOWLY).await?;
+    cluster.await_ready(FOUNDING).await?;
+    assert_eq!(Picture::take(cluster).await?, founded);
+    every_node_serves_one_epoch(cluster).await
+}
+
+async fn every_node_serves_one_epoch(cluster: &KvCluster) -> Result<()> {
+    let http = HttpClient::new()?;
+    let epoch = cluster.ring_epoch().await?;
+    for node in cluster.all_endpoints(3).await? {
+        assert_eq!(http.epoch(&node).await?, epoch, "{}", node.pod);
+    }
+    Ok(())
 }
 
 /// Checks that each member has the same share, and that only new members received partitions.
@@ -135,12 +152,12 @@ fn has_its_share(before: &Owners, after: &Owners, new: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Checks the failed attempts, and returns whether response times were short enough. `spared` is the time from which the
+/// Checks the failed attempts, and prints the response times. `spared` is the time from which the
 /// operator was no longer killed during the moves; from `moved` to `rested` nothing moved, and it was killed as often.
 fn is_noticed_little(
     told: &Told,
     [asked, moving, spared, moved, rested]: [Duration; 5],
-) -> Result<bool> {
+) -> Result<()> {
     ensure!(told.not_retryable.is_empty(), "{:?}", told.not_retryable);
     let refused: usize = told.refusals.values().sum();
     eprintln!(
@@ -173,5 +190,5 @@ fn is_noticed_little(
     let moves = told.typical_percentile(99, moving, moved);
     let rest = told.typical_percentile(99, moved, rested);
     eprintln!("p99 of a typical second: {moves:.1?} with moves, {rest:.1?} without");
-    Ok(moves <= (rest * MOST_SLOWER).max(FAST_ENOUGH) && during <= LONGEST_PAUSE)
+    Ok(())
 }

@@ -54,7 +54,7 @@ async fn a_key_written_through_one_node_is_read_through_the_others() -> Result<(
 
 /// Checks what tools need: GitOps tools compare lists as a whole, and autoscalers read the subresource `scale`.
 async fn tools_find_what_was_written(namespace: &TestNamespace, cluster: &KvCluster) -> Result<()> {
-    let written: Value = serde_yaml::from_str(&three_nodes(cluster.name()))?;
+    let written: Value = serde_saphyr::from_str(&three_nodes(cluster.name()))?;
     let clusters = annulus_api(namespace, "KVCluster");
     let found = clusters.get(cluster.name()).await?;
     assert_eq!(found.data["spec"]["pools"], written["spec"]["pools"]);

@@ -46,6 +46,8 @@ async fn a_zone_may_go_and_come_back() -> Result<()> {
             is_left_alone(&namespace, &cluster, &machine, (&owners, &claims), &load).await;
         lab.start_node(&machine)?;
         outcome?;
+        let machines: Api<Node> = Api::all(namespace.client.clone());
+        await_object(&machines, &machine, "the machine is back", NOTICE, is_ready).await?;
 
         assert_eq!(is_settled(&cluster, 4).await?, owners);
         assert_eq!(self::claims(&namespace).await?, claims);
@@ -55,7 +57,29 @@ async fn a_zone_may_go_and_come_back() -> Result<()> {
             told.attempts, told.refusals
         );
         ensure!(told.not_retryable.is_empty(), "{:?}", told.not_retryable);
-        told.judge()
+        told.judge()?;
+
+        // The lab's other way to lose a machine.
+        lab.partition(&machine)?;
+        let noticed = await_object(
+            &machines,
+            &machine,
+            "the machine is cut off",
+            NOTICE,
+            is_lost,
+        )
+        .await;
+        lab.heal(&machine)?;
+        noticed?;
+        await_object(
+            &machines,
+            &machine,
+            "the machine is reached again",
+            NOTICE,
+            is_ready,
+        )
+        .await?;
+        Ok(())
     })
     .await
 }
@@ -103,6 +127,10 @@ async fn crowded_machine(cluster: &KvCluster) -> Result<String> {
     let most = counts.into_iter().max_by_key(|(_, count)| *count);
     most.map(|(machine, _)| machine)
         .context("there are no pods")
+}
+
+fn is_ready(node: Option<&Node>) -> bool {
+    !is_lost(node)
 }
 
 fn is_lost(node: Option<&Node>) -> bool {

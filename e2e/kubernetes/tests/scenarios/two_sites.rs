@@ -6,13 +6,13 @@ use std::{net::SocketAddr, ops::Range, time::Duration};
 use annulus_e2e::{
     conditions::eventually,
     kvcluster::{Endpoint, FOUNDING, KvCluster, three_secure_nodes},
-    long_way::LongWay,
     namespace::{TestNamespace, with_namespace},
     operator::seed,
     plain_http,
     recorded::Load,
     workload::{Attempt, HttpClient, value_of},
 };
+use annulus_test_support::long_way::LongWay;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};

@@ -186,13 +186,10 @@ fn config(cluster: &ValidCluster, pool: &Pool) -> String {
                 json!({"site": home.site, "address": home.address});
         }
     }
-    let mut config = serde_yaml::to_value(&config).expect("a JSON value can be written as YAML");
     if let Some(redis) = &cluster.redis {
-        // The nodes read numbers as keys, which JSON does not have.
-        let databases = BTreeMap::from([("databases", redis.by_number())]);
-        config["redis"] = serde_yaml::to_value(databases).expect("names by numbers are plain data");
+        config["redis"] = json!({"databases": redis.by_number()});
     }
-    serde_yaml::to_string(&config).expect("a value can be written as YAML")
+    serde_saphyr::to_string(&config).expect("a value can be written as YAML")
 }
 
 /// Returns the size of the block cache for a node that is sure of more memory than its defaults need. It gets a third of

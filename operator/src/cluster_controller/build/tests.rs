@@ -93,7 +93,7 @@ fn the_number_of_streams_is_told_where_it_is_another_than_usual() {
     assert!(!usual.contains("moves"));
     cluster.spec.rebalance.streams_per_node = 5;
     let config = built(&cluster).config;
-    let config: Value = serde_yaml::from_str(&config).unwrap();
+    let config: Value = serde_saphyr::from_str(&config).unwrap();
     assert_eq!(config["moves"], json!({"streams": 5}));
 }
 
@@ -180,7 +180,7 @@ fn zones_of_a_pool_bind_its_pods() {
 #[test]
 fn the_configuration_says_where_everything_is() {
     let config = built(&fixtures::cluster(3)).config;
-    let config: Value = serde_yaml::from_str(&config).unwrap();
+    let config: Value = serde_saphyr::from_str(&config).unwrap();
     assert_eq!(config["data_dir"], "/var/lib/annulus");
     assert_eq!(
         config["context_key_file"],
@@ -199,7 +199,7 @@ fn the_block_cache_grows_with_the_memory_that_a_node_is_sure_of() {
         let mut cluster = fixtures::cluster(3);
         cluster.spec.pools[0].resources = serde_json::from_value(resources).unwrap();
         let config = built(&cluster).config;
-        let config: Value = serde_yaml::from_str(&config).unwrap();
+        let config: Value = serde_saphyr::from_str(&config).unwrap();
         Some(config["storage"]["block_cache_bytes"].as_u64()? >> 20)
     };
     let [little, much] = ["2Gi", "8Gi"].map(|size| json!({"memory": size}));
@@ -367,7 +367,7 @@ fn clients_are_shown_the_certificate_that_users_give() {
 fn example(name: &str) -> KVCluster {
     let path = format!("{}/../docs/examples/{name}", env!("CARGO_MANIFEST_DIR"));
     let mut cluster: KVCluster =
-        serde_yaml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+        serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     cluster.metadata.namespace = Some("shop".into());
     cluster.metadata.uid = Some("cluster-uid".into());
     cluster

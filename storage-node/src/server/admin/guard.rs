@@ -19,9 +19,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::Sources;
-use crate::server::answer_bytes::AnswerPlaces;
-use crate::server::request_bytes::RequestBytes;
 use crate::server::served::REFLECTION;
+use annulus_edge::answer_bytes::AnswerPlaces;
+use annulus_edge::request_bytes::RequestBytes;
 
 /// Paths open to everyone: they change nothing, and show no key but one that holds up a move.
 const OPEN: [&str; 8] = [

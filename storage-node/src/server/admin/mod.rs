@@ -26,11 +26,11 @@ use self::guard::Guard;
 use self::service::AdminService;
 pub(crate) use self::status::Sources;
 pub(crate) use self::withheld::Withheld;
-use super::answer_bytes::AnswerPlaces;
 use super::grpc::KeyspacesService;
-use super::request_bytes::RequestBytes;
 use super::{reflection, unserved};
 use crate::config::Limits;
+use annulus_edge::answer_bytes::AnswerPlaces;
+use annulus_edge::request_bytes::RequestBytes;
 
 /// Largest request in bytes. A placement of a thousand nodes and sixteen thousand partitions takes less than 1 MiB.
 const MAX_REQUEST_BYTES: usize = 4 << 20;

@@ -10,8 +10,8 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 
 use super::Sources;
-use crate::server::phase::Phase;
 use crate::telemetry::OPENMETRICS;
+use annulus_edge::phase::Phase;
 
 pub(super) fn router(sources: Arc<Sources>) -> Router {
     Router::new()

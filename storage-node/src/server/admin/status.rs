@@ -32,8 +32,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Withheld;
-use crate::server::phase::Phase;
 use crate::telemetry::Metrics;
+use annulus_edge::phase::Phase;
 
 /// Time after which a node counts as ready even if it has compared its clock with too few others, provided that it
 /// holds data: the others are down by then, and it can still be read from.

@@ -21,9 +21,9 @@ use tonic::Status;
 
 use super::framing::Arrived;
 use super::key_value::{delete, get, put};
-use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
-use crate::server::client_edge::ClientEdge;
-use crate::server::request_bytes::{RequestBytes, Room};
+use annulus_edge::answer_bytes::{AnswerRoom, StreamRooms};
+use annulus_edge::client_edge::ClientEdge;
+use annulus_edge::request_bytes::{RequestBytes, Room};
 
 /// Largest answer in bytes: the default limit of gRPC clients. A larger answer would end the whole stream at the
 /// client.

@@ -10,8 +10,8 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::{edge_for, held};
-use crate::server::client_edge::ClientEdge;
 use crate::server::overview::{News, Overview};
+use annulus_edge::client_edge::ClientEdge;
 
 /// The service that reports the state of the cluster. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -13,8 +13,8 @@ use annulus_proto::model::{
 use annulus_replica::keyspace::Keyspace;
 use tokio::time::Instant;
 
-use crate::server::client_edge::{ClientEdge, check_value};
 use crate::server::listing::Page;
+use annulus_edge::client_edge::{ClientEdge, check_value};
 
 pub(super) async fn get(
     edge: &ClientEdge,

@@ -21,7 +21,7 @@ use prost::Message;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::server::request_bytes::{RequestBytes, Room, too_late};
+use annulus_edge::request_bytes::{RequestBytes, Room, too_late};
 
 /// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
 pub(in crate::server) const PREFIX_BYTES: usize = 5;

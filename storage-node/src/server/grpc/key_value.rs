@@ -18,11 +18,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::timeout::timeout;
 use super::{MAX_MESSAGE_BYTES, batch, decode, edge_for, framing, held};
-use crate::server::answer_bytes::{AnswerRoom, StreamRooms};
 use crate::server::backlog::Backlog;
-use crate::server::client_edge::{ClientEdge, not_found};
-use crate::server::request_bytes::RequestBytes;
-use crate::telemetry::Counted;
+use annulus_edge::Counted;
+use annulus_edge::answer_bytes::{AnswerRoom, StreamRooms};
+use annulus_edge::client_edge::{ClientEdge, not_found};
+use annulus_edge::request_bytes::RequestBytes;
 
 /// The service for reads and writes by key. Cheap to clone.
 #[derive(Debug, Clone)]

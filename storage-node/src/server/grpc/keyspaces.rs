@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
 use super::{edge_for, held};
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 /// Start of the names of managers that the operator speaks for. It does so on the admin port.
 const OF_OPERATOR: &str = "KVKeyspace ";

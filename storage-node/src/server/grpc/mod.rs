@@ -41,12 +41,12 @@ use self::key_value::KeyValueService;
 pub(super) use self::keyspaces::KeyspacesService;
 use self::ring::RingService;
 use self::types::TypesService;
-use super::answer_bytes::AnswerRoom;
-use super::client_edge::ClientEdge;
 use super::overview::Overview;
 use super::reflection::{self, MAX_OPEN_MESSAGE_BYTES};
-use super::request_bytes::STREAM;
 use super::unserved;
+use annulus_edge::answer_bytes::AnswerRoom;
+use annulus_edge::client_edge::ClientEdge;
+use annulus_edge::request_bytes::STREAM;
 
 /// Bytes allowed in a message in addition to the value: for the other fields, and a context of the largest size.
 const BESIDE_VALUE_BYTES: usize = 512 << 10;

@@ -15,7 +15,7 @@ use futures::{StreamExt as _, stream};
 
 use super::MAX_MESSAGE_BYTES;
 use super::framing::{PREFIX_BYTES, read_prefix};
-use crate::server::request_bytes::{RequestBytes, Room};
+use annulus_edge::request_bytes::{RequestBytes, Room};
 
 /// Returns how much memory the parts of a message take, in bytes.
 pub(in crate::server) type Weigh = fn(&[u8]) -> usize;

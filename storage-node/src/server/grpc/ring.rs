@@ -10,7 +10,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::{edge_for, held};
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 /// The service that gives clients the placement. Cheap to clone.
 #[derive(Clone)]

@@ -15,8 +15,8 @@ use tonic::{Request, Response, Status};
 
 use super::timeout::timeout;
 use super::{edge_for, held};
-use crate::server::answer_bytes::AnswerRoom;
-use crate::server::client_edge::{
+use annulus_edge::answer_bytes::AnswerRoom;
+use annulus_edge::client_edge::{
     ClientEdge, MOST_NAMES, not_found, page_limit, update_refused, usual_expiry,
 };
 

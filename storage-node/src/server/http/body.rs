@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::error::shorten_to;
-use crate::server::request_bytes::BodyRefused;
+use annulus_edge::request_bytes::BodyRefused;
 
 /// Bytes allowed in a body in addition to the value: for field names, a context of the largest size and white space.
 const BESIDE_VALUE_BYTES: usize = 1 << 20;

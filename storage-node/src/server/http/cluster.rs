@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 
 use super::error::{HttpError, unknown_method};
 use super::{copies, etag, figures, held, hot_keys, json, query, ring};
-use crate::server::client_edge::ClientEdge;
 use crate::server::overview::{News, Overview};
+use annulus_edge::client_edge::ClientEdge;
 
 /// Interval at which an event stream without news sends a sign of life. Proxies close connections that are silent for
 /// longer.

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::cluster::Known;
 use super::error::HttpError;
 use super::ring;
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 /// Most requests for copies at a time: each keeps all values of all copies in memory until the last owner has answered.
 pub(super) const MAX_AT_ONCE: usize = 16;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::cluster::Known;
 use super::error::HttpError;
 use super::{counted, query};
-use crate::telemetry::{ROW_TIME, Row};
+use annulus_edge::{ROW_TIME, Row};
 
 #[derive(Debug, Serialize)]
 struct Body {

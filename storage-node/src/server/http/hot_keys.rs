@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::error::HttpError;
 use super::{json, query};
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 #[derive(Debug, Serialize)]
 struct Body {

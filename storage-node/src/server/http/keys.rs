@@ -15,8 +15,8 @@ use http::Uri;
 use serde::Serialize;
 
 use super::query;
-use crate::server::client_edge::ClientEdge;
 use crate::server::listing::Page;
+use annulus_edge::client_edge::ClientEdge;
 
 /// Names of all parameters, for errors.
 const NAMES: &str = "prefix, after, limit, r, w and timeout";

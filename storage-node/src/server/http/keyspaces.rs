@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::body::{self, JsonBody};
 use super::error::unknown_method;
 use super::{head, json, query};
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 /// Largest body in bytes.
 const MAX_BODY_BYTES: usize = 64 << 10;

@@ -14,9 +14,9 @@ use serde_json::value::RawValue;
 use super::body::{self, JsonBody};
 use super::error::{ErrorBody, with_status};
 use super::{Call, held, json, raw};
-use crate::server::client_edge::{check_value, not_found};
-use crate::server::contexts::JsonContext;
-use crate::server::headers;
+use annulus_edge::client_edge::{check_value, not_found};
+use annulus_edge::contexts::JsonContext;
+use annulus_edge::headers;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

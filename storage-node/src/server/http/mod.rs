@@ -47,10 +47,10 @@ use self::error::unknown_method;
 use self::path::{Form, PathError, Target};
 use self::query::Parameters;
 use self::raw::Raw;
-use super::answer_bytes::{AnswerRoom, largest_answer};
-use super::client_edge::{Admitted, ClientEdge};
 use super::overview::Overview;
 use super::{console, unserved};
+use annulus_edge::answer_bytes::{AnswerRoom, largest_answer};
+use annulus_edge::client_edge::{Admitted, ClientEdge};
 
 /// Paths that exist, named in the answer to unknown ones. The wording differs from the answer for a missing key.
 const SERVED: &str = "/kv/{key}, /v1/data/{key}, /v1/types/{key}, /v1/keyspaces/{keyspace}/kv|data|types/{key}, \

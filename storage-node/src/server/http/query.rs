@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use super::error::shorten;
 use super::path::Form;
-use crate::server::contexts::JsonContext;
+use annulus_edge::contexts::JsonContext;
 
 /// Parsed query parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

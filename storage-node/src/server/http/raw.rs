@@ -10,8 +10,8 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::body::parse_ttl;
 use super::condition;
-use crate::server::client_edge::ShownSibling;
-use crate::server::contexts::JsonContext;
+use annulus_edge::client_edge::ShownSibling;
+use annulus_edge::contexts::JsonContext;
 
 /// Header with a context as JSON.
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-annulus-context");

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::cluster::Known;
 use super::error::HttpError;
 use super::{json, query};
-use crate::server::client_edge::ClientEdge;
+use annulus_edge::client_edge::ClientEdge;
 
 /// Names of all parameters, for errors.
 const NAMES: &str = "keyspace, key, r, w and timeout";

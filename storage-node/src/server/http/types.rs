@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http::StatusCode;
 
 use super::{Call, body, counted, held, json};
-use crate::server::client_edge::{not_found, page_limit, update_refused, usual_expiry};
+use annulus_edge::client_edge::{not_found, page_limit, update_refused, usual_expiry};
 
 pub(super) async fn get(call: Call) -> Result<Response, RequestError> {
     let read = ReadValue {

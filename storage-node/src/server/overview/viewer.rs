@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::sleep;
 
 use super::{Edition, Overview};
-use crate::server::phase::Phase;
+use annulus_edge::phase::Phase;
 
 /// Shortest interval between two messages on a stream.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

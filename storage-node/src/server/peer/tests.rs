@@ -35,8 +35,9 @@ use tokio_util::task::TaskTracker;
 
 use super::PeerService;
 use crate::config::Limits;
-use crate::server::listener::{Listener, Protocol, Stop};
+use crate::server::connections;
 use crate::telemetry::Metrics;
+use annulus_edge::listener::{Listener, Protocol, Stop};
 
 /// Name of the cluster that the nodes belong to.
 const NAME: &str = "shop/orders";
@@ -94,7 +95,13 @@ impl Server {
             drain: shutdown.clone(),
             ..Stop::default()
         };
-        tasks.spawn(listener.serve(service.router(), Limits::default(), metrics, stop));
+        tasks.spawn(connections::serve(
+            listener,
+            service.router(),
+            Limits::default(),
+            metrics,
+            stop,
+        ));
         Self {
             node,
             transport,

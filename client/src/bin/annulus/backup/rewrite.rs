@@ -349,11 +349,6 @@ fn time_left(value: &Stored, is_ended_by_default: bool, now_ms: u64) -> Option<T
 }
 
 #[cfg(test)]
-#[path = "../../../../tests/scripted_node/mod.rs"]
-#[allow(dead_code, reason = "these tests use a part of it")]
-mod scripted_node;
-
-#[cfg(test)]
 mod tests {
     use std::time::Duration;
 
@@ -361,8 +356,8 @@ mod tests {
     use annulus_client::{ClientOptions, KeyspaceRules, RetryPolicy, Routing};
     use annulus_proto::model::RequestError;
 
-    use super::scripted_node::{Node, Reply};
     use super::*;
+    use annulus_test_support::scripted_node::{Node, Reply};
 
     const PATIENCE: Duration = Duration::from_secs(50);
 

@@ -11,7 +11,6 @@ use annulus_ring::{Placement, PlacementDocument};
 use tokio::time::sleep;
 
 pub use super::ask::{Ask, shown};
-use super::hostile::any_message::AnyMessage;
 pub use super::network::Fault;
 use super::network::{MemoryTransport, Network};
 pub use super::node::TestNode;
@@ -21,6 +20,7 @@ use crate::placement::examples::document_of;
 use crate::reaping::{Pace, Reaper, ReapingMetrics};
 use crate::rebuild::OtherCopies;
 use crate::site_notes::SiteNotes;
+use annulus_test_support::any_message::AnyMessage;
 
 /// Nodes that share a network and begin with the placement of epoch 1.
 pub struct Cluster {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_proto::peer::v1::{AskDisk, Reply, Request, reply, request};
+use annulus_test_support::panics;
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
 
@@ -10,15 +11,8 @@ use super::cluster::{Ask, Cluster};
 use crate::components::Job;
 use crate::peer::Grant;
 
-#[path = "../../../../tests/hostile/any_message.rs"]
-pub(super) mod any_message;
-#[path = "../../../../tests/hostile/killers.rs"]
-mod killers;
-#[path = "../../../../tests/hostile/panics.rs"]
-mod panics;
-
-use any_message::AnyMessage;
-use killers::{Target, killers};
+use annulus_test_support::any_message::AnyMessage;
+use annulus_test_support::killers::{Target, killers};
 
 /// Requests of one run.
 const REQUESTS: u64 = 4000;

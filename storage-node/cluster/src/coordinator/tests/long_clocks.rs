@@ -4,10 +4,7 @@ use annulus_replica::clock::{Clock as _, SystemClock};
 
 use super::cluster::{Ask, Cluster};
 
-#[path = "../../../../tests/long_clock/mod.rs"]
-mod long_clock;
-
-use long_clock::{ACTORS, written_by};
+use annulus_test_support::long_clock::{ACTORS, written_by};
 
 #[tokio::test]
 async fn a_key_takes_the_context_that_it_gave_however_many_starts_are_in_it() {

@@ -14,10 +14,10 @@ use prost::Message as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::hints::until;
-use super::hostile::any_message::AnyMessage;
 use crate::agreement::Agreement;
 use crate::peer::{Call, PeerCallError, Reachability, Transport};
 use crate::responder::Responder;
+use annulus_test_support::any_message::AnyMessage;
 
 /// Delay of a slow node: longer than a read waits for an answer before it asks another owner.
 const SLOW: Duration = Duration::from_millis(130);

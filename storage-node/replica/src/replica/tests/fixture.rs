@@ -13,7 +13,6 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::one_node;
 use crate::clock::{Clock, ClockDoubt};
 use crate::entropy::SystemRandomness;
 use crate::keyspace::{ConflictPolicy, Durability, Keyspace};
@@ -22,6 +21,7 @@ use crate::storage::free_space::{FreeSpace, Room};
 use crate::storage::pace::Pace;
 use crate::storage::test_engine::TestEngine;
 use crate::storage::{Batch, Persistence, ScanLimit, Store};
+use annulus_test_support::one_node;
 
 pub(super) const EPOCH: RingEpoch = RingEpoch(5);
 

@@ -6,8 +6,6 @@ mod costs;
 mod damage;
 mod fencing;
 mod fixture;
-#[path = "../../../../tests/one_node/mod.rs"]
-mod one_node;
 mod rebuilding;
 mod reclaiming;
 mod restarting;

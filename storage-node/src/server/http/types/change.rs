@@ -12,8 +12,8 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use crate::server::client_edge::MOST_NAMES;
 use crate::server::http::body::{self, JsonBody};
+use annulus_edge::client_edge::MOST_NAMES;
 
 /// Body of a change: exactly one type with its change, and optionally a new time to live.
 #[derive(Debug, Default, Deserialize)]

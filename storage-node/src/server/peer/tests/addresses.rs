@@ -10,6 +10,7 @@ use tonic::{Response, Status, Streaming};
 
 use super::versions::EarlierNode;
 use super::*;
+use crate::server::connections;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_dns_does_not_know_is_found_where_it_calls_from() {
@@ -114,7 +115,13 @@ async fn a_node_that_was_called_back_is_not_looked_for_at_its_old_address_again(
     document.nodes[1].addresses.peer = format!("127.2:{}", new.port());
     let router = Routes::new(PeerServer::new(EndsStreams(EarlierNode(peer)))).into_axum_router();
     let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
-    tokio::spawn(listener.serve(router, Limits::default(), metrics, Stop::default()));
+    tokio::spawn(connections::serve(
+        listener,
+        router,
+        Limits::default(),
+        metrics,
+        Stop::default(),
+    ));
     let stayed = Server::start(&document, 0, listeners.remove(0)).await;
     let links = &stayed.transport;
     let first = links.reach(peer, soon());

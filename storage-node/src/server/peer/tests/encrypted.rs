@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::server::listener::Door;
+use annulus_edge::listener::Door;
 
 const ALWAYS: Lifetime = Lifetime {
     from: Duration::ZERO,

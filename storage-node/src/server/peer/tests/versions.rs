@@ -11,6 +11,7 @@ use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
 use super::*;
+use crate::server::connections;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_peer_of_the_next_version_the_present_one_is_spoken() {
@@ -122,7 +123,13 @@ async fn whoever_asks_an_earlier_node_what_it_does_not_know_goes_on_without_it()
     let router = Routes::new(PeerServer::new(EarlierNode(earlier))).into_axum_router();
     let metrics = Metrics::complete(Metrics::registry(), "/".as_ref()).requests;
     let listener = listeners.pop().unwrap();
-    tokio::spawn(listener.serve(router, Limits::default(), metrics, Stop::default()));
+    tokio::spawn(connections::serve(
+        listener,
+        router,
+        Limits::default(),
+        metrics,
+        Stop::default(),
+    ));
     let mut servers = Vec::new();
     for (number, listener) in listeners.into_iter().enumerate() {
         servers.push(Server::start(&document, number, listener).await);

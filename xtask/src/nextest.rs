@@ -1,0 +1,32 @@
+//! Runs tests with cargo-nextest. `.config/nextest.toml` has the tiers, the timeouts and what runs side by side.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::steps::cargo;
+use crate::{rocksdb, tools};
+
+/// Returns the command that runs the tests which these options of `cargo nextest run` select.
+pub(crate) fn run(options: &[&str]) -> Result<Command> {
+    let mut command = Command::new(tools::nextest()?);
+    command.args(["nextest", "run", "--workspace", "--locked"]);
+    command.args(options).envs(rocksdb::environment());
+    Ok(command)
+}
+
+/// Returns the command that builds all tests and programs, unoptimised.
+pub(crate) fn build() -> Command {
+    let mut command = cargo(&["test", "--workspace", "--locked", "--no-run"]);
+    // The allocator's own build ignores the profile, and takes minutes for `-O3 -g3`.
+    command.env("EXTRA_CFLAGS", "-O0 -g0");
+    command
+}
+
+/// Prints the line for a shell that makes `cargo nextest` work.
+pub(crate) fn print_environment() -> Result<()> {
+    let program = tools::nextest()?;
+    let folder = program.parent().context("a program has a folder")?;
+    println!("export PATH='{}':\"$PATH\"", folder.display());
+    Ok(())
+}
