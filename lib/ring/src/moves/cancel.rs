@@ -1,4 +1,8 @@
 //! Finds moves under way that are to be cancelled because the desired members have changed.
+//!
+//! A move is cancelled if its joining owner is to have no vnodes, if the number of replicas that it leads to is not
+//! wanted any more, or if the plan would reverse it and cancelling saves both moves. A plan that is merely better
+//! cancels nothing, or moves could start and stop for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 

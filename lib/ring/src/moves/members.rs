@@ -1,4 +1,7 @@
 //! Members of the ring while it changes into the desired one.
+//!
+//! A node that drains stops being a member when no row and no move names it, and it has heard of that. Only members get
+//! placements, so it would otherwise keep the replicas of cancelled moves.
 
 use std::collections::BTreeSet;
 

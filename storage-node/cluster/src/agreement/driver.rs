@@ -1,5 +1,9 @@
 //! The document of keyspaces in use, and carrying out changes to it: collects the votes of the ring's nodes, and sends
 //! them the decision.
+//!
+//! Each change can be repeated: if the document is already as wanted, nothing changes, but most nodes must answer all
+//! the same. A deletion applies only to the keyspace that the asked node knew when it arrived, never to one that was
+//! created again meanwhile. A ballot has a random part, so that no two attempts share one, even across a restart.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -20,6 +20,10 @@
 //! - it uses at most the configured bytes per second, and runs one comparison at a time;
 //! - partitions for which hints were dropped (`hints`) are compared at once, and stay marked until that succeeds.
 //!
+//! A node that is asked works on four requests at a time. Further ones wait, and are refused only after half of their
+//! time, because a refusal ends the whole comparison. Once a full disk has refused a value, the exchange sends it only
+//! tombstones, and a full node fetches only keys that it has.
+//!
 //! Leaves to others: the tree (`hash_tree`) and its storage (`replica`), the messages and which nodes can be reached
 //! (`peer`).
 

@@ -3,6 +3,10 @@
 //! It finds damage in data that nobody reads, and checksums that do not match the data. Those can only come from a
 //! fault in this program, or from damage below the engine's own checksums. Wrong checksums are corrected, counted and
 //! logged, and the vnode is compared with all other owners.
+//!
+//! The most overdue vnode comes first. The time of each vnode's last scrub and the progress of a running one are kept
+//! on disk. After a start with a damaged log all vnodes are due at once, because their trees lack the changes that
+//! could not be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Writes and deletes of clients: an owner of the key is asked to make them.
+//!
+//! For a retry with `tried_ms`, the key is first read at the keyspace's level, but from a majority if the write needs
+//! one. Where the last writer wins, the retry is checked again before the next owner is asked after a lost answer. A
+//! first try is not, because busy keys would otherwise refuse their writes whenever an owner fails.
 
 use std::borrow::Cow;
 use std::sync::Arc;

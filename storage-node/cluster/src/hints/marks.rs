@@ -2,6 +2,9 @@
 //!
 //! Each mark has a number, and each further lost write gives it a new one. A comparison of replicas removes only the
 //! mark that existed when it began.
+//!
+//! A mark also goes if its target ceases to own the partition. If this node has left the partition, its move brings the
+//! target what it lacks, except for caches: the mark goes once the target has forgotten those.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! The receiver judges the age of a write, by the write's own timestamp. The sender can't do that reliably, since it
 //! may itself have been down for days.
+//!
+//! The sender's word on the age counts only if it makes the write older. Keys that this node does not own are refused.
+//! In an `async` keyspace the answer does not wait for an fsync, as for any write there.
 
 use annulus_causality::{HlcStamp, KeyState};
 use annulus_proto::model::KeyspaceName;

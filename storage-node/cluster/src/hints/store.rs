@@ -2,6 +2,12 @@
 //!
 //! All changes to a key's hint are made by its partition's committer, one after the other. So a write that arrives
 //! while an earlier one is being delivered is merged with it, and a removal removes only what was sent.
+//!
+//! If a new state contains that of the stored hint, it replaces the state and its age. If each knows something that the
+//! other does not, their merge is kept, with the age of the older one.
+//!
+//! A damaged hint does not tell whether it was sloppy. So in keyspaces that allow sloppy writes it stays on disk for
+//! people to look at, and no later write takes its place.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

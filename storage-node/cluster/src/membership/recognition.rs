@@ -3,6 +3,17 @@
 //!
 //! It relies on what other nodes answer about other runs of this node ([`super::runs`]). Until enough of them have
 //! answered, the node does not vouch for its data.
+//!
+//! If the others know no later run and nothing that this disk lacks, the node serves at once if the one that answers
+//! has heard it in the last 15 s. Otherwise a whole run may have passed unheard, and it waits for more than half of the
+//! others, eight at most. If they know nothing, or only what they have stored, it waits for all. If they have heard
+//! nothing themselves and one holds a later placement, the node may have been removed: it serves only once it holds
+//! that placement. If the answers settle nothing within 3 s, it serves under new vnode ids (V1), because a node that
+//! has not answered may hold dots that this disk has forgotten.
+//!
+//! A restart count must never go back, or the memory of a lost run would pass for that of a later one. So a node that
+//! is sure of its disk raises its count when it hears of an ended run with a higher count or a longer log, as after the
+//! loss of its database. It adds 100,000, because a snapshot of that database may have had starts that nobody heard.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

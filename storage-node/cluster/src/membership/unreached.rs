@@ -2,6 +2,9 @@
 //!
 //! Gossip counts a node as alive if anybody reaches it. So a cut between two nodes, or in one direction, shows only
 //! here.
+//!
+//! A path that drops only full packets (a wrong MTU) counts as cut too, because greetings are padded to 3,000 bytes in
+//! both directions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,14 @@
 //! most of the partition's owners confirm that they serve it, each with the data of the earlier owners. Until then it
 //! stays unchanged on disk and answers no requests. It serves again if a later placement makes this node an owner of
 //! the partition.
+//!
+//! An owner whose replica began empty does not count: it was given the partition without a move, and found no N-W+1
+//! serving owners to fill it from, other than those that began empty too. The mark outlasts a rebuild, and passes to a
+//! lost or damaged replica if all its sources have it. Such a replica is itself not deleted while it holds a key,
+//! unless a move has just drained it, because what clients wrote into it exists nowhere else.
+//!
+//! A joining owner can't begin with a replica that it still has from earlier. PREPARE waits until that one is deleted,
+//! for which one serving owner is enough.
 
 use annulus_proto::peer::v1::ScanStates;
 use annulus_ring::{NodeId, PartitionId, Placement, Stage};

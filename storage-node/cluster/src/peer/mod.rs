@@ -20,6 +20,11 @@
 //! Invariants: a failed call tells whether it was never written to the stream or may have arrived; every queue is
 //! bounded.
 //!
+//! To add a request, follow `CountHints`: the messages in `peer.proto`, a method of `Peer` whose caller handles
+//! `unsupported`, its size in `outbox`, and its arms in `responder`. The compiler does not notice if `keyspace_of`
+//! lacks it, if a request that coordinates a write is fenced, or if one that must be served under any placement is
+//! missing in `respond_by`.
+//!
 //! Leaves to others: which nodes to ask and how many (`coordinator`), answering them (`responder`).
 
 pub mod ballot_calls;

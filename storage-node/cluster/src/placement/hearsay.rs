@@ -5,6 +5,9 @@
 //! placement is not the ring's.
 //!
 //! Invariant: the number of reports is limited, although a message can name any sender.
+//!
+//! The bound is wider for owners that the very next epoch could have: moves wait for nodes, but each change of the spec
+//! makes an epoch, even while the operator reaches no node. A node that hears from nobody accepts what it is offered.
 
 use std::collections::{BTreeMap, BTreeSet};
 

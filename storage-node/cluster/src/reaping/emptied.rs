@@ -1,4 +1,10 @@
 //! Deletes keys whose members are all removed.
+//!
+//! Such a key is absent, but its own record still names a collection. Once the members' tombstones are gone and that
+//! record is as old as tombstones get, the first live owner deletes the key as a client would, after all owners have
+//! said that it has no members. While a backup is being restored, these records stay, because their members may still
+//! arrive. So do the tombstones of `strong` keys: a vnode that crashes after any ballot refuses all older ones, and so
+//! the rest of the backup.
 
 use annulus_proto::model::{Consistency, Key, KeyspaceName};
 use annulus_replica::types::{Step, Update};

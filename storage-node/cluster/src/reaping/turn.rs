@@ -4,6 +4,10 @@
 //! interrupted, the tombstone stays where it is looked for. Something may remain on other owners (an old copy that
 //! arrived late, or a removal that a crash undid), so each next owner takes its turn some time later. Two owners that
 //! handle the same key at the same time do no harm: one of them finds it changed.
+//!
+//! Reads and anti-entropy do not copy an old tombstone to an owner without a record, which would undo a removal. They
+//! do copy it while nothing can be removed: an owner is down, the partition moves, or another site holds the removal
+//! up. The tombstone of a typed key is always copied, because only with it can an owner drop the deleted members.
 
 use std::time::Duration;
 

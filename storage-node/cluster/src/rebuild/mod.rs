@@ -22,6 +22,18 @@
 //! - copying gives way to this node's clients ([`BackgroundClass::Stream`](crate::overload::BackgroundClass)), but
 //!   never stops entirely.
 //!
+//! A `new` vnode does not wait for earlier requests, because none counted on it. It may also serve after it has read
+//! all other owners, even if these are new too: this is how a ring begins whose nodes missed its first epoch. Only a
+//! `new` or `older` vnode merges states of a source that does not serve, because those may have been deleted since.
+//! Each source is read in full, equal leaves included: trees leave out values, and the first source may have dropped
+//! some by a wrong clock.
+//!
+//! An `older` vnode that finds too few serving owners adds what all the others have to its own data, that of a move's
+//! leaver included. It waits for an owner that never answers, even one that was given up, because that disk may return
+//! with writes that only it has. An owner that has met damage does not count as serving, so two damaged replicas never
+//! rely on each other. A damaged vnode keeps its data while its disk has no space to fill it again, because most of it
+//! is still served; an `older` one does not, because it answers nothing.
+//!
 //! Leaves to others: detecting damage (`replica`), lost databases (`storage::lost_database`).
 
 mod around_damage;

@@ -6,6 +6,11 @@
 //!
 //! A partition is compared as a whole when nobody knows what the site lacks of it. From then on only the keys that have
 //! changed are compared ([`changes`]), so that the cost grows with the writes, and not with the data.
+//!
+//! Most keys have long arrived, so the site asks one owner, and a quorum only if that one differs; its own anti-entropy
+//! brings a state from one owner to all. Owners begin with the partitions that they own first, so that they rarely send
+//! the same states at once. An old tombstone is not sent to a site without a record of the key, unless something is
+//! known to hold up its removal.
 
 mod changes;
 

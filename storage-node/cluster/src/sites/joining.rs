@@ -3,6 +3,9 @@
 //! Invariant: a site that joins serves shared keyspaces only once it has every write that one of the others had
 //! acknowledged before it was founded.
 //!
+//! While it joins, a site merges what it is sent at quorum, whatever the keyspace asks of writes, and a record on which
+//! its owners differ is sent again. A site that is joining itself does not answer another that joins.
+//!
 //! Leaves to others: sending the data (`comparing`), refusing clients meanwhile (`site_notes::Gate`).
 
 use std::collections::BTreeMap;

@@ -1,4 +1,8 @@
 //! Sends the keys that were written here to one site. A node has several links to a site, each with one call at a time.
+//!
+//! The oldest key waits 50 ms for others, which saves most calls and keeps the sending away from the moment in which
+//! the client waits for its answer. A state that the site refuses is sent again after growing pauses, and holds up no
+//! other key.
 
 use std::sync::Arc;
 use std::time::Duration;

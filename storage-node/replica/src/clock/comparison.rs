@@ -11,6 +11,11 @@
 //! makes no clock wrong.
 //!
 //! Invariant: time and memory do not grow with the size of the ring.
+//!
+//! An answer counts until there is one that is 10 minutes newer. So a node that was compared once goes on while the
+//! others are down, and a wrong clock stays in doubt while its node is cut off. The answer of a node that has left the
+//! ring counts until enough members have answered in its place, or a node that had heard only that one would trust any
+//! clock. In rings of more than 15 nodes, the answers of seven others are enough after a start.
 
 use std::time::Duration;
 

@@ -20,6 +20,10 @@
 //! Only slots that are not empty are stored, so one shape serves small partitions too: a key costs two slots,
 //! whatever the size of the tree.
 //!
+//! All trees have one shape. Only slots that hold something are stored, so a small partition has a small tree. A second
+//! shape would save one of five round trips, but both sides would have to agree on when to change it. Changes are merge
+//! operands because those read nothing, and write 13 bytes for a slot instead of a block of up to 832.
+//!
 //! Not here: the stored form of a block (`storage`), when a tree is written (`replica`) and compared (`antientropy`).
 
 mod changes;

@@ -9,6 +9,10 @@
 //! still the key's latest, by the key's committer, and without a new event. Hash trees, scrubs, partition moves and
 //! backups ignore these keys. A damaged record counts as absent: clients have the data from elsewhere.
 //!
+//! A delete is written even if this owner lacks the key, because others may have it. An owner that has evicted a key
+//! writes it as a new actor, and a clock with more than 64 actors begins anew. A write that arrives more than 10 s late
+//! only replaces what the owner holds: if it lacks the key, it may have evicted a newer value.
+//!
 //! Not here: how large the caches may be (`node`).
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

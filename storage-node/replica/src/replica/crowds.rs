@@ -6,6 +6,10 @@
 //! members, and when too many keys are counted.
 //!
 //! A count changes when a write is applied. Reads show that write only later, once it is in the log.
+//!
+//! So an exact count, whose digest is the version of the members, waits for the log of the changes that it includes.
+//! Otherwise a client could get the new version, read the old member, and overwrite the change. A member that comes and
+//! goes leaves the digest as it was, so the version also has the timestamp of the last write of any member.
 
 use std::sync::Arc;
 

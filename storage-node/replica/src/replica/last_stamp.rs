@@ -2,6 +2,10 @@
 //!
 //! If all clocks were set back, only this stamp tells the vnode that a deletion may cover its next members. It is
 //! stored rounded up, so that a busy vnode seldom writes it, and in the same log write as the change.
+//!
+//! If this timestamp or the key's record is from the future, the owner reads that record from a quorum before it adds
+//! members. If the cut does reach into the future for this vnode, other owners would refuse a timestamp above it, so
+//! the update is rejected and goes to the next owner. A key's only owner takes a timestamp above the cut.
 
 use annulus_causality::HlcStamp;
 use bytes::Bytes;

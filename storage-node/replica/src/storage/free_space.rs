@@ -4,6 +4,9 @@
 //! free space: deletes, compactions, reads (`docs/protocol/durability.md`). The steps, by the share of free space: a
 //! warning; background work may not add data; clients' values are refused; a reserve file is deleted, so that deletes
 //! and compactions still find room. Each step ends by itself when space is free again.
+//!
+//! RocksDB allocates space for each log file in advance. A node that starts with less than 20 % or three memtables free
+//! does without that until its next start: on ext4, an allocation that fails keeps all free space.
 
 use std::path::Path;
 use std::time::Duration;

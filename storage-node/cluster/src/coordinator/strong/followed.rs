@@ -7,6 +7,10 @@
 //!
 //! Invariant: a request that is called new was not carried out before. If that can't be told, the answer says so
 //! (rule S7 of `docs/protocol/strong.md`).
+//!
+//! An owner that takes over a key can tell after half a second, the largest difference between two clocks; until then
+//! it refuses requests as `overloaded`. A retry whose condition does not hold is answered `unknown`, because the first
+//! try may still find that it does. The exception is a condition on a version that the key has passed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Asks other nodes for the time, and logs what their answers say about this node's wall clock.
+//!
+//! A node asks at once when it starts, so its first timestamp waits for one round trip and not for a round of gossip.
+//! When its own clock is set, it asks several times within the next second, because the others' clocks may have been
+//! set too: by a leap second, a corrected time server, or a machine that they share.
 
 use std::time::Duration;
 

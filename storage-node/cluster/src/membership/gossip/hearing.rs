@@ -1,4 +1,8 @@
 //! What follows from messages that arrive, and from silence: pure.
+//!
+//! When a split heals, each side says that the other is down. A node takes that only for a suspicion if it has itself
+//! heard the accused within `down_after`. A node whose round comes more than an interval late was not running: its
+//! pending probes prove nothing and are dropped, and running suspicions are extended by the time that it missed.
 
 use std::time::Duration;
 
