@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: some keys can''t be read or written'
-          description: 'Too few copies of some keys are there, or their disks are full: these keys can''t be read or written. Bring back the nodes that are down, first those that share a machine or a zone. Delete none of their disks.'
+          description: 'Too few replicas of some keys are up, or their disks are full: these keys can''t be read or written. Bring back the nodes that are down, first those that share a machine or a zone. Delete none of their disks.'
       - alert: AnnulusRequestsFail
         # Requests that are refused because there are too many are not in the histogram: nobody has worked on them.
         expr: |
@@ -26,14 +26,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanizePercentage }} of the requests fail'
-          description: 'More than one request in a hundred fails. Look at the console''s first page, and at the label `outcome`, which says how they fail.'
+          description: 'More than 1 % of requests fail. Look at the console''s first page, and at the label `outcome`, which says how they fail.'
       - alert: AnnulusOverloaded
         expr: sum by (namespace, kvcluster) (rate(annulus_node_requests_overloaded_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} requests a second are refused because there are too many'
-          description: 'Nodes refuse requests because too many are worked on. If it is one node, look at its disk and machine; if all, add nodes, or have clients ask less.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} requests a second are rejected because of overload'
+          description: 'Nodes reject requests because too many are in flight. If it is one node, check its disk and machine; if all, add nodes or reduce the load.'
       - alert: AnnulusStalled
         expr: |
           max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Stalled"}) == 1
@@ -41,8 +41,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} waits for somebody to change something'
-          description: 'Something waits for a person; all else goes on. `kubectl describe kvc` says what was refused, why, and what to do.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} needs manual action'
+          description: 'Something needs manual action; everything else continues. `kubectl describe kvc` says what was refused, why, and what to do.'
       - alert: AnnulusChangeWaits
         # Turning encryption on or off takes a rollout, so each node that starts begins the hour anew.
         expr: |
@@ -52,7 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: a change has waited for an hour ({{ $labels.reason }})'
-          description: 'A change of the cluster does not get on; requests go on. `kubectl describe kvc` says what it waits for.'
+          description: 'A change of the cluster makes no progress; requests are still served. `kubectl describe kvc` says what it waits for.'
       - alert: AnnulusDegraded
         # None of the three conditions is true while nodes do not answer the operator. A node that keeps crashing may serve in between.
         # In a rollout one node or another is away nearly all the time, so each node that starts begins the ten minutes anew.
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: a node or a disk is missing, or something is wrong with one'
-          description: 'Requests go on, and writes that are missed are kept. See why the node or its disk is away. Lose no further node.'
+          description: 'Requests are still served, and missed writes are kept as hints. Find out why the node or its disk is down. Lose no further node.'
       - alert: AnnulusCopiesNotSpread
         expr: |
           max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="TopologySatisfied"}) == 0
@@ -77,15 +77,15 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: copies of the same keys share a machine or a zone'
-          description: 'Copies that were spread now share a machine or a zone, and one failure may take their quorum. Add a machine where one is missing, and move a node there.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: replicas of the same keys share a machine or a zone'
+          description: 'Replicas that were spread now share a machine or a zone, so one failure may cost their quorum. Add a machine where one is missing, and move a node there.'
       - alert: AnnulusDiskNearlyFull
         expr: annulus_node_disk_free_bytes / annulus_node_disk_total_bytes < 0.1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} left'
-          description: 'At 5 % it refuses values; deletes are still taken. Let the disk grow, add nodes, or delete data.'
+          description: 'At 5 % free space it refuses writes, but still accepts deletes. Expand the disk, add nodes, or delete data.'
       - alert: AnnulusDiskLosesData
         # Counters may begin above zero: what a node finds when it starts is there before the first look at it.
         expr: |
@@ -95,7 +95,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} has lost or damaged data'
-          description: 'A disk has lost or damaged what was on it, or fails to write. It is mended from the other copies. Replace this disk, and touch no other meanwhile.'
+          description: 'A disk has lost or corrupted data, or fails to write. The data is repaired from the other replicas. Replace this disk, and touch no other meanwhile.'
       - alert: AnnulusSumsCorrected
         expr: |
           sum by (namespace, kvcluster, pod) (increase(annulus_node_scrub_wrong_sums_total[6h])) > 0
@@ -103,16 +103,16 @@ groups:
               and on (namespace, kvcluster, pod) time() - process_start_time_seconds < 21600
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has corrected wrong sums'
-          description: 'The scrub has corrected sums in a hash tree that did not match their data. After a power cut, nothing has to be done. Otherwise look at the disk; if it is healthy, keep the node''s log and report a bug.'
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has corrected wrong hashes in a Merkle tree'
+          description: 'The scrub has corrected hashes in a Merkle tree that did not match their data. After a power cut, nothing has to be done. Otherwise look at the disk; if it is healthy, keep the node''s log and report a bug.'
       - alert: AnnulusDiskSlow
         # A node that is asked last may read too little to measure. Its disk then counts as normal for a minute or two.
         expr: max_over_time(annulus_node_disk_slow[5m]) == 1
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} takes ten times as long as the others'''
-          description: 'The disk takes ten times as long as the others''. Its node is asked last meanwhile. Look at the machine and the volume.'
+          summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} is ten times slower than the others'
+          description: 'The disk is ten times slower than the others. Its node is asked last meanwhile. Look at the machine and the volume.'
       - alert: AnnulusClockWrong
         # A node that has heard too few others doubts a clock that may be right. Earlier releases lack `clock_unheard`.
         expr: annulus_node_clock_doubtful == 1 unless annulus_node_clock_unheard == 1 unless annulus_node_ring_epoch == 0
@@ -120,7 +120,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The clock of {{ $labels.namespace }}/{{ $labels.pod }} is wrong'
-          description: 'The node stamps no writes until its clock is right. Set the clock of its machine; don''t restart the node.'
+          description: 'The node can''t timestamp writes until its clock is right. Set the clock of its machine; don''t restart the node.'
       - alert: AnnulusViewsDiffer
         # A node that waits to join the ring has no placement yet, and knows of nobody.
         expr: |
@@ -129,15 +129,15 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: nodes disagree about who is there'
-          description: 'Nodes disagree about who is there: some reach a node that others don''t. Look for a NetworkPolicy or a bad link; the console''s page Gossip shows who accuses whom. Restart nothing.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: nodes disagree about which nodes are alive'
+          description: 'Nodes disagree about which nodes are alive: some reach a node that others don''t. Look for a NetworkPolicy or a bad link; the console''s page Gossip shows who suspects whom. Restart nothing.'
       - alert: AnnulusNodeCutOff
         expr: min_over_time(annulus_node_gossip_local_health[10m]) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.pod }} is slow, or cut off from the others'
-          description: 'The node is slow, or cut off: what it believes of the others may be wrong. Ask another node, too. Look at this one''s machine and its network.'
+          description: 'The node is slow, or cut off: its view of the others may be wrong. Ask another node, too. Look at this one''s machine and its network.'
       - alert: AnnulusPlacementConflict
         expr: |
           sum by (namespace, kvcluster, pod) (increase(annulus_node_gossip_placement_conflicts_total[6h])) > 0
@@ -158,22 +158,22 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.pod }} does not get on with mending its copies'
-          description: 'Copies that are damaged, or that no other owner is known to have, have not got fewer for an hour: their other owners are down, full or damaged themselves. Bring those back. Lose no further disk.'
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} makes no progress with repairing its replicas'
+          description: 'Repair has made no progress for an hour with replicas that are damaged, or that no other owner is known to have: their other owners are down, full or damaged themselves. Bring those back. Lose no further disk.'
       - alert: AnnulusCopiesNotCompared
         expr: annulus_node_anti_entropy_overdue_pairs > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has not compared {{ $value }} copies in time'
-          description: 'Copies were not compared in time, so differences may stay, and deleted keys are kept. Bring back their other owners. If all are there, the nodes are too busy: add some.'
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has not compared {{ $value }} replicas in time'
+          description: 'Anti-entropy has not compared replicas in time, so differences may stay, and tombstones are kept. Bring back their other owners. If all are up, the nodes are too busy: add some.'
       - alert: AnnulusHintsExpire
         expr: max by (namespace, kvcluster) (annulus_node_hints_oldest_age_seconds) > 7200
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: writes have been kept for an absent node for {{ $value | humanizeDuration }}'
-          description: 'What an absent node misses is kept for 3 h; after that its copies have to be compared, which takes longer. Bring the node back before.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: hints for a node that is down have been kept for {{ $value | humanizeDuration }}'
+          description: 'Hints for a node that is down are kept for 3 h; after that it needs anti-entropy repair, which takes longer. Bring the node back before they expire.'
       - alert: AnnulusMovesStuck
         expr: |
           sum by (namespace, kvcluster) (annulus_node_moves) > 0
@@ -183,8 +183,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: data that is to move does not'
-          description: 'Data is to move, and nothing has for half an hour. `kubectl describe kvc` says what it waits for.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: partition moves are stuck'
+          description: 'Partitions are to move, but no data has moved for half an hour. `kubectl describe kvc` says what it waits for.'
       - alert: AnnulusChangeStuck
         # Moves and missing nodes have alerts of their own. Each node that starts, as in a rollout, begins the hour anew.
         expr: |
@@ -204,15 +204,15 @@ groups:
         for: 1h
         labels: {severity: critical}
         annotations:
-          summary: 'A certificate of {{ $labels.namespace }}/{{ $labels.pod }} ends within 14 days, or is refused'
-          description: 'A certificate has ended, or ends within 14 days: whoever renews it has stopped. Or the node refuses the new one. See whether the operator runs, and gets on. One of your own authority is yours to renew.'
+          summary: 'A certificate of {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days, or is refused'
+          description: 'A certificate has expired, or expires within 14 days: its renewal has stopped. Or the node refuses the new one. Check that the operator runs and makes progress. Renew a certificate from your own CA yourself.'
       - alert: AnnulusRequestsDenied
         expr: sum by (namespace, kvcluster) (rate(annulus_node_requests_denied_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} turns away {{ $value | humanize }} requests a second'
-          description: 'An application has an old password or lacks a right, or somebody guesses. The label `code` says which.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }} denies {{ $value | humanize }} requests a second'
+          description: 'An application has an old password or lacks a permission, or somebody is guessing passwords. The label `code` says which.'
       - alert: AnnulusSiteBehind
         expr: |
           max by (namespace, kvcluster, site) (annulus_node_site_unreached_seconds) > 300
@@ -222,7 +222,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the site {{ $labels.site }} lacks writes'
-          description: 'Another site lacks writes: applications that change over to it see the past. It catches up by itself once it is reached. The nodes'' log says why it is not.'
+          description: 'Another site lacks writes: applications that fail over to it read stale data. It catches up by itself once it is reachable. The nodes'' log says why it is not.'
       - alert: AnnulusKeyspaceNotReady
         expr: max by (namespace, kvcluster, kvkeyspace) (annulus_operator_keyspace_ready) == 0
         for: 15m
@@ -236,8 +236,8 @@ groups:
         for: 24h
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} deleted keys are kept because of {{ $labels.reason }}'
-          description: 'Deleted keys could not be removed for a day, and take disk space. The label `reason` and `annulus status` say what holds them up.'
+          summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: {{ $value | humanize }} tombstones are kept because of {{ $labels.reason }}'
+          description: 'Tombstones could not be removed for a day, and take disk space. The label `reason` and `annulus status` say what blocks them.'
       - alert: AnnulusBackupMissing
         # A backup was due, and none has ended well since. kube-state-metrics, if it is there, knows that sooner than the operator.
         # The time of the last schedule stands still while no Job is made; the next one is then in the past.
@@ -254,7 +254,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the last backup has failed'
-          description: 'A backup was due twelve hours ago, and none has ended well since. The log of its last Job says why.'
+          description: 'A backup was due twelve hours ago, and none has succeeded since. The log of its last Job says why.'
       - alert: AnnulusBackupsSuspended
         # Needs kube-state-metrics, and looks back ten minutes for the same reason.
         expr: |
@@ -278,8 +278,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: No operator looks after some or all of the clusters
-          description: 'No operator works, or nothing that it does succeeds. Clusters serve as before, but nothing heals or changes them. Look at the operator''s pod and its log, above all for refused rights. Restarting it touches no node.'
+          summary: No operator reconciles some or all of the clusters
+          description: 'No operator runs, or all its reconciles fail. Clusters serve as before, but nothing heals or changes them. Look at the operator''s pod and its log, above all for RBAC errors. Restarting it touches no node.'
       - alert: AnnulusMetricsMissing
         expr: max by (namespace, kvcluster) (annulus_operator_cluster_condition{condition="Available"}) == 1 unless on (namespace, kvcluster) annulus_node_ring_epoch
         for: 15m

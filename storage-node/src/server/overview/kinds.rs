@@ -34,50 +34,50 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
-        means: "Too few copies of some keys are there, or their disks are full: these keys can't be read or written.",
+        means: "Too few replicas of some keys are up, or their disks are full: these keys can't be read or written.",
         to_do: "Bring back the nodes that are down, first those that share a machine or a zone. Delete none of their \
                 disks.",
     },
     Kind {
         id: "AnnulusRequestsFail",
         severity: Severity::Critical,
-        means: "More than one request in a hundred fails.",
+        means: "More than 1 % of requests fail.",
         to_do: "Look at the console's first page, and at the label `outcome`, which says how they fail.",
     },
     Kind {
         id: "AnnulusOverloaded",
         severity: Severity::Warning,
-        means: "Nodes refuse requests because too many are worked on.",
-        to_do: "If it is one node, look at its disk and machine; if all, add nodes, or have clients ask less.",
+        means: "Nodes reject requests because too many are in flight.",
+        to_do: "If it is one node, check its disk and machine; if all, add nodes or reduce the load.",
     },
     Kind {
         id: "AnnulusStalled",
         severity: Severity::Critical,
-        means: "Something waits for a person; all else goes on.",
+        means: "Something needs manual action; everything else continues.",
         to_do: "`kubectl describe kvc` says what was refused, why, and what to do.",
     },
     Kind {
         id: "AnnulusChangeWaits",
         severity: Severity::Warning,
-        means: "A change of the cluster does not get on; requests go on.",
+        means: "A change of the cluster makes no progress; requests are still served.",
         to_do: "`kubectl describe kvc` says what it waits for.",
     },
     Kind {
         id: "AnnulusDegraded",
         severity: Severity::Warning,
-        means: "Requests go on, and writes that are missed are kept.",
-        to_do: "See why the node or its disk is away. Lose no further node.",
+        means: "Requests are still served, and missed writes are kept as hints.",
+        to_do: "Find out why the node or its disk is down. Lose no further node.",
     },
     Kind {
         id: "AnnulusCopiesNotSpread",
         severity: Severity::Warning,
-        means: "Copies that were spread now share a machine or a zone, and one failure may take their quorum.",
+        means: "Replicas that were spread now share a machine or a zone, so one failure may cost their quorum.",
         to_do: "Add a machine where one is missing, and move a node there.",
     },
     Kind {
         id: "AnnulusSuspect",
         severity: Severity::Warning,
-        means: "Others got no answer either. If it stays silent for some more seconds, it counts as down.",
+        means: "Other nodes got no answer either. If it stays silent for a few more seconds, it is marked down.",
         to_do: "Nothing has to be done yet.",
     },
     Kind {
@@ -89,57 +89,57 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusDiskNearlyFull",
         severity: Severity::Critical,
-        means: "At 5 % it refuses values; deletes are still taken.",
-        to_do: "Let the disk grow, add nodes, or delete data.",
+        means: "At 5 % free space it refuses writes, but still accepts deletes.",
+        to_do: "Expand the disk, add nodes, or delete data.",
     },
     Kind {
         id: "AnnulusDiskFull",
         severity: Severity::Critical,
-        means: "Values are refused there, deletes are taken.",
+        means: "The node refuses writes, but accepts deletes.",
         to_do: "Add space, or delete data; nothing has to be restarted.",
     },
     Kind {
         id: "AnnulusDiskFilling",
         severity: Severity::Notice,
-        means: "No further partitions go there; once it is full, values are refused.",
+        means: "The node gets no further partitions; once the disk is full, it refuses writes.",
         to_do: "Add space or nodes before that.",
     },
     Kind {
         id: "AnnulusDiskLosesData",
         severity: Severity::Critical,
-        means: "A disk has lost or damaged what was on it, or fails to write. It is mended from the other copies.",
+        means: "A disk has lost or corrupted data, or fails to write. The data is repaired from the other replicas.",
         to_do: "Replace this disk, and touch no other meanwhile.",
     },
     Kind {
         id: "AnnulusSumsCorrected",
         severity: Severity::Warning,
-        means: "The scrub has corrected sums in a hash tree that did not match their data.",
+        means: "The scrub has corrected hashes in a Merkle tree that did not match their data.",
         to_do: "After a power cut, nothing has to be done. Otherwise look at the disk; if it is healthy, keep the \
                 node's log and report a bug.",
     },
     Kind {
         id: "AnnulusDiskSlow",
         severity: Severity::Warning,
-        means: "The disk takes ten times as long as the others'. Its node is asked last meanwhile.",
+        means: "The disk is ten times slower than the others. Its node is asked last meanwhile.",
         to_do: "Look at the machine and the volume.",
     },
     Kind {
         id: "AnnulusClockWrong",
         severity: Severity::Warning,
-        means: "The node stamps no writes until its clock is right.",
+        means: "The node can't timestamp writes until its clock is right.",
         to_do: "Set the clock of its machine; don't restart the node.",
     },
     Kind {
         id: "AnnulusViewsDiffer",
         severity: Severity::Warning,
-        means: "Nodes disagree about who is there: some reach a node that others don't.",
-        to_do: "Look for a NetworkPolicy or a bad link; the console's page Gossip shows who accuses whom. Restart \
+        means: "Nodes disagree about which nodes are alive: some reach a node that others don't.",
+        to_do: "Look for a NetworkPolicy or a bad link; the console's page Gossip shows who suspects whom. Restart \
                 nothing.",
     },
     Kind {
         id: "AnnulusNodeCutOff",
         severity: Severity::Warning,
-        means: "The node is slow, or cut off: what it believes of the others may be wrong.",
+        means: "The node is slow, or cut off: its view of the others may be wrong.",
         to_do: "Ask another node, too. Look at this one's machine and its network.",
     },
     Kind {
@@ -152,34 +152,34 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusCopiesNotWhole",
         severity: Severity::Warning,
-        means: "Copies are filled from the other owners, if enough of these are whole; otherwise some keys can't be \
-                read.",
-        to_do: "Let no other disk be lost.",
+        means: "Replicas are rebuilt from the other owners, if enough of these are intact; otherwise some keys can't \
+                be read.",
+        to_do: "Lose no further disk.",
     },
     Kind {
         id: "AnnulusCopiesNotMended",
         severity: Severity::Warning,
-        means: "Copies that are damaged, or that no other owner is known to have, have not got fewer for an hour: \
-                their other owners are down, full or damaged themselves.",
+        means: "Repair has made no progress for an hour with replicas that are damaged, or that no other owner is \
+                known to have: their other owners are down, full or damaged themselves.",
         to_do: "Bring those back. Lose no further disk.",
     },
     Kind {
         id: "AnnulusCopiesNotCompared",
         severity: Severity::Warning,
-        means: "Copies were not compared in time, so differences may stay, and deleted keys are kept.",
-        to_do: "Bring back their other owners. If all are there, the nodes are too busy: add some.",
+        means: "Anti-entropy has not compared replicas in time, so differences may stay, and tombstones are kept.",
+        to_do: "Bring back their other owners. If all are up, the nodes are too busy: add some.",
     },
     Kind {
         id: "AnnulusHintsExpire",
         severity: Severity::Warning,
-        means: "What an absent node misses is kept for 3 h; after that its copies have to be compared, which takes \
+        means: "Hints for a node that is down are kept for 3 h; after that it needs anti-entropy repair, which takes \
                 longer.",
-        to_do: "Bring the node back before.",
+        to_do: "Bring the node back before they expire.",
     },
     Kind {
         id: "AnnulusMovesStuck",
         severity: Severity::Warning,
-        means: "Data is to move, and nothing has for half an hour.",
+        means: "Partitions are to move, but no data has moved for half an hour.",
         to_do: "`kubectl describe kvc` says what it waits for.",
     },
     Kind {
@@ -191,20 +191,21 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusCertificateEnds",
         severity: Severity::Critical,
-        means: "A certificate has ended, or ends within 14 days: whoever renews it has stopped. Or the node refuses the new one.",
-        to_do: "See whether the operator runs, and gets on. One of your own authority is yours to renew.",
+        means: "A certificate has expired, or expires within 14 days: its renewal has stopped. Or the node refuses the \
+                new one.",
+        to_do: "Check that the operator runs and makes progress. Renew a certificate from your own CA yourself.",
     },
     Kind {
         id: "AnnulusRequestsDenied",
         severity: Severity::Warning,
-        means: "An application has an old password or lacks a right, or somebody guesses.",
+        means: "An application has an old password or lacks a permission, or somebody is guessing passwords.",
         to_do: "The label `code` says which.",
     },
     Kind {
         id: "AnnulusSiteBehind",
         severity: Severity::Warning,
-        means: "Another site lacks writes: applications that change over to it see the past. It catches up by itself \
-                once it is reached.",
+        means: "Another site lacks writes: applications that fail over to it read stale data. It catches up by itself \
+                once it is reachable.",
         to_do: "The nodes' log says why it is not.",
     },
     Kind {
@@ -216,13 +217,13 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusTombstonesStay",
         severity: Severity::Warning,
-        means: "Deleted keys could not be removed for a day, and take disk space.",
-        to_do: "The label `reason` and `annulus status` say what holds them up.",
+        means: "Tombstones could not be removed for a day, and take disk space.",
+        to_do: "The label `reason` and `annulus status` say what blocks them.",
     },
     Kind {
         id: "AnnulusBackupMissing",
         severity: Severity::Warning,
-        means: "A backup was due twelve hours ago, and none has ended well since.",
+        means: "A backup was due twelve hours ago, and none has succeeded since.",
         to_do: "The log of its last Job says why.",
     },
     Kind {
@@ -234,9 +235,9 @@ static KINDS: [Kind; 34] = [
     Kind {
         id: "AnnulusOperatorSilent",
         severity: Severity::Warning,
-        means: "No operator works, or nothing that it does succeeds. Clusters serve as before, but nothing heals or \
-                changes them.",
-        to_do: "Look at the operator's pod and its log, above all for refused rights. Restarting it touches no node.",
+        means: "No operator runs, or all its reconciles fail. Clusters serve as before, but nothing heals or changes \
+                them.",
+        to_do: "Look at the operator's pod and its log, above all for RBAC errors. Restarting it touches no node.",
     },
     Kind {
         id: "AnnulusMetricsMissing",

@@ -247,7 +247,10 @@ fn no_quorum_is_claimed_where_one_owner_is_down_and_another_mends() {
     told.disks[1] = DiskState::Damaged;
     let problems = told.document()["problems"].to_string();
     assert!(problems.contains("may lack their quorum"), "{problems}");
-    assert!(!problems.contains("Requests go on"), "{problems}");
+    assert!(
+        !problems.contains("Requests are still served"),
+        "{problems}"
+    );
 
     told.disks[1] = DiskState::Ok;
     told.incomplete = [PartitionId(0)].into();
