@@ -75,7 +75,7 @@ type Writing = BoxFuture<'static, Result<(Instant, u64), ClientError>>;
 
 /// A lock that this client has acquired. If it is dropped without [`Lock::release`], it stays taken until its time to
 /// live is over.
-#[must_use = "it has to be renewed, and given back"]
+#[must_use = "it has to be renewed, and released"]
 pub struct Lock {
     client: Client,
     name: Key,

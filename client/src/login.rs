@@ -49,7 +49,7 @@ impl Login {
     /// Creates credentials. The name must not be empty or contain a colon.
     pub fn new(user: &str, password: &str) -> Result<Self, ClientError> {
         if user.is_empty() || user.contains(':') {
-            let why = format!("{user:?} is no user's name");
+            let why = format!("{user:?} is not a user name");
             return Err(ClientError::invalid(why));
         }
         let both = STANDARD.encode(format!("{user}:{password}"));
@@ -88,7 +88,7 @@ impl Login {
 
     /// Returns these credentials if they would be sent over encrypted connections, and refuses them otherwise.
     pub fn only_with(self, tls: Option<&Tls>) -> Result<Self, ClientError> {
-        let why = "a password or a token would be sent unencrypted: set ANNULUS_CA to the authority of the cluster's \
+        let why = "a password or a token would be sent unencrypted: set ANNULUS_CA to the CA of the cluster's \
                    certificate, or leave the login out if the cluster has no users";
         tls.map(|_| self).ok_or_else(|| ClientError::invalid(why))
     }

@@ -158,7 +158,7 @@ impl Pool {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| {
                 ClientError::invalid(format!(
-                    "{address:?} is no address of a node ({error}); give HOST:PORT"
+                    "{address:?} is not an address of a node ({error}); give HOST:PORT"
                 ))
             })?
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)

@@ -33,7 +33,7 @@ impl Tls {
     pub fn trusting(authorities: &[u8]) -> Result<Self, ClientError> {
         let dialer = Dialer::trusting(authorities);
         dialer.map(Self::new).map_err(|error| {
-            ClientError::invalid(format!("these authorities can't be believed: {error}"))
+            ClientError::invalid(format!("these CA certificates can't be used: {error}"))
         })
     }
 

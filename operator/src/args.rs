@@ -35,7 +35,7 @@ pub enum Command {
 /// How to run the operator.
 #[derive(Debug, Parser)]
 pub struct RunArgs {
-    /// Namespace to look after; may be given several times. All namespaces when absent.
+    /// Namespace to watch; may be given several times. All namespaces when absent.
     #[arg(
         long = "watch-namespace",
         value_name = "NAMESPACE",
@@ -46,7 +46,7 @@ pub struct RunArgs {
     /// Image of nodes whose KVCluster names none.
     #[arg(long, value_name = "IMAGE", env = "ANNULUS_OPERATOR_NODE_IMAGE")]
     pub node_image: Option<String>,
-    /// When nodes pull their image, where the KVCluster does not say.
+    /// Image pull policy of nodes whose KVCluster names none.
     #[arg(
         long,
         value_name = "POLICY",
@@ -63,7 +63,7 @@ pub struct RunArgs {
         default_value = "[::]:8080"
     )]
     pub listen: SocketAddr,
-    /// Work only while holding a Lease, so that several replicas can run.
+    /// Use leader election with a Lease, so that several replicas can run.
     #[arg(
         long,
         env = "ANNULUS_OPERATOR_LEADER_ELECTION",
@@ -87,12 +87,12 @@ pub struct RunArgs {
     /// What to log: a level, or directives such as `info,annulus_operator=debug`.
     #[arg(long, env = "ANNULUS_OPERATOR_LOG_LEVEL", default_value = "info")]
     pub log_level: String,
-    /// The form of log lines.
+    /// The log format.
     #[arg(long, env = "ANNULUS_OPERATOR_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,
 }
 
-/// The form of log lines.
+/// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// For people.

@@ -121,7 +121,7 @@ impl Metrics {
         );
         registry.register(
             "leader",
-            "1 on the replica that works",
+            "1 on the replica that is the leader",
             metrics.leader.clone(),
         );
         Self {

@@ -56,7 +56,7 @@ pub(crate) struct NodeAddress {
 #[derive(Debug, Error)]
 pub(crate) enum NodeError {
     /// The address is invalid.
-    #[error("{0:?} is no address")]
+    #[error("{0:?} is not an address")]
     Address(String),
     /// The node did not answer, or not in time. The request may have been carried out.
     #[error("the node does not answer: {0}")]
@@ -300,12 +300,12 @@ fn report(answer: GetStatusResponse) -> Result<NodeReport, NodeError> {
     let id = answer
         .node_id
         .parse()
-        .map_err(|_| NodeError::Answer(format!("node_id {:?} is no UUID", answer.node_id)))?;
+        .map_err(|_| NodeError::Answer(format!("node_id {:?} is not a UUID", answer.node_id)))?;
     let holds = match answer.epoch {
         0 => None,
         epoch => Some(HeldPlacement {
             cluster_id: answer.cluster_id.parse().map_err(|_| {
-                NodeError::Answer(format!("cluster_id {:?} is no UUID", answer.cluster_id))
+                NodeError::Answer(format!("cluster_id {:?} is not a UUID", answer.cluster_id))
             })?,
             epoch: RingEpoch(epoch),
             fingerprint: answer.fingerprint,

@@ -11,7 +11,7 @@ pub enum MoveReportRefused {
     #[error("{0:?} names no move")]
     Id(String),
     /// The id of one of its nodes is invalid.
-    #[error("{0:?} is no node's UUID")]
+    #[error("{0:?} is not a node's UUID")]
     Node(String),
 }
 

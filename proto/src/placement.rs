@@ -85,7 +85,7 @@ fn replication_factor(factor: u32) -> Result<ReplicationFactor, FieldRefused> {
 fn node_index(field: &'static str, owner: u32) -> Result<NodeIndex, FieldRefused> {
     u16::try_from(owner)
         .map(NodeIndex)
-        .map_err(|_| FieldRefused::invalid(field, format!("{owner} is no position in `nodes`")))
+        .map_err(|_| FieldRefused::invalid(field, format!("{owner} is not a position in `nodes`")))
 }
 
 impl From<Node> for wire::Node {
@@ -124,10 +124,9 @@ impl TryFrom<wire::Node> for Node {
                 ));
             }
         };
-        let id = node
-            .id
-            .parse()
-            .map_err(|_| FieldRefused::invalid("nodes.id", format!("{:?} is no UUID", node.id)))?;
+        let id = node.id.parse().map_err(|_| {
+            FieldRefused::invalid("nodes.id", format!("{:?} is not a UUID", node.id))
+        })?;
         let capacity = NonZeroU32::new(node.capacity)
             .ok_or_else(|| FieldRefused::invalid("nodes.capacity", "is 0; give 1 or more"))?;
         let addresses = node

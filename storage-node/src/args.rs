@@ -28,16 +28,16 @@ pub struct Args {
     /// The data directory; as `data_dir` in the file.
     #[arg(long, value_name = "DIR", env = "ANNULUS_NODE_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
-    /// The file with the cluster's secret for contexts; as `context_key_file` in the file.
+    /// The file with the cluster's secret for causal contexts; as `context_key_file` in the file.
     #[arg(long, value_name = "FILE", env = "ANNULUS_NODE_CONTEXT_KEY_FILE")]
     pub context_key_file: Option<PathBuf>,
-    /// The directory with the node's certificate, its key and the cluster's authority; as `tls_dir` in the file.
+    /// The directory with the node's certificate, its key and the cluster's CA certificate; as `tls_dir` in the file.
     #[arg(long, value_name = "DIR", env = "ANNULUS_NODE_TLS_DIR")]
     pub tls_dir: Option<PathBuf>,
-    /// The directory with another certificate, which clients are shown; as `client_tls_dir` in the file.
+    /// The directory with a separate certificate to present to clients; as `client_tls_dir` in the file.
     #[arg(long, value_name = "DIR", env = "ANNULUS_NODE_CLIENT_TLS_DIR")]
     pub client_tls_dir: Option<PathBuf>,
-    /// Lets a node without certificates listen beyond loopback, though it believes everybody; as `open` in the file.
+    /// Lets a node without certificates listen beyond loopback, though it authenticates nobody; as `open` in the file.
     #[arg(long, env = "ANNULUS_NODE_OPEN")]
     pub open: bool,
     /// Where to listen for client gRPC; as `listen.grpc` in the file.
@@ -55,20 +55,20 @@ pub struct Args {
     /// Where to listen for Redis clients; as `listen.redis` in the file.
     #[arg(long, value_name = "IP:PORT", env = "ANNULUS_NODE_LISTEN_REDIS")]
     pub listen_redis: Option<SocketAddr>,
-    /// Where to listen for Redis clients that know of clusters; as `listen.redis_cluster` in the file.
+    /// Where to listen for Redis Cluster clients; as `listen.redis_cluster` in the file.
     #[arg(
         long,
         value_name = "IP:PORT",
         env = "ANNULUS_NODE_LISTEN_REDIS_CLUSTER"
     )]
     pub listen_redis_cluster: Option<SocketAddr>,
-    /// What is logged; as `log.level` in the file.
+    /// The log level; as `log.level` in the file.
     #[arg(long, env = "ANNULUS_NODE_LOG_LEVEL")]
     pub log_level: Option<String>,
-    /// The form of log lines; as `log.format` in the file.
+    /// The log format; as `log.format` in the file.
     #[arg(long, value_enum, env = "ANNULUS_NODE_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
-    /// What takes traces by OTLP over gRPC; as `traces.endpoint` in the file.
+    /// The OTLP/gRPC endpoint for traces; as `traces.endpoint` in the file.
     #[arg(long, value_name = "URL", env = "ANNULUS_NODE_TRACES_ENDPOINT")]
     pub traces_endpoint: Option<String>,
     /// The number of processor cores that the node can count on, 1 to 1024; it starts threads to match. Default: those of the

@@ -41,7 +41,7 @@ impl Catalogue {
                     // Backups are sorted by their folders, but read and removed by their own names.
                     Ok(manifest) if manifest.id != id => {
                         let why = format!(
-                            "{path} belongs to the backup {}: give the folder that name, or move it out of this place",
+                            "{path} belongs to the backup {}: give the folder that name, or move it out of this location",
                             manifest.id
                         );
                         catalogue.unreadable.push((id, why));

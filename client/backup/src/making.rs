@@ -190,8 +190,8 @@ async fn check_lists(store: &Store, manifest: &Manifest) -> anyhow::Result<()> {
 
 fn removed(path: &str) -> anyhow::Error {
     anyhow::anyhow!(
-        "{path} was removed while the backup was made, maybe by another backup into the same place: run the command \
-         again"
+        "{path} was removed while the backup was made, maybe by another backup into the same location: run the \
+         command again"
     )
 }
 

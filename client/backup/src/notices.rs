@@ -95,7 +95,7 @@ impl Reading<'_> {
         if let Err(error) = &posted {
             self.watcher.say(&format!(
                 "warning: a backup with --keep may remove {id} while it is read, for that can't be noted in the \
-                 place: {error:#}"
+                 backup location: {error:#}"
             ));
         }
         posted.ok()
@@ -118,7 +118,7 @@ pub(crate) async fn deleting<T>(
     let path = post(store, DELETES, "objects", names.join("\n").into()).await?;
     // After a failure the notice stays: the request may still have its effect.
     let done = timeout(LONGEST_DELETES, delete).await;
-    let done = done.context("the place takes too long to delete objects")??;
+    let done = done.context("the backup location takes too long to delete objects")??;
     store.delete(&path).await?;
     Ok(done)
 }

@@ -105,16 +105,16 @@ impl Reading<'_> {
         // Two different findings don't make a good backup: behind a spoilt list, no object was read.
         ensure!(
             !damaged.is_empty(),
-            "the backup could not be verified: two readings found different files damaged, so some are spoilt on their way \
-             here. Nothing was removed: run the command again"
+            "the backup could not be verified: two readings found different files damaged, so some are corrupted in \
+             transit. Nothing was removed: run the command again"
         );
         for damage in &damaged {
             self.watcher.say(&format!("error: {}", damage.told));
             self.store.delete(&damage.path).await?;
         }
         bail!(
-            "the backup is not complete. The damaged files are removed ({}): run the command again to copy their keys anew. \
-             Older backups may lack these keys: check them with `annulus backup verify --backup ID`",
+            "the backup is not complete. The damaged files are removed ({}): run the command again to copy their keys \
+             again. Older backups may lack these keys: check them with `annulus backup verify --backup ID`",
             damaged.len()
         )
     }

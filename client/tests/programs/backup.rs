@@ -360,7 +360,7 @@ fn levels_that_are_numbers_are_judged_by_the_copies_of_the_new_ring() {
     ring.annulus(1, &["backup", "create", place]).ok();
     ring.kill_everything();
 
-    let fewer = (1, "keyspace carts in the backup needs more copies");
+    let fewer = (1, "keyspace carts in the backup needs more replicas");
     let more = (3, "keyspace carts reads 1 and writes 2 of this cluster's 3");
     for (nodes, warning) in [fewer, more] {
         let new = tempfile::tempdir().unwrap();

@@ -515,7 +515,7 @@ async fn a_lock_behind_one_address_leaves_a_dead_connection_in_time() {
     let ended = holder.wait_with_output().await.unwrap();
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{ended:?}");
-    assert!(!said.contains("could not be given back"), "{said}");
+    assert!(!said.contains("could not be released"), "{said}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ pub enum HlcError {
     /// The stamp is too far ahead: the clock of this node or of the one that made the stamp is wrong. Retry after the
     /// clocks agree.
     #[error(
-        "stamp is {ahead_ms} ms ahead of the wall clock, more than {MAX_SKEW_MS} ms; check clock synchronisation"
+        "timestamp is {ahead_ms} ms ahead of the wall clock, more than {MAX_SKEW_MS} ms; check clock synchronisation"
     )]
     TooFarAhead {
         /// Milliseconds by which the stamp is ahead of this node's wall time.
@@ -95,7 +95,7 @@ pub enum HlcError {
     /// The stamp is too far behind: the clock of this node or of the one that made the stamp is wrong. Retry after the
     /// clocks agree.
     #[error(
-        "stamp is {behind_ms} ms behind the wall clock, more than {MAX_SKEW_MS} ms; check clock synchronisation"
+        "timestamp is {behind_ms} ms behind the wall clock, more than {MAX_SKEW_MS} ms; check clock synchronisation"
     )]
     TooFarBehind {
         /// Milliseconds by which the stamp is behind this node's wall time, less the time that the write was on its

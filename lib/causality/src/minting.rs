@@ -136,7 +136,7 @@ pub enum MintError {
     )]
     ContextAhead,
     /// The stamp is not larger than those of the local siblings (invariant I5). Retry with a stamp above `floor`.
-    #[error("stamp {stamp} is not above {floor}, the largest of the key's siblings")]
+    #[error("timestamp {stamp} is not above {floor}, the largest of the key's siblings")]
     StampTooLow {
         /// Stamp of the write.
         stamp: HlcStamp,

@@ -273,8 +273,9 @@ fn to_be_named(
     let quorum = usize::from(rules.read_min.min(rules.write_min));
     let waits = stages.waits.iter();
     let awaited = waits.flat_map(|wait| awaited_in_vain(&wait.reason, ring, observed, quorum));
-    let mut disks: BTreeMap<NodeId, &str> =
-        awaited.map(|id| (id, "too few copies are left")).collect();
+    let mut disks: BTreeMap<NodeId, &str> = awaited
+        .map(|id| (id, "too few replicas are left"))
+        .collect();
     if quorum == 1 {
         let replaced = losses.replaced.iter();
         let unnamed = replaced.filter(|id| observed.written_off(**id).is_none());

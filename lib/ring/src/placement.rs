@@ -84,7 +84,7 @@ pub enum PlacementError {
         actual: usize,
     },
     /// An owner's index is not that of a member.
-    #[error("partition {partition}: owner {} is no node, there are {nodes}", owner.0)]
+    #[error("partition {partition}: owner {} is not a node, there are {nodes}", owner.0)]
     UnknownOwner {
         /// Partition whose owner is unknown.
         partition: PartitionId,

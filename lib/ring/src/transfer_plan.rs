@@ -51,7 +51,7 @@ pub enum PlanError {
     Nodes(#[from] PlacementError),
     /// There are fewer active nodes than copies of each partition.
     #[error(
-        "{active} active nodes for {needed} copies: add nodes, drain fewer, or lower the replication factor"
+        "{active} active nodes for {needed} replicas: add nodes, drain fewer, or lower the replication factor"
     )]
     TooFewNodes {
         /// Number of nodes that are not draining.

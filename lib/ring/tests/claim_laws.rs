@@ -540,7 +540,7 @@ fn what_is_fixed_is_refused() {
         refused(7, 3, &nodes),
         "128 partitions are desired, but the ring was founded with 64"
     );
-    assert!(refused(6, 3, &nodes[..2]).starts_with("2 active nodes for 3 copies"));
+    assert!(refused(6, 3, &nodes[..2]).starts_with("2 active nodes for 3 replicas"));
     let twice = [nodes.clone(), nodes.clone()].concat();
     assert!(refused(6, 3, &twice).contains("is listed twice"));
 }

@@ -84,7 +84,7 @@ impl InFiles for Held {
             return Ok(());
         }
         let (new, old) = (&self.identity, &before.identity);
-        let why = format!("it is of {new}, and this node is {old} until it starts anew");
+        let why = format!("it is of {new}, and this node is {old} until it restarts");
         Err(unusable("tls.crt", why))
     }
 }

@@ -200,7 +200,7 @@ impl Chain {
             }
             Err(rustls::Error::InvalidCertificate(
                 Flaw::NotValidYet | Flaw::NotValidYetContext { .. },
-            )) => Err(unusable("tls.crt", "it does not count yet")),
+            )) => Err(unusable("tls.crt", "it is not valid yet")),
             _ => Ok(()),
         }
     }
@@ -274,7 +274,7 @@ impl Credentials {
         self.chain.check_date(now)?;
         let verified = self.chain.verify(&self.authorities, now);
         verified.map_err(|error| {
-            let why = format!("no authority in ca.crt stands for it ({error})");
+            let why = format!("no CA in ca.crt verifies it ({error})");
             unusable("tls.crt", why)
         })?;
         let [first, between @ ..] = &self.chain.0[..] else {

@@ -157,7 +157,7 @@ impl<T: InFiles> Followed<T> {
         loop {
             let checked = self.held().check(UnixTime::now());
             if let (Err(error), true) = (&checked, counts) {
-                tracing::error!(of = %self.held(), %error, "nobody believes these certificates: renew them");
+                tracing::error!(of = %self.held(), %error, "nobody trusts these certificates: renew them");
             }
             counts = checked.is_ok();
             sleep(every).await;

@@ -262,7 +262,7 @@ async fn what_nobody_would_believe_replaces_nothing_that_counts() {
     };
     for (wrong, why) in [
         (signer.pem(SERVER, OVER), "out of date"),
-        (of_another_authority, "no authority in ca.crt"),
+        (of_another_authority, "no CA in ca.crt"),
         (signer.pem(CLIENT, ALWAYS), CLIENT),
         (signer.pem("annulus://d/node/server", ALWAYS), "://d/"),
     ] {

@@ -61,7 +61,7 @@ fn small_number<'de, D: Deserializer<'de>>(stored: D) -> Result<u32, D::Error> {
 fn at_least_one<'de, D: Deserializer<'de>>(stored: D) -> Result<Vec<Kept>, D::Error> {
     let all = Vec::<Kept>::deserialize(stored)?;
     if all.is_empty() {
-        return Err(D::Error::custom("it lists no authority"));
+        return Err(D::Error::custom("it lists no CA"));
     }
     Ok(all)
 }

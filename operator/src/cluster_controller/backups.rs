@@ -145,7 +145,7 @@ pub(super) fn state_of_backups(
     if let Some(last) = last.filter(|last| is_to_come(*last, world)) {
         let text = format!(
             "the last backup is dated {last}, so further ones may be left out until then: correct the clocks, \
-             and delete the CronJob {name} while none of its Jobs runs; it is made anew"
+             and delete the CronJob {name} while none of its Jobs runs; it is recreated"
         );
         return Some((Reason::BackupMissing, text));
     }
@@ -161,13 +161,13 @@ pub(super) fn state_of_backups(
             )
         } else {
             format!(
-                "a backup was due at {due}, and none has ended well since: see the Jobs of the CronJob {name}"
+                "a backup was due at {due}, and none has succeeded since: see the Jobs of the CronJob {name}"
             )
         };
         return Some((Reason::BackupMissing, text));
     }
     let text = match jobs.succeeded {
-        Some(time) => format!("a backup last ended well at {time}"),
+        Some(time) => format!("a backup last succeeded at {time}"),
         None => "no backup has ended yet".to_owned(),
     };
     Some((Reason::AsDesired, text))

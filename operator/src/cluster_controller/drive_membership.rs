@@ -194,7 +194,7 @@ async fn take<N: NodeClient>(
             let placement = first_placement(cluster, founders, desired, context)?;
             let placement = readable(&placement, world);
             let text = format!(
-                "{} partitions, {} copies, {} nodes",
+                "{} partitions, {} replicas, {} nodes",
                 desired.partitions,
                 desired.replication_factor,
                 founders.len()

@@ -118,7 +118,7 @@ pub(super) fn of_clients(nodes: &BTreeMap<String, NodeView>, wanted: Clients) ->
     let waits = lagging(nodes, |issue| issue.clients != wanted);
     (!waits.is_empty()).then_some(Change {
         reason: Reason::ClientsChanging,
-        what: "spec.tls.clients does not count everywhere yet",
+        what: "spec.tls.clients is not in effect everywhere yet",
         waits,
     })
 }
@@ -135,7 +135,7 @@ pub(super) fn of_authority(
             .filter(|(_, view)| view.is_certified() && goes_by(view).is_none());
         return authorities.is_overtaken(wish).then(|| Change {
             reason: Reason::AuthorityChanging,
-            what: "the authority is replaced once all nodes answer",
+            what: "the CA is replaced once all nodes answer",
             waits: away.map(|(name, _)| name.clone()).collect(),
         });
     };
@@ -148,20 +148,14 @@ pub(super) fn of_authority(
         ),
         Some(0) if waits.is_empty() => (
             Reason::AuthorityAnnounced,
-            "the next authority and the former one both count: restart applications",
+            "the new CA and the old one are both trusted: restart applications",
         ),
-        None | Some(0) => (
-            Reason::AuthorityChanging,
-            "nodes learn of the next authority",
-        ),
+        None | Some(0) => (Reason::AuthorityChanging, "nodes learn of the new CA"),
         Some(1) => (
             Reason::AuthorityChanging,
-            "nodes get certificates of the next authority",
+            "nodes get certificates of the new CA",
         ),
-        Some(_) => (
-            Reason::AuthorityChanging,
-            "nodes stop trusting the former authority",
-        ),
+        Some(_) => (Reason::AuthorityChanging, "nodes stop trusting the old CA"),
     };
     Some(Change {
         reason,

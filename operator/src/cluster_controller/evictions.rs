@@ -67,7 +67,7 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
     let risks_disk = !ending.is_empty();
     let short = short(&[&lacking[..], &ending].concat());
     let why = if never && is_whole {
-        "requests need every copy".to_owned()
+        "requests need every replica".to_owned()
     } else {
         listed(&why)
     };
@@ -75,7 +75,7 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
     Evictions {
         members: members.map(|member| member.name.clone()).collect(),
         refused: (short > 0)
-            .then(|| format!("{short} of {all} partitions have no copy to spare: {why}"))
+            .then(|| format!("{short} of {all} partitions have no replica to spare: {why}"))
             .or(risks_disk.then_some(why)),
         lacking,
         never,
@@ -246,7 +246,7 @@ fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
         let name = names::of_node_address(&member.addresses.peer);
         let name = name.map_or(member.name.as_str(), |(node, _)| node);
         return Some(format!(
-            "the copies on the lost disk of {name} are made anew"
+            "the replicas on the lost disk of {name} are being rebuilt"
         ));
     }
     let name = &member.name;
@@ -255,14 +255,14 @@ fn lacks(member: &Node, world: &ObservedCluster) -> Option<String> {
     let owed = owed.fold(0, |sum: u64, hints| sum.saturating_add(*hints));
     if owed > 0 {
         return Some(format!(
-            "{name} has still to be given {owed} writes that it missed"
+            "{name} has yet to receive {owed} writes that it missed"
         ));
     }
     let view = world.nodes.get(name);
     let repairs = repairs_awaited(member.id, view, world);
     if repairs > 0 {
         return Some(format!(
-            "{name} lacks writes that nobody kept for it: {repairs} comparisons are to be made"
+            "{name} lacks writes for which there are no hints: {repairs} comparisons are to be made"
         ));
     }
     ails(member, view?, world)
@@ -280,7 +280,7 @@ fn ails(member: &Node, view: &NodeView, world: &ObservedCluster) -> Option<Strin
         return Some(format!("{name} runs on another disk than its own"));
     }
     if report.mending > 0 {
-        return Some(format!("{name} mends {} of its copies", report.mending));
+        return Some(format!("{name} repairs {} of its replicas", report.mending));
     }
     // It is ready again if the operator stops, and the last budget then stands.
     if may_be_withheld(view) {

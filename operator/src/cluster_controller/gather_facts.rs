@@ -266,8 +266,8 @@ fn stranded_disk(name: &str, view: &NodeView) -> Option<String> {
     let machine = view.stranded_on.as_deref()?;
     Some(format!(
         "; its claim is bound to a disk on the machine {machine}, and Kubernetes has no machine of that name. The \
-         node is no member of the ring, so the operator does not replace that disk: bring the machine back, or, if \
-         you need nothing on the disk, run `kubectl delete pvc/{name} pod/{name}`"
+         node is not a member of the ring, so the operator does not replace that disk: bring the machine back, or, \
+         if you need nothing on the disk, run `kubectl delete pvc/{name} pod/{name}`"
     ))
 }
 

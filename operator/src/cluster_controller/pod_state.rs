@@ -257,7 +257,7 @@ fn end_in(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
 /// Describes how a process ended that crashes again and again: its exit code, for example that of a process that used
 /// too much memory, and its last output.
 fn last_end(last: Option<&ContainerStateTerminated>) -> String {
-    let text = "CrashLoopBackOff: its process ends again and again";
+    let text = "CrashLoopBackOff: its process keeps exiting";
     let Some(last) = last else {
         return text.to_owned();
     };
@@ -334,7 +334,7 @@ mod tests {
         for (reason, words) in [
             ("ImagePullBackOff", "its image node:2 cannot be pulled"),
             ("ErrImagePull", "its image node:2 cannot be pulled"),
-            ("CrashLoopBackOff", "ends again and again with exit code 2"),
+            ("CrashLoopBackOff", "keeps exiting with exit code 2"),
             ("CreateContainerConfigError", "CreateContainerConfigError"),
         ] {
             let pod = waiting(reason);
@@ -457,7 +457,7 @@ mod tests {
     fn the_advice_at_the_end_of_the_last_words_is_not_cut_off() {
         let said = "annulus-node: open the data: data directory /var/lib/annulus was last opened by a newer program \
                     (0.2.0) and has data format 3, this program (0.1.0) reads up to 1; nothing was changed: start \
-                    the newer program again, or give this node an empty directory, which the other copies then fill";
+                    the newer program again, or give this node an empty directory, which the other replicas then fill";
         let ended = json!({"exitCode": 1, "message": said});
         let text = problem(&waiting_with("CrashLoopBackOff", "", &ended)).unwrap();
         assert!(text.ends_with(said), "{text}");

@@ -25,7 +25,7 @@ pub(super) fn after_rollout(
         && drops_spare_copy(ring, cluster, world)
         && restarts_are_left(ring, cluster, world)
     {
-        let wait = "copies are dropped once the rollout is over, or paused";
+        let wait = "replicas are dropped once the rollout is over, or paused";
         moving.waits.insert(0, wait.to_owned());
         plan.step = Step::Hold;
     }

@@ -280,7 +280,7 @@ async fn tell<N: NodeClient>(
                 match context.nodes.install_access(&address, access).await {
                     Ok(()) => return None,
                     Err(error) => {
-                        tracing::warn!(node = name, %error, "cannot tell a node who may do what");
+                        tracing::warn!(node = name, %error, "cannot send the access rules to a node");
                     }
                 }
             }

@@ -362,7 +362,7 @@ fn valid_ring(cluster: &KVCluster, nodes: usize) -> Result<(u8, u32), InvalidSpe
     require(nodes <= MAX_NODES, "pools[].nodes", nodes, expected)?;
     // From some 250 nodes on, the text of all owners would not fit into the KVRing.
     let is_too_long = factor == 9 && partitions == MAX_PARTITIONS && nodes > 200;
-    let expected = "at most 200 in all pools together, with 9 copies of 16384 partitions";
+    let expected = "at most 200 in all pools together, with 9 replicas of 16384 partitions";
     require(!is_too_long, "pools[].nodes", nodes, expected)?;
     Ok((factor_u8, partitions.cast_unsigned()))
 }

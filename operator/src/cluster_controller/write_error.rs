@@ -113,10 +113,10 @@ fn remedy(object: &ObjectName, status: &Status) -> &'static str {
     match object.kind.as_str() {
         _ if !is_invalid => "see the quotas, LimitRanges and admission policies of the namespace",
         "Service" => {
-            "correct the KVCluster; if that is right, delete the Service, which is made anew with another address"
+            "correct the KVCluster; if that is right, delete the Service, which is recreated with another address"
         }
         "CronJob" | "PodDisruptionBudget" => {
-            "correct the KVCluster; if that is right, delete this object, which is made anew"
+            "correct the KVCluster; if that is right, delete this object, which is recreated"
         }
         "Pod" | "PersistentVolumeClaim" => "correct the KVCluster",
         _ => "see where the value of that field comes from",

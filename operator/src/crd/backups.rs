@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Resources;
 
-/// Backups that are made again and again.
+/// Scheduled backups.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backups {
@@ -23,21 +23,22 @@ pub struct Backups {
     #[serde(default = "default_keep", skip_serializing_if = "is_default_keep")]
     #[schemars(range(min = 1, max = 1000))]
     pub keep: i32,
-    /// The most that is read from all nodes together, such as `50Mi`; what they give beside their clients when absent.
+    /// Read rate limit per second for all nodes together, such as `50Mi`; unlimited when absent. Client requests have
+    /// priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[1-9][0-9]*(k|M|G|Ki|Mi|Gi)?$"))]
     pub max_bytes_per_second: Option<String>,
     /// None is made without a key, which is `ANNULUS_BACKUP_KEY` in the Secret `<cluster>-backup`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
-    /// How often a new one is read back before it counts, such as `7d`; never when absent.
+    /// How often a new one is verified before it counts as complete, such as `7d`; never when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[1-9][0-9]{0,6}(s|m|h|d)$"))]
     pub verify_every: Option<String>,
     /// CPU and memory of the pod that makes one. A namespace with a quota refuses pods without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
-    /// No further one is made.
+    /// Suspends the schedule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
 }

@@ -12,7 +12,7 @@ use strum::Display;
 pub struct ClientService {
     /// From where clients reach the nodes.
     pub r#type: ServiceType,
-    /// Annotations, by which providers tell how a load balancer is to be.
+    /// Annotations, such as those that configure a load balancer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
     /// Who provides the load balancer; the Kubernetes cluster's default when absent.

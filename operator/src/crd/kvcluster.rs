@@ -144,16 +144,16 @@ pub struct KVClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<ImagePullPolicy>,
 
-    /// Copies of every key (N), each on another node. When it changes, copies are made or given up.
+    /// Replicas of every key (N), each on another node. When it changes, replicas are added or removed.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 9))]
     pub replication_factor: i32,
 
-    /// How many copies answer a request that does not say so itself.
+    /// Default consistency levels: how many replicas answer a request that names none.
     #[serde(default)]
     pub consistency: Consistency,
 
-    /// Number of slices of the ring: a power of two, well above the number of nodes. Immutable.
+    /// Number of partitions of the ring: a power of two, well above the number of nodes. Immutable.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 16384))]
     #[x_kube(
@@ -169,7 +169,7 @@ pub struct KVClusterSpec {
     #[schemars(range(min = 1, max = 1000))]
     pub nodes: Option<i32>,
 
-    /// Groups of like nodes.
+    /// Groups of identical nodes.
     #[schemars(length(min = 1, max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub pools: Vec<Pool>,
@@ -184,8 +184,8 @@ pub struct KVClusterSpec {
     #[schemars(length(min = 2, max = 12), regex(pattern = r"^[0-9]+(s|m|h|d)$"))]
     pub replace_after: String,
 
-    /// Whether data moves without being asked. With `Manual` it moves after
-    /// `status.operation.plan.id` was written to the annotation `annulus.dev/approve`.
+    /// Whether data moves without approval. With `Manual` it moves after `status.operation.plan.id`
+    /// was written to the annotation `annulus.dev/approve`.
     #[serde(default)]
     pub approval: Approval,
 
@@ -205,7 +205,8 @@ pub struct KVClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_metadata: Option<Marks>,
 
-    /// The Service for clients, which has the cluster's name. By default it leads nobody in from outside the Kubernetes cluster.
+    /// The Service for clients, which has the cluster's name. By default it can't be reached from outside the
+    /// Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ClientService>,
 
@@ -217,11 +218,11 @@ pub struct KVClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
-    /// Backups that are made again and again; none when absent.
+    /// Scheduled backups; none when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backups>,
 
-    /// Where nodes send what requests took whose clients trace them; nowhere when absent.
+    /// Where nodes send the spans of requests that clients trace; nowhere when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traces: Option<Traces>,
 
@@ -244,15 +245,15 @@ pub enum Machines {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(default)]
 pub struct Rollout {
-    /// No further node is made anew. A node that stops by itself comes back as it was.
+    /// Pauses the rollout: no further pod is recreated. A node that stops by itself comes back as it was.
     pub paused: bool,
-    /// Any text. Another one has all nodes restarted, one at a time.
+    /// Any text. Changing it restarts all nodes, one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub restart: Option<String>,
 }
 
-/// Whether data moves without being asked.
+/// Whether data moves without approval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum Approval {
     /// Data moves without approval.
@@ -288,15 +289,15 @@ impl ImagePullPolicy {
     }
 }
 
-/// Default number of answers for reads and writes.
+/// Default consistency levels of reads and writes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(default)]
 pub struct Consistency {
-    /// Copies that must answer a read: `one`, `quorum`, `all`, `local_quorum`, or a number.
+    /// Replicas that must answer a read: `one`, `quorum`, `all`, `local_quorum`, or a number.
     #[serde(deserialize_with = "level_or_quorum")]
     #[schemars(schema_with = "copies")]
     pub read: String,
-    /// Copies that must have stored a write before it is acknowledged; values as for `read`.
+    /// Replicas that must have stored a write before it is acknowledged; values as for `read`.
     #[serde(deserialize_with = "level_or_quorum")]
     #[schemars(schema_with = "copies")]
     pub write: String,
@@ -311,7 +312,7 @@ impl Default for Consistency {
     }
 }
 
-/// A group of like nodes.
+/// A group of identical nodes.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pool {
@@ -352,11 +353,11 @@ pub struct Pool {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Resources {
-    /// What the scheduler sets aside.
+    /// Resource requests.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "quantities")]
     pub requests: BTreeMap<String, Quantity>,
-    /// What the container can have at most.
+    /// Resource limits.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "quantities")]
     pub limits: BTreeMap<String, Quantity>,
@@ -375,7 +376,7 @@ pub struct Storage {
             .message("size must be a quantity above 0, such as 10Gi")
     )]
     pub size: String,
-    /// Has the pool's disks grow by themselves when they fill up; never, when absent. `size` stays as it is.
+    /// Expands the pool's disks automatically when they fill up; never, when absent. `size` stays as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_grow: Option<AutoGrow>,
     /// Storage class of the claim; the cluster's default class when absent. Immutable once the pool has disks.

@@ -44,7 +44,7 @@ pub struct KVClusterStatus {
     /// The operation in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
-    /// Since when a scheduled backup has been due, and none has ended well.
+    /// Since when a scheduled backup has been due, and none has succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_due_since: Option<Time>,
     /// What the pools have. Those without a disk are not listed.
@@ -119,10 +119,10 @@ pub struct Operation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationPlan {
-    /// Name of the plan: the same for as long as the same nodes, weights and copies are desired.
+    /// Name of the plan: the same for as long as the same nodes, weights and replicas are desired.
     #[serde(default)]
     pub id: String,
-    /// Moves of one copy of one partition each.
+    /// Moves of one replica of one partition each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves: Option<i64>,
     /// Bytes to copy.
@@ -145,12 +145,12 @@ pub enum OperationType {
     ScaleOut,
     /// Nodes leave.
     ScaleIn,
-    /// The copies of a lost node are made anew.
+    /// The replicas of a lost node are rebuilt.
     Replace,
     /// A node's data is moved away; it stays.
     Drain,
-    /// Another number of copies is kept.
+    /// The replication factor changes.
     ChangeReplicationFactor,
-    /// Data is spread anew.
+    /// Data is rebalanced.
     Rebalance,
 }

@@ -85,11 +85,11 @@ pub struct KVKeyspaceSpec {
     )]
     pub name: Option<String>,
 
-    /// What becomes of concurrent writes; `siblings` when absent. Immutable.
+    /// How concurrent writes are resolved; `siblings` when absent. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflict: Option<ConflictPolicy>,
 
-    /// Copies that must answer a read that does not say so itself; as the KVCluster says when absent.
+    /// Replicas that must answer a read by default; as the KVCluster says when absent.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -98,7 +98,7 @@ pub struct KVKeyspaceSpec {
     #[schemars(schema_with = "copies")]
     pub read: Option<String>,
 
-    /// Copies that must have stored a write that does not say so itself; as the KVCluster says when absent.
+    /// Replicas that must have stored a write by default; as the KVCluster says when absent.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -107,12 +107,12 @@ pub struct KVKeyspaceSpec {
     #[schemars(schema_with = "copies")]
     pub write: Option<String>,
 
-    /// Seconds that a write lives which does not say so itself; for ever when absent.
+    /// Default time to live of a write, in seconds; no expiry when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 315_360_000))]
     pub default_ttl_seconds: Option<i64>,
 
-    /// What an acknowledgement promises; `sync` when absent.
+    /// Durability of an acknowledged write; `sync` when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
 
@@ -121,11 +121,11 @@ pub struct KVKeyspaceSpec {
     #[schemars(range(min = 1, max = 16_777_216))]
     pub max_value_bytes: Option<i64>,
 
-    /// Whether writes may ask that other nodes stand in for owners that are away.
+    /// Whether writes may use a sloppy quorum, in which other nodes stand in for owners that are down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_sloppy: bool,
 
-    /// Makes it a cache: which keys go first when there is no room for all. Immutable but for which of the two.
+    /// Makes it a cache, with this eviction policy. The policy can be changed, but not added or removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evict: Option<Eviction>,
 
@@ -135,40 +135,40 @@ pub struct KVKeyspaceSpec {
     pub max_bytes: Option<i64>,
 }
 
-/// What becomes of concurrent writes. Immutable.
+/// How concurrent writes are resolved. Immutable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum ConflictPolicy {
     /// All are kept until a client merges them.
     Siblings,
-    /// The last one wins.
+    /// The last writer wins.
     Lww,
-    /// Concurrent writes merge by themselves: values have types, such as counters and sets.
+    /// Values are CRDTs, such as counters and sets: concurrent writes merge automatically.
     Types,
-    /// There are none: a majority of a key's owners agrees on each change, which may depend on what is there.
+    /// A majority of a key's owners reaches consensus on each write, which may be conditional.
     Strong,
 }
 
-/// What an acknowledgement promises.
+/// Durability of an acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum Durability {
-    /// The write is on disks.
+    /// The write is synced to disk.
     Sync,
-    /// The write is in memories, and on its way to disks.
+    /// The write is in memory, and not yet synced to disk.
     Async,
 }
 
-/// Which keys of a cache go first.
+/// Eviction policy of a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")] // as nodes spell it
 pub enum Eviction {
-    /// The keys that nobody has read for the longest time.
+    /// Evicts the least recently used keys.
     Lru,
-    /// The keys that are read seldom.
+    /// Evicts the least frequently used keys.
     Lfu,
 }
 

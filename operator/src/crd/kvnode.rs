@@ -101,7 +101,7 @@ pub struct KVNodeStatus {
     pub phase: NodePhase,
     /// Epoch of the placement that the node holds; 0 for none.
     pub ring_epoch: i64,
-    /// Partitions that it holds a copy of.
+    /// Partitions that it holds a replica of.
     pub vnodes: i64,
     /// Bytes of data on its disk, rounded to whole 64 MiB.
     pub data_bytes: i64,
@@ -123,9 +123,9 @@ pub struct KVNodeStatus {
     /// Since when the ring's node of this name has not answered, or another disk has in its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Time>,
-    /// Number of the node's copies that are being filled or mended, and do not answer for all of their keys.
+    /// Number of the node's replicas that are being rebuilt or repaired, and do not answer for all of their keys.
     pub vnodes_unsound: i64,
-    /// Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
+    /// Anti-entropy comparisons with other owners that it needs, because it lacks writes for which there are no hints.
     pub repairs_needed: i64,
     /// Since when it has needed such comparisons, or since when their number has not fallen to a new low.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,10 +139,11 @@ pub struct KVNodeStatus {
     /// Since when it has not answered the operator, though its pod is ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<Time>,
-    /// The certificate and the terms that it was given last: how it connects, whom it believes, and since when, in seconds since 1970.
+    /// The certificate and the TLS settings that it was given last: how it connects, which CAs it trusts, and since
+    /// when, in seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates: Option<String>,
-    /// The certificate and the terms that it last reported to use, in the same form as `certificates`.
+    /// The certificate and the TLS settings that it last reported to use, in the same form as `certificates`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_used: Option<String>,
 }

@@ -144,7 +144,7 @@ pub struct RingMove {
     /// The epoch that it entered its stage at.
     #[schemars(range(min = 1))]
     pub since: i64,
-    /// The leaver was given up; the others are the sources.
+    /// The leaving owner is considered lost; the others are the sources.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
 }
@@ -170,7 +170,7 @@ pub enum RingDocumentError {
         value: String,
     },
     /// The fields do not make a placement.
-    #[error("it is no placement: {0}")]
+    #[error("it is not a placement: {0}")]
     Placement(#[from] PlacementError),
 }
 

@@ -6,7 +6,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who may do what in a cluster.
+/// A user of a cluster, with its permissions.
 #[derive(CustomResource, Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[kube(
     group = "annulus.dev",
@@ -40,15 +40,16 @@ pub struct KVUserSpec {
     /// Whether the user has a password. It is in the Secret.
     #[serde(default = "yes")]
     pub password: bool,
-    /// Whether the user has a certificate to log in with. It is in the Secret, counts for a year, and is renewed there each month.
+    /// Whether the user has a certificate to log in with. It is in the Secret, is valid for a year, and is renewed
+    /// there each month.
     #[serde(default)]
     pub certificate: bool,
     /// ServiceAccounts whose tokens log in as this user, if these are for the audience `annulus.dev/<namespace>/<cluster>`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub service_accounts: Vec<UserAccount>,
-    /// A higher number makes another password and certificate. Those of the number before count as well, so that applications can change
-    /// over; after a leak, count up by two. The number cannot go down.
+    /// A higher number makes another password and certificate. Those of the number before stay valid, so that
+    /// applications can switch; after a leak, raise it by two. The number cannot go down.
     #[serde(default)]
     #[schemars(range(max = u32::MAX))]
     pub rotation: u32,
@@ -102,7 +103,7 @@ pub struct KVUserStatus {
     /// What is missing, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// What the Secret was made from: with something else it is written anew.
+    /// What the Secret was made from: if that changes, it is rewritten.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }

@@ -35,7 +35,7 @@ pub struct PodTemplate {
     /// Labels of the machines that the pods may run on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// Taints of machines that the pods bear.
+    /// Taints of machines that the pods tolerate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerations: Option<Vec<Toleration>>,
     /// Where pods run, more exactly: `kubectl explain pod.spec.affinity`. Its `podAntiAffinity` takes the place of the

@@ -48,7 +48,7 @@ pub struct OtherSite {
         inner(length(max = 259), regex(pattern = r"^.+:[0-9]+$"))
     )]
     pub addresses: Vec<String>,
-    /// Who signs its certificates, as PEM: `ca.crt` of the ConfigMap `<cluster>-authority` there.
+    /// The CA that signs its certificates, as PEM: `ca.crt` of the ConfigMap `<cluster>-authority` there.
     #[schemars(length(min = 1, max = 65536))]
     pub authority: String,
 }

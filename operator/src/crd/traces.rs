@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Where traces go.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub struct Traces {
-    /// What takes them by OTLP over gRPC, such as `http://collector.monitoring:4317`.
+    /// The OTLP/gRPC endpoint, such as `http://collector.monitoring:4317`.
     #[schemars(
         length(max = 300),
         regex(pattern = r"^http://([-.0-9A-Za-z]+|\[[:0-9A-Fa-f]+\])(:[0-9]{1,5})?/?$")

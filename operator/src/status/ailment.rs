@@ -54,15 +54,17 @@ impl Ailment {
         match self {
             Self::DiskHangs => "its disk hangs",
             Self::DiskFull => "its disk is full, values are refused",
-            Self::ClockWrong => "its clock is wrong, it stamps no writes",
+            Self::ClockWrong => "its clock is wrong, it can't timestamp writes",
             Self::CertificateExpired => "a certificate of it has expired, new connections fail",
             Self::HearsTooFew => {
-                "it has reached too few nodes since it started, it stamps no writes"
+                "it has reached too few nodes since it started, it can't timestamp writes"
             }
             Self::CutOff => "it reaches no other node",
-            Self::MendsCopies => "it mends copies, which answer nothing meanwhile",
-            Self::LacksWrites => "it lacks writes that nobody kept for it, and is compared",
-            Self::DiskNearlyFull => "its disk is nearly full, copies are not mended",
+            Self::MendsCopies => "it repairs replicas, which answer nothing meanwhile",
+            Self::LacksWrites => {
+                "it lacks writes for which there are no hints, and is being repaired"
+            }
+            Self::DiskNearlyFull => "its disk is nearly full, replicas are not repaired",
             Self::DiskSlow => "its disk is slow",
         }
     }

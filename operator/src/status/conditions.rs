@@ -331,7 +331,7 @@ fn degraded(facts: &Facts) -> Verdict {
 }
 
 /// Why copies are missing although all nodes serve.
-const REMADE: &str = "the copies of a lost disk are being made anew";
+const REMADE: &str = "the replicas of a lost disk are being rebuilt";
 
 fn is_replacing(facts: &Facts) -> bool {
     facts
@@ -352,7 +352,8 @@ fn why_copies_lack(facts: &Facts) -> String {
             listed(&facts.joining)
         )
     } else {
-        "all nodes serve, and further copies are still to be made: see status.operation".to_owned()
+        "all nodes serve, and further replicas are still to be made: see status.operation"
+            .to_owned()
     }
 }
 
@@ -360,7 +361,7 @@ fn fully_replicated(facts: &Facts, ring: &RingFacts) -> Verdict {
     let (below, all) = (ring.availability.below_full, ring.availability.partitions);
     if below > 0 {
         let why = why_copies_lack(facts);
-        let text = format!("{below} of {all} partitions lack a copy; {why}");
+        let text = format!("{below} of {all} partitions lack a replica; {why}");
         return verdict(false, Reason::CopiesMissing, text);
     }
     match facts.ailing(|it| matches!(it, Ailment::MendsCopies | Ailment::LacksWrites)) {
@@ -396,7 +397,7 @@ fn on_one_machine(ring: &RingFacts) -> String {
     let machines = ring.machines.machines.iter();
     let machines = machines.map(|(machine, nodes)| format!("{machine} ({})", listed(nodes)));
     format!(
-        "{} of {} partitions have several copies on one machine, {} of them all: {}",
+        "{} of {} partitions have several replicas on one machine, {} of them all: {}",
         ring.machines.shared,
         ring.availability.partitions,
         ring.machines.whole,

@@ -82,7 +82,7 @@ impl Consistency {
 /// Error for a text that is not a consistency level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no consistency level; give one, quorum, all, local_quorum, each_quorum or a number from 1"
+    "{0:?} is not a consistency level; give one, quorum, all, local_quorum, each_quorum or a number from 1"
 )]
 pub struct ConsistencyUnknown(String);
 

@@ -83,7 +83,7 @@ impl Access {
         }
         let rules = self.store.rules().ok_or_else(|| {
             let reason =
-                "this node was not told yet who may do what; try again later or another node";
+                "this node has not received the access rules yet; try again later or another node";
             RequestError::rejected(ErrorCode::Unavailable, reason)
         })?;
         let judged = rules.judge(login, wanted, self.clock.wall_ms()).map(drop);

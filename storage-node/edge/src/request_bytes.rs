@@ -111,7 +111,7 @@ impl RequestBytes {
                 metrics.lately().count_refused();
             }
             let message = format!(
-                "requests of {} bytes are being worked on; try again later",
+                "requests of {} bytes are in flight; try again later",
                 self.0.limit
             );
             RequestError::overloaded(message, self.0.retry_after).into()

@@ -84,11 +84,11 @@ metrics! {
         duration: Durations as "request_duration_seconds" = Family::new_with_constructor(durations),
         /// Siblings that reads showed, in keyspaces that keep them.
         siblings: Histogram as "read_siblings" = Histogram::new([1.0, 2.0, 3.0, 5.0, 10.0, 25.0, 64.0]),
-        /// Client requests that are worked on.
+        /// Client requests in flight.
         in_flight: Gauge as "requests_in_flight",
-        /// Client requests refused because too many were worked on.
+        /// Client requests refused because too many were in flight.
         refused: Counter as "requests_overloaded",
-        /// Client requests of nobody known, and of users who may not do that.
+        /// Client requests denied as unauthenticated or unauthorized.
         denied: Family<DeniedLabels, Counter> as "requests_denied",
         /// Open connections to all listeners.
         connections: Gauge as "connections",

@@ -174,7 +174,8 @@ impl Ears {
         check_name(&heard.name)?;
         let held = &self.listeners.held;
         if held.load(Ordering::Relaxed) + heard.bytes() > MOST_OF_ALL {
-            let message = "TRYAGAIN the clients of this node listen to all that it has room for";
+            let message =
+                "TRYAGAIN the clients of this node have used up its budget for subscriptions";
             return Err(Failure::known(message));
         }
         let mut all = self.listeners.all.lock();

@@ -139,11 +139,11 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
             }
             () = look.as_mut() => match deadline {
                 Some(deadline) if deadline <= Instant::now() => {
-                    tracing::debug!("a connection is cut that its client keeps waiting");
+                    tracing::debug!("a connection is closed because its client stalls");
                     break true;
                 }
                 _ if !talk.session.may_listen() => {
-                    tracing::debug!("a connection is cut that listens to what it may not read");
+                    tracing::debug!("a connection is closed because it subscribes to what it may not read");
                     break true;
                 }
                 later => look.as_mut().reset(later.unwrap_or(now + LOOK_EVERY)),
@@ -151,7 +151,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
             () = async { sleep(ROOM_EVERY).await }, if is_stalled => {}
             message = inbox.next_if(listens), if talk.session.ears.are_open() => {
                 let Ok(message) = message else {
-                    tracing::debug!("a connection is cut that takes less than it listens to");
+                    tracing::debug!("a subscriber is disconnected because it reads too slowly");
                     break true;
                 };
                 if !talk.session.may_listen() {

@@ -28,7 +28,7 @@ impl Next {
                 return Err(Failure::new(&message));
             }
             Request::Refused(Refusal::NoRoom) => {
-                let message = "TRYAGAIN too many bytes of requests are being worked on";
+                let message = "TRYAGAIN too many bytes of requests are in flight";
                 return Err(Failure::known(message));
             }
             Request::Refused(Refusal::NoLogin) => {
@@ -39,7 +39,7 @@ impl Next {
         if words.is(0, "POST") || words.is(0, "HOST:") {
             // A web page may make a browser send commands in the body of an HTTP request.
             session.is_over = true;
-            return Err(Failure::known("ERR this is no HTTP port"));
+            return Err(Failure::known("ERR this is not an HTTP port"));
         }
         let command = table::find(&words[0]).ok_or_else(|| table::unknown(&words))?;
         if !command.takes(words.len()) {

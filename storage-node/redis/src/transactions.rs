@@ -36,8 +36,8 @@ const FREE_WATCHED_BYTES: usize = 32 << 10;
 pub(super) const AT_FAULT: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 /// Answer to `EXEC` if the node had no room for the commands.
-pub(super) const NO_ROOM: &str = "EXECABORT nothing was done: the node had no room for a transaction of this size; \
-                                  try again, or make several of it";
+pub(super) const NO_ROOM: &str = "EXECABORT nothing was done: the node had no memory budget left for a transaction \
+                                  of this size; try again, or split it";
 
 /// Transaction state of one connection.
 #[derive(Default)]
@@ -199,7 +199,7 @@ impl Queue {
         // Keys may stay watched for long, so they leave half of the memory to others.
         let may_hold = bytes <= FREE_WATCHED_BYTES || requests.is_half_free();
         if !may_hold || !requests.hold(room, bytes, FREE_WATCHED_BYTES) {
-            let message = "TRYAGAIN the node has no room to watch so many keys";
+            let message = "TRYAGAIN the node has no memory budget left to watch so many keys";
             return Err(Failure::known(message));
         }
         for key in keys {

@@ -11,7 +11,7 @@ use serde::de::{self, Deserializer, Visitor};
 pub fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = <String as serde::Deserialize>::deserialize(deserializer)?;
     parse_duration(&text).map_err(|error| {
-        de::Error::custom(format!("{text:?} is no duration such as 500ms: {error}"))
+        de::Error::custom(format!("{text:?} is not a duration such as 500ms: {error}"))
     })
 }
 

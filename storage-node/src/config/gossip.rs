@@ -21,7 +21,7 @@ pub(super) fn validate(options: &GossipOptions) -> Result<(), ConfigError> {
         return refuse("gossip.probe_timeout", reason);
     }
     if !(2 * options.interval..=Duration::from_secs(600)).contains(&options.down_after) {
-        let reason = "must be twice gossip.interval at least, or nobody can contradict in time, and 10m at most";
+        let reason = "must be twice gossip.interval at least, or nobody can refute a suspicion in time, and 10m at most";
         return refuse("gossip.down_after", reason);
     }
     if !(1..=10).contains(&options.longest_factor) {

@@ -6,7 +6,7 @@ use super::{ConfigError, refuse};
 
 pub(super) fn validate(limits: &HintLimits) -> Result<(), ConfigError> {
     if limits.ttl.is_zero() {
-        return refuse("hints.ttl", "must be longer than nothing");
+        return refuse("hints.ttl", "must be greater than zero");
     }
     if limits.max_disk_percent > 100 {
         return refuse("hints.max_disk_percent", "must be 0 to 100");
@@ -18,7 +18,7 @@ pub(super) fn validate(limits: &HintLimits) -> Result<(), ConfigError> {
         return refuse("hints.receive_bytes_per_second", "must be 1 or more");
     }
     if limits.probe_interval.is_zero() {
-        return refuse("hints.probe_interval", "must be longer than nothing");
+        return refuse("hints.probe_interval", "must be greater than zero");
     }
     Ok(())
 }

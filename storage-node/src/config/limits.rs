@@ -58,7 +58,7 @@ pub(super) fn validate(limits: &Limits) -> Result<(), ConfigError> {
         ("limits.answer_timeout", limits.answer_timeout),
     ] {
         if duration.is_zero() {
-            return refuse(name, "must be longer than nothing");
+            return refuse(name, "must be greater than zero");
         }
     }
     if limits.max_request_timeout > LONGEST_DEADLINE {

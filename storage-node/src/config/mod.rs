@@ -220,7 +220,7 @@ impl Default for Log {
     }
 }
 
-/// The form of log lines.
+/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
@@ -246,7 +246,7 @@ impl Traces {
             return Ok(());
         }
         let endpoint = &self.endpoint;
-        let reason = format!("{endpoint:?} is no address such as http://collector:4317");
+        let reason = format!("{endpoint:?} is not an address such as http://collector:4317");
         refuse("traces.endpoint", reason)
     }
 }
@@ -365,9 +365,9 @@ impl Config {
         match self.listen.beyond_loopback() {
             Some(path) if !is_meant => refuse(
                 path,
-                "other machines reach this address, and a node without certificates believes everybody: \
-                 give it some (tls_dir), have it listen on 127.0.0.1, or say `open: true` (--open) \
-                 where the network keeps strangers out",
+                "other machines reach this address, and a node without certificates authenticates \
+                 nobody: give it some (tls_dir), have it listen on 127.0.0.1, or say `open: true` \
+                 (--open) where the network keeps strangers out",
             ),
             _ => Ok(()),
         }

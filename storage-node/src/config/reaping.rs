@@ -82,7 +82,7 @@ impl Reaping {
             return refuse(field, reason);
         }
         if self.interval.is_zero() {
-            return refuse("reaping.interval", "must be longer than nothing");
+            return refuse("reaping.interval", "must be greater than zero");
         }
         if self.scan_bytes_per_second == Some(0) {
             return refuse("reaping.scan_bytes_per_second", "must be 1 or more");

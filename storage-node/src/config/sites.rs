@@ -88,7 +88,7 @@ impl Sites {
             return refuse("sites.others", "has this site itself");
         }
         if let Some(wrong) = self.others.values().flatten().find(|it| !is_address(it)) {
-            let reason = format!("{wrong:?} is no address such as orders.example:9606");
+            let reason = format!("{wrong:?} is not an address such as orders.example:9606");
             return refuse("sites.others", reason);
         }
         if self.others.values().any(Vec::is_empty) {
@@ -97,7 +97,7 @@ impl Sites {
         }
         let is_no_name = |name: &&String| KeyspaceName::new(name).is_err();
         if let Some(wrong) = self.keyspaces.iter().find(is_no_name) {
-            let reason = format!("{wrong:?} is no name of a keyspace");
+            let reason = format!("{wrong:?} is not a name of a keyspace");
             return refuse("sites.keyspaces", reason);
         }
         if tls_dir.as_os_str().is_empty() && !self.listen.ip().is_loopback() {
@@ -119,7 +119,7 @@ impl Sites {
     /// Returns what is wrong with the home of a keyspace, if anything is.
     fn fault_of(&self, (keyspace, home): (&String, &Home)) -> Option<String> {
         let fault = if KeyspaceName::new(keyspace).is_err() {
-            "is no name of a keyspace"
+            "is not a name of a keyspace"
         } else if self.keyspaces.contains(keyspace) {
             "is shared, so it can't have a home"
         } else if home.site != self.name && !self.others.contains_key(&home.site) {

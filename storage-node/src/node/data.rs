@@ -20,8 +20,8 @@ use super::{Environment, StartError};
 use crate::config::{Config, EngineKind};
 
 /// What to do about a damaged database that is not replaced.
-const WAY_OUT: &str = "the database is kept, because this node knows of no second copy. If there is none, keep this \
-                       directory, and restore a backup into a new cluster; otherwise replace this node's disk";
+const WAY_OUT: &str = "the database is kept, because this node knows of no second replica. If there is none, keep \
+                       this directory, and restore a backup into a new cluster; otherwise replace this node's disk";
 
 /// The node's opened data.
 #[derive(Debug)]

@@ -148,7 +148,7 @@ impl Switch {
             }
             Verdict::OlderDisk => {
                 tracing::error!(
-                    "this disk is an older copy of this node's: its copies get new ids and are made whole from the others"
+                    "this disk is an older copy of this node's: its replicas get new ids and are repaired from the others"
                 );
                 replica.doubt_disk().await?;
                 // Or a node that remembers only the lost run would put the mended disk in doubt again at the next start.
@@ -182,7 +182,7 @@ impl Switch {
             VnodeIds::NeedWitness => self.replica.confirm_ids().await?,
             VnodeIds::Suspect => {
                 tracing::info!(
-                    "no node confirms that this disk is the latest: its copies keep their data under new ids"
+                    "no node confirms that this disk is the latest: its replicas keep their data under new ids"
                 );
                 self.replica.rename_vnodes().await?;
             }

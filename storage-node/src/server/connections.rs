@@ -157,7 +157,7 @@ impl Server {
         tokio::select! {
             biased;
             ended = connection => report(ended),
-            () = last_moment => tracing::debug!("a connection is cut that its client does not end"),
+            () = last_moment => tracing::debug!("a connection is closed because its client does not close it"),
         }
     }
 }

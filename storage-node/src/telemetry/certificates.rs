@@ -22,12 +22,12 @@ impl Collector for CertificateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         if let Some(ends) = self.own.as_ref().and_then(Certificates::ends) {
             let name = "certificate_ends_timestamp_seconds";
-            let help = "When the node's certificate ends";
+            let help = "When the node's certificate expires";
             report_gauge(&mut encoder, name, help, ends.as_secs_f64())?;
         }
         if let Some(ends) = self.shown.as_ref().and_then(ClientCertificate::ends) {
             let name = "client_certificate_ends_timestamp_seconds";
-            let help = "When the other certificate ends that clients are shown";
+            let help = "When the separate certificate for clients expires";
             report_gauge(&mut encoder, name, help, ends.as_secs_f64())?;
         }
         let own = self.own.as_ref().and_then(Certificates::refusal);

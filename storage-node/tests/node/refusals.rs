@@ -205,7 +205,7 @@ async fn what_is_not_honoured_is_refused_and_changes_nothing() {
             None,
             r#"["eA==",null,null]"#,
             400,
-            "no JSON object",
+            "not a JSON object",
         ),
         (
             "PUT",

@@ -29,7 +29,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) connection: Connection,
 
-    /// How answers are printed.
+    /// Output format.
     #[arg(
         short,
         long,
@@ -82,20 +82,20 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Connection {
     /// A node's client gRPC address; any node will do, and the port is 9600 where none is given. By
-    /// default $ANNULUS_ENDPOINT, else 127.0.0.1:9600 where somebody listens there, else the first
-    /// node that runs of the local ring (`annulus dev`).
+    /// default $ANNULUS_ENDPOINT, else 127.0.0.1:9600 if something listens there, else the first
+    /// running node of the local ring (`annulus dev`).
     // Read from the environment by `endpoint`: clap would show the option as required in usages.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT", value_parser = endpoint::parse)]
     endpoint: Option<String>,
 
-    /// Encrypts requests, and believes nodes with a certificate that one of the authorities in this file has signed. By default what
-    /// $ANNULUS_CA says: authorities as PEM, or such a file.
+    /// Uses TLS, and trusts nodes whose certificate is signed by a CA in this file. Default: $ANNULUS_CA, which holds
+    /// CA certificates as PEM, or the path of such a file.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     ca: Option<PathBuf>,
 
-    /// Takes user, password and authority from a KVUser's Secret, which `kubectl` reads, and the address, too, where no port is
-    /// forwarded. By default the environment says who asks: $ANNULUS_USER and $ANNULUS_PASSWORD, $ANNULUS_TOKEN_FILE, or
-    /// $ANNULUS_CERTIFICATE and $ANNULUS_CERTIFICATE_KEY.
+    /// Takes user, password and CA certificate from a KVUser's Secret, which `kubectl` reads, and the address, too,
+    /// where no port is forwarded. By default credentials come from the environment: $ANNULUS_USER and
+    /// $ANNULUS_PASSWORD, $ANNULUS_TOKEN_FILE, or $ANNULUS_CERTIFICATE and $ANNULUS_CERTIFICATE_KEY.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "[NAMESPACE/]NAME")]
     from_secret: Option<String>,
 
@@ -114,8 +114,8 @@ pub(crate) struct Connection {
     #[arg(skip)]
     local: OnceLock<Option<dev::LocalUser>>,
 
-    /// The longest time for one request, retries included, such as 500ms or 2s; a bare number is
-    /// seconds. By default 5s, and 2s for what `status`, `node`, `hot` and `ring plan` ask of each node.
+    /// Timeout of one request, retries included, such as 500ms or 2s; a bare number is seconds. By
+    /// default 5s, and 2s for what `status`, `node`, `hot` and `ring plan` ask of each node.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = text::duration)]
     timeout: Option<Duration>,
 }

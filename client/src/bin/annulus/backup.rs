@@ -38,7 +38,7 @@ use crate::exit::Exit;
 use crate::output::{Format, say};
 use crate::text;
 
-/// Backs a cluster up, checks backups, and brings them back.
+/// Backs a cluster up, and verifies and restores backups.
 ///
 /// Examples:
 ///   annulus backup create /mnt/backups
@@ -84,7 +84,7 @@ fn report(damaged: &[Damage], what: &str) -> Exit {
 /// Parses a rate such as `50MiB`.
 fn parse_rate(text: &str) -> Result<u64, String> {
     match text::bytes(text)? {
-        0 => Err("must be more than nothing".to_owned()),
+        0 => Err("must be greater than zero".to_owned()),
         bytes => Ok(bytes as u64),
     }
 }

@@ -48,9 +48,9 @@ const TALLIES: usize = 16;
 /// Measures reads and writes over gRPC.
 ///
 /// Each worker sends its next request when the last one is answered (a closed loop), and does not
-/// come back sooner than a node asks for. With --rate requests set out when they are due (an open
-/// loop). Keys are drawn evenly; a worker writes only its own keys and gives their contexts back, so
-/// no siblings arise. The keys get a new prefix with each start, and are deleted at the end.
+/// come back sooner than a node asks for. With --rate requests are sent when they are due (an open
+/// loop). Keys are chosen uniformly; a worker writes only its own keys and gives their contexts back,
+/// so no siblings arise. The keys get a new prefix with each start, and are deleted at the end.
 /// Failed requests are counted. If all reads or all writes fail, the command fails too, and says why.
 ///
 /// Examples:
@@ -75,7 +75,7 @@ pub(crate) struct Bench {
     )]
     mix: Vec<Mix>,
 
-    /// Requests under way at the same time; one run for each number of the list.
+    /// Concurrent requests; one run for each number of the list.
     #[arg(
         long,
         value_name = "N,…",
@@ -85,8 +85,8 @@ pub(crate) struct Bench {
     )]
     concurrency: Vec<u16>,
 
-    /// Requests a second, sent whether earlier ones are answered or not. Where as many as --concurrency allows are
-    /// under way, the next ones set out late; their time counts from when they were due. Those that still wait at the
+    /// Requests a second, sent whether earlier ones are answered or not. Where as many as --concurrency allows are in
+    /// flight, the next ones are sent late; their time counts from when they were due. Those that still wait at the
     /// end count as `not_sent` among the errors.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
     rate: Option<u32>,
@@ -120,7 +120,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     hot_writes: u32,
 
-    /// Writes add 1 to a number instead: for keyspaces whose values have types, with --mix put.
+    /// Writes add 1 to a number instead: for CRDT keyspaces (conflict `types`), with --mix put.
     #[arg(long)]
     add: bool,
 

@@ -7,7 +7,7 @@ use crate::args::Args;
 use crate::exit::Exit;
 use crate::output;
 
-/// Prints a script that has a shell complete this command.
+/// Prints a shell completion script.
 ///
 /// Examples:
 ///   source <(annulus completion bash)

@@ -14,10 +14,10 @@ use crate::text::{self, Seen};
 use crate::typed::delete_any;
 use crate::when::When;
 
-/// Deletes a key, or all keys that begin alike.
+/// Deletes a key, or all keys with a prefix.
 ///
 /// Without --context, what a read now shows is deleted; with it, exactly what was seen then, and
-/// newer values stay. With --prefix, it can be interrupted: the same command again goes on.
+/// newer values stay. With --prefix, it can be interrupted: run the same command again to resume.
 ///
 /// Examples:
 ///   annulus delete greeting
@@ -30,11 +30,11 @@ pub(crate) struct Delete {
     #[arg(value_parser = text::key, required_unless_present = "prefix", conflicts_with = "prefix")]
     key: Option<Key>,
 
-    /// Deletes all keys that begin with this, after a question; `""` means every key.
+    /// Deletes all keys that begin with this, after confirmation; `""` means every key.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 
-    /// Deletes many keys without a question.
+    /// Deletes many keys without confirmation.
     #[arg(long, requires = "prefix")]
     yes: bool,
 
@@ -54,7 +54,7 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "LEVEL")]
     write_consistency: Option<Consistency>,
 
-    /// Lets other nodes stand in for owners that are away, where the keyspace allows it.
+    /// Uses a sloppy quorum, if the keyspace allows it: other nodes stand in for owners that are down.
     #[arg(long)]
     sloppy: bool,
 

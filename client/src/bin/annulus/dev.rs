@@ -39,9 +39,9 @@ use crate::output::say;
 ///
 /// Node i listens on 127.0.0.1, its ports moved up by 100·i: node 1 on 9700 (client gRPC), 9701
 /// (client HTTP), 9702 (peers), 9703 (admin and metrics), 9704 (Redis), 9705 (Redis Cluster); node 2
-/// on 9800 to 9805. It prints one line `ready` when all nodes serve and reach each other.
-/// SIGINT, SIGTERM and the end of the terminal (unless under `nohup`) drain it. Started again on the
-/// same directory, it goes on with the same data and identities.
+/// on 9800 to 9805. It prints one line `ready` when all nodes serve and reach each other. SIGINT,
+/// SIGTERM and the end of the terminal (unless under `nohup`) drain it. Started again on the same
+/// directory, it resumes with the same data and identities.
 ///
 /// Examples:
 ///   annulus dev
@@ -63,9 +63,9 @@ pub(crate) struct Dev {
     data_dir: Option<PathBuf>,
 
     /// Zones that the nodes of a new ring are spread over, in turn. All processes share one machine,
-    /// which is one zone, and the shares of one zone's nodes are equal. With more zones, copies go
-    /// to different zones first, so zones with unequal numbers of nodes make unequal shares.
-    /// By default what the ring has, else 1. Members never change their zones.
+    /// which is one zone, and the shares of one zone's nodes are equal. With more zones, replicas go
+    /// to different zones first, so zones with unequal numbers of nodes make unequal shares. By
+    /// default what the ring has, else 1. Members never change their zones.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(layout::MAX_NODES)))]
     zones: Option<u16>,
 
@@ -81,9 +81,9 @@ pub(crate) struct Dev {
     #[arg(long)]
     respawn: bool,
 
-    /// Encrypts everything, and has clients say who asks; so it stays with this directory. This command finds whom to
-    /// believe, and the user, by itself where the ring is in the usual directory. All others get both from client.env
-    /// in the ring's directory. To have a plain ring again, end it and delete that file, ca.crt and ca.key.
+    /// Turns on TLS and client authentication; the directory keeps this setting. If the ring is in the default
+    /// directory, this command finds the CA and the credentials by itself. Other clients get both from client.env in
+    /// the ring's directory. To return to plaintext, stop the ring and delete that file, ca.crt and ca.key.
     #[arg(long)]
     secure: bool,
 
@@ -121,7 +121,7 @@ enum DevCommand {
     },
 }
 
-/// Empties a node of a local ring: its data moves to the others; it stays a member.
+/// Drains a node of a local ring: its data moves to the others; it stays a member.
 ///
 /// Example:
 ///   annulus drain node-2
@@ -140,19 +140,19 @@ pub(crate) struct Drain {
     data_dir: Option<PathBuf>,
 }
 
-/// Looks after moves of data between nodes.
+/// Manages moves of data between nodes.
 ///
 /// Example:
 ///   annulus move cancel
 #[derive(Debug, clap::Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Move {
-    /// Calls off what changes a local ring: it goes back to the nodes that it had before.
+    /// Cancels a change of a local ring: it goes back to the nodes that it had before.
     ///
     /// Example:
     ///   annulus move cancel
     ///
-    /// Moves that are nearly over end first, and are taken back then.
+    /// Moves that are nearly over end first, and are then reversed.
     ///
     /// On Kubernetes the spec is what counts: set the number of nodes back, with
     /// kubectl scale kvc/CLUSTER --replicas N
@@ -323,7 +323,7 @@ fn check_data(layout: &Layout, ring: &Placement) -> anyhow::Result<()> {
     let (lost, copies) = (lost.count(), ring.replication_factor().get());
     if lost > usize::from(copies / 2) && lost < members.len() {
         say!(
-            "{lost} nodes have lost their data, which is too many to fill them again where they held the same keys; \
+            "{lost} nodes have lost their data, which is too many to rebuild them where they held the same keys; \
              what is left can be read with --read-consistency one"
         );
     }

@@ -40,7 +40,7 @@ fn with_port(text: &str, default: u16) -> Result<String, String> {
     match scheme {
         "http" | "grpc" => {}
         "https" | "grpcs" => {
-            return Err("is to be HOST:PORT alone; --ca FILE says that TLS is spoken".to_owned());
+            return Err("is to be HOST:PORT alone; --ca FILE turns on TLS".to_owned());
         }
         _ => return Err(format!("{scheme}:// is not understood; give HOST:PORT")),
     }
@@ -61,7 +61,7 @@ fn with_port(text: &str, default: u16) -> Result<String, String> {
         },
         other => {
             return Err(format!(
-                "{other:?} is no port; give a number from 1 to 65535"
+                "{other:?} is not a port; give a number from 1 to 65535"
             ));
         }
     };

@@ -139,8 +139,8 @@ fn hint(error: &ClientError) -> Option<&'static str> {
     }
     if error.message.contains(NOT_BELIEVED) {
         return Some(
-            "somebody answers there whom the authorities in --ca FILE (or ANNULUS_CA) do not stand for: take those of this \
-             cluster, and a name that its certificate has (docs/operations/security.md)",
+            "the server's certificate can't be verified with the CA in --ca FILE (or ANNULUS_CA): use this cluster's \
+             CA, and a host name that is in the certificate (docs/operations/security.md)",
         );
     }
     if !error.reached && error.attempts > 0 {

@@ -99,8 +99,8 @@ impl Health {
         let cuts = cuts.in_words().into_iter().take(CUTS_NAMED).join(", ");
         let (state, summary) = if below > 0 {
             let summary = format!(
-                "{below} of {all} partitions can't be read or written: too few of their copies answer for a quorum, \
-                 or for the default consistency; see {unwell}"
+                "{below} of {all} partitions can't be read or written: too few of their replicas answer for a \
+                 quorum, or for the default consistency; see {unwell}"
             );
             (State::Unavailable, summary)
         } else if unreached > 0 {
@@ -494,7 +494,7 @@ mod tests {
         let believed = ClusterState {
             problems: vec![Problem {
                 severity: "critical".to_owned(),
-                title: "node-1: copies are being mended".to_owned(),
+                title: "node-1: replicas are being repaired".to_owned(),
                 ..Problem::default()
             }],
             ..ClusterState::default()
@@ -505,7 +505,7 @@ mod tests {
         };
         assert_eq!(
             after(State::Well, &believed).line(),
-            "degraded: all 3 nodes serve, but the endpoint's node reports: node-1: copies are being mended"
+            "degraded: all 3 nodes serve, but the endpoint's node reports: node-1: replicas are being repaired"
         );
         let unavailable = after(State::Unavailable, &believed);
         assert_eq!(unavailable.state, State::Unavailable);

@@ -12,7 +12,7 @@ use crate::args::Connection;
 use crate::exit::Exit;
 use crate::output::{self, Format, say};
 
-/// Shows keys that clients want far more often than others.
+/// Shows keys that clients request far more often than others.
 ///
 /// Asks all nodes by their admin ports, and adds up what they say of the last ten seconds: keys that are read or
 /// written at least 100 times a second at a node, and ten times as often as the average key or as often as all others

@@ -14,10 +14,10 @@ use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
 use crate::{question, text};
 
-/// Shows, makes, changes and deletes keyspaces: groups of keys under one set of rules.
+/// Lists, creates, changes and deletes keyspaces: groups of keys under one set of rules.
 ///
 /// A change holds for all nodes at once, and needs more than half of them. On Kubernetes a KVKeyspace does
-/// the same; what one looks after is changed there alone.
+/// the same; a keyspace that it manages can only be changed there.
 ///
 /// Examples:
 ///   annulus keyspace create sessions --conflict lww --default-ttl 1h
@@ -27,13 +27,13 @@ use crate::{question, text};
 #[derive(Debug, Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Keyspace {
-    /// Makes a keyspace; what is left out is the default.
+    /// Creates a keyspace; omitted settings have their defaults.
     Create(Create),
     /// Lists all keyspaces with their rules.
     List,
     /// Changes the rules that are given.
     Set(Set),
-    /// Deletes a keyspace with all its keys, after a question.
+    /// Deletes a keyspace with all its keys, after confirmation.
     Delete(Delete),
 }
 
@@ -43,9 +43,9 @@ pub(crate) struct Create {
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 
-    /// What becomes of concurrent writes: all are kept until somebody merges them (siblings, the default), the last one
-    /// wins (lww), they merge by themselves, for values have types (types), or there are none: the owners agree on each
-    /// change, which may depend on what is there (strong). This can't be changed later.
+    /// How concurrent writes are resolved: all are kept until a client merges them (siblings, the default), the last
+    /// writer wins (lww), values are CRDTs that merge automatically (types), or the owners reach consensus on each
+    /// write, which may be conditional (strong). This can't be changed later.
     #[arg(long, value_name = "POLICY", value_parser = ["siblings", "lww", "types", "strong"])]
     conflict: Option<String>,
 
@@ -73,7 +73,7 @@ pub(crate) struct Delete {
     #[arg(value_parser = KeyspaceName::new)]
     name: KeyspaceName,
 
-    /// Deletes without a question.
+    /// Deletes without confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -81,19 +81,19 @@ pub(crate) struct Delete {
 /// The rules that can be changed later.
 #[derive(Debug, clap::Args)]
 struct Rules {
-    /// Replicas that must answer a read that doesn't say: one, quorum, all, local_quorum or a number.
+    /// Replicas that must answer a read by default: one, quorum, all, local_quorum or a number.
     #[arg(long, value_name = "LEVEL")]
     read_consistency: Option<Consistency>,
 
-    /// Replicas that must hold a write that doesn't say.
+    /// Replicas that must hold a write by default.
     #[arg(long, value_name = "LEVEL")]
     write_consistency: Option<Consistency>,
 
-    /// How long a write lives that doesn't say, such as 60s or 2h; `never`: it doesn't end.
+    /// Default time to live of a write, such as 60s or 2h; `never`: no expiry.
     #[arg(long, value_name = "TIME", value_parser = default_ttl)]
     default_ttl: Option<i64>,
 
-    /// What an acknowledgement promises: the write is on disks (sync, the default), or on its way there (async).
+    /// Durability of an acknowledged write: it is synced to disk (sync, the default), or not yet (async).
     #[arg(long, value_name = "WHEN", value_parser = ["sync", "async"])]
     durability: Option<String>,
 
@@ -101,7 +101,7 @@ struct Rules {
     #[arg(long, value_name = "SIZE", value_parser = text::bytes)]
     max_value_bytes: Option<usize>,
 
-    /// Whether writes may ask that other nodes stand in for owners that are away (`--sloppy`).
+    /// Whether writes may use a sloppy quorum (`--sloppy`).
     #[arg(
         long,
         value_name = "BOOL",
@@ -111,9 +111,8 @@ struct Rules {
     )]
     allow_sloppy: Option<bool>,
 
-    /// Makes the keyspace a cache: keys go when there is no room for all, first those that nobody has read for the
-    /// longest time (lru), or those that are read seldom (lfu). To be given when it is made; which of the two can be
-    /// changed later.
+    /// Makes the keyspace a cache: when it is full, it evicts the least recently used (lru) or least frequently used
+    /// (lfu) keys. Must be given at creation; the policy can be changed later.
     #[arg(long, value_name = "WHICH", value_parser = ["lru", "lfu"])]
     evict: Option<String>,
 

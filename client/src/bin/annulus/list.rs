@@ -13,11 +13,11 @@ use crate::exit::Exit;
 use crate::output::{self, Format, say};
 use crate::pages;
 
-/// Lists the keys of a keyspace, in no order of meaning.
+/// Lists the keys of a keyspace, in no particular order.
 ///
 /// Keys that were there throughout are all listed, each once; a key that is written or deleted
 /// meanwhile may be. A listing reads every record of the cluster, those of other keyspaces
-/// included: it is no way to look for a key.
+/// included: don't use it to look for a key.
 ///
 /// Examples:
 ///   annulus list

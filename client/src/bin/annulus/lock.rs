@@ -44,11 +44,11 @@ const TOKEN: &str = "ANNULUS_LOCK_TOKEN";
 
 /// Runs a command while it holds a lock.
 ///
-/// One of all who want a lock has it. It is renewed while the command runs, and given back at the end.
-/// Where it can't be renewed the command is told to end (SIGTERM), and killed before others get the lock.
+/// A lock has one holder at a time. It is renewed while the command runs, and released at the end. Where it
+/// can't be renewed the command is told to end (SIGTERM), and killed before others get the lock.
 ///
-/// The command finds a number in $ANNULUS_LOCK_TOKEN that is larger than those of all earlier holders.
-/// What it writes to should refuse smaller ones: no lock keeps a write back that is on its way.
+/// The command finds a fencing token in $ANNULUS_LOCK_TOKEN that is larger than those of all earlier
+/// holders. What it writes to should refuse smaller ones: no lock stops a write that is already in flight.
 ///
 /// Exit codes: the command's own, 128 and more where a signal has ended it; 1 (or -E) somebody else has the
 /// lock, 124 the lock was lost, 125 annulus failed, 126 the command can't be run, 127 there is none.
@@ -64,15 +64,15 @@ pub(crate) struct LockArgs {
     #[arg(value_parser = text::key)]
     name: Key,
 
-    /// The command, and what it is given.
+    /// The command, and its arguments.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 
-    /// How long after its holder has gone silent others get the lock; 5s at least.
+    /// Lease time: how long after its last renewal others can get the lock; 5s at least.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = text::ttl)]
     ttl: TimeToLive,
 
-    /// The longest time to wait for the lock; for as long as it takes by default.
+    /// How long to wait for the lock; no timeout by default.
     #[arg(short, long, value_name = "TIME", value_parser = text::duration)]
     wait: Option<Duration>,
 
@@ -80,7 +80,7 @@ pub(crate) struct LockArgs {
     #[arg(short, long, conflicts_with = "wait")]
     no_wait: bool,
 
-    /// How it ends where somebody else has the lock.
+    /// Exit code if somebody else has the lock.
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
     conflict_exit_code: u8,
 
@@ -132,7 +132,7 @@ async fn hold_and_run(connection: &Connection, args: &LockArgs) -> anyhow::Resul
     if let Err(error) = lock.release().await {
         let (name, ttl) = (&args.name, args.ttl.seconds());
         say!(
-            "warning: the lock {name} could not be given back, others get it within {ttl}s: {error}"
+            "warning: the lock {name} could not be released, others get it within {ttl}s: {error}"
         );
     }
     ended

@@ -81,7 +81,7 @@ fn unless_glued(
         Some(word) if !error.use_stderr() => clap::Error::raw(
             clap::error::ErrorKind::UnknownArgument,
             format!(
-                "{} is no option; put `--` before it to use it as text\n",
+                "{} is not an option; put `--` before it to use it as text\n",
                 word.display()
             ),
         ),

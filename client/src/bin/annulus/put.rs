@@ -42,7 +42,7 @@ pub(crate) struct Put {
     #[arg(value_name = "VALUE|-|@FILE", allow_negative_numbers = true)]
     value: String,
 
-    /// How long the value lives, such as 60s or 2h; a bare number is seconds.
+    /// Time to live, such as 60s or 2h; a bare number is seconds.
     #[arg(long, value_name = "TIME", value_parser = text::ttl, allow_hyphen_values = true)]
     ttl: Option<TimeToLive>,
 
@@ -63,7 +63,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "LEVEL")]
     write_consistency: Option<Consistency>,
 
-    /// Lets other nodes stand in for owners that are away, where the keyspace allows it.
+    /// Uses a sloppy quorum, if the keyspace allows it: other nodes stand in for owners that are down.
     #[arg(long)]
     sloppy: bool,
 
@@ -104,8 +104,8 @@ pub(crate) async fn run(
         && serde_json::from_slice::<serde::de::IgnoredAny>(&value).is_err()
     {
         say!(
-            "hint: the value is no JSON; over HTTP, /v1/data/… shows it as bytes. \
-             Write text as '\"text\"'"
+            "hint: the value is not JSON; over HTTP, /v1/data/… shows it as bytes. Write text as \
+             '\"text\"'"
         );
     }
     let client = connection.client().await?;

@@ -13,7 +13,7 @@ pub(crate) fn check_terminal(what: &str) -> Result<(), UsageError> {
     if std::io::stdin().is_terminal() {
         return Ok(());
     }
-    let message = format!("{what} only after a question; give --yes where nobody can answer");
+    let message = format!("{what} only after confirmation; give --yes where nobody can answer");
     Err(UsageError(message))
 }
 

@@ -165,7 +165,7 @@ fn ring_table(answer: &Answer) -> String {
     let nodes = table("node", "zone", &answer.nodes);
     let zones = table("zone", "", &answer.zones);
     format!(
-        "Epoch {}, {} partitions, {} copies\n\n{nodes}\n\n{zones}",
+        "Epoch {}, {} partitions, {} replicas\n\n{nodes}\n\n{zones}",
         answer.epoch, answer.partitions, answer.replication_factor
     )
 }

@@ -50,10 +50,10 @@ struct Status {
 
 /// Shows the cluster, its nodes, its ring, and what moves.
 ///
-/// Says first whether the cluster is well, and ends with exit code 4 when some keys can't be read or
-/// written. Asks every node of the placement how it is; a node that can't be reached is shown as such.
-/// Through a forwarded port, where no node can be asked, it reads keys instead, and shows how the one
-/// behind that port sees the others.
+/// Says first whether the cluster is healthy, and ends with exit code 4 when some keys can't be read
+/// or written. Asks every node of the placement how it is; a node that can't be reached is shown as
+/// such. Through a forwarded port, where no node can be asked, it reads keys instead, and shows how
+/// the one behind that port sees the others.
 ///
 /// Examples:
 ///   annulus status
@@ -353,7 +353,7 @@ fn disagreement(placement: &Placement, node: &Node, status: &GetStatusResponse) 
         return Some(status.certificate_expired.clone());
     }
     if status.disk_room == "no_background" {
-        return Some("disk is nearly full, copies are not mended".to_owned());
+        return Some("disk is nearly full, replicas are not repaired".to_owned());
     }
     if status.vnodes_unsound > 0 {
         return Some(format!("rebuilds {} vnodes", status.vnodes_unsound));
@@ -443,8 +443,8 @@ fn table(status: &Status) -> String {
     let mix = versions::mix(&status.versions);
     let mix = mix.map_or_default(|mix| format!("Versions    {mix}\n"));
     format!(
-        "Cluster     {}\nHealth      {}\nNodes       {}\n{mix}\
-         Ring        epoch {}, {} partitions, {} copies\nDeletes     {}\nOperations  {}\n\n{}{}",
+        "Cluster     {}\nHealth      {}\nNodes       {}\n{mix}Ring        epoch {}, {} partitions, \
+         {} replicas\nDeletes     {}\nOperations  {}\n\n{}{}",
         status.cluster_id,
         status.health.line(),
         ready(status),
@@ -529,8 +529,8 @@ pub(crate) fn details(node: &NodeStatus) -> String {
         let overdue = report.comparisons_overdue;
         let (speaks, reads) = (report.speaks, report.reads_placements);
         format!(
-            "Copies compared within {lag} (bound {bound}, {overdue} overdue)\n\
-             Speaks version {speaks} with other nodes, reads placements up to format {reads}\n"
+            "Replicas compared within {lag} (bound {bound}, {overdue} overdue)\nSpeaks version \
+             {speaks} with other nodes, reads placements up to format {reads}\n"
         )
     })
 }

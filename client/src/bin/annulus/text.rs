@@ -27,7 +27,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         Err(_) => parse_duration(text),
     };
     match duration {
-        Ok(Duration::ZERO) => Err("must be longer than nothing".into()),
+        Ok(Duration::ZERO) => Err("must be greater than zero".into()),
         Ok(duration) if duration > MAX_DURATION => Err("must be a hundred years at most".into()),
         Ok(duration) => Ok(duration),
         Err(error) => Err(format!("{error}; write it as 500ms, 2s or 1m")),
@@ -80,7 +80,7 @@ pub(crate) fn seen(text: &str) -> Result<Seen, String> {
         _ => BASE64.decode(text).ok(),
     };
     let bytes = bytes.ok_or_else(|| {
-        "is no context; take it from `annulus get -o json`, from HTTP, or from the answer of a write"
+        "is not a context; take it from `annulus get -o json`, from HTTP, or from the answer of a write"
             .to_owned()
     })?;
     Ok(Seen(Context::from_wire(bytes.into())))
@@ -120,11 +120,11 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
         "m" | "mi" | "mib" => 1 << 20,
         "g" | "gi" | "gib" => 1 << 30,
         "t" | "ti" | "tib" => 1 << 40,
-        _ => return Err("is no size; write it as 100, 1KiB or 1MiB".into()),
+        _ => return Err("is not a size; write it as 100, 1KiB or 1MiB".into()),
     };
     let number: usize = number
         .parse()
-        .map_err(|_| "is no size; write it as 1KiB".to_owned())?;
+        .map_err(|_| "is not a size; write it as 1KiB".to_owned())?;
     number
         .checked_mul(factor)
         .ok_or_else(|| "is too large".to_owned())

@@ -244,7 +244,7 @@ async fn a_restore_is_not_complete_while_most_copies_wait_to_be_rebuilt() {
     eventually("the restore names what can't be read", || {
         let restored = ring.annulus(1, &restore);
         assert_ne!(restored.code, 0, "{restored:?}");
-        restored.stderr.contains("only 1 of its 3 copies")
+        restored.stderr.contains("only 1 of its 3 replicas")
     });
 }
 

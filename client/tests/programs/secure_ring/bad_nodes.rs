@@ -186,7 +186,7 @@ async fn no_node_talks_to_a_process_of_another_cluster_at_a_nodes_address() {
     let mut impostor = impostor(&ring, &shown, &(its_certificate + &ring.trusted));
     let log = || fs::read_to_string(ring.file(3, "impostor.log")).unwrap();
     until("nodes have called it, and broken off", async || {
-        log().matches("not let in").count() >= 2
+        log().matches("a connection is rejected").count() >= 2
     })
     .await;
 

@@ -48,7 +48,7 @@ impl<'a> EndingDisks<'a> {
             .filter_map(|it| self.awaited_by(it))
             .collect();
         let wait = |name| {
-            format!("no lasting copy is given up for one on {name}: its claim is being deleted")
+            format!("no lasting replica is given up for one on {name}: its claim is being deleted")
         };
         names.into_iter().map(wait).collect()
     }

@@ -145,8 +145,8 @@ pub fn losses(ring: &Placement, observed: &Observed, desired: &Desired) -> Losse
         } else if is_next && !confirmed && desired.rules.write_min == 1 {
             // No move could end without its name, and a member that has left its place can't take it back.
             let why = format!(
-                "it may hold the only copy of some writes. Bring the disk back, or if {} will never return, name it \
-                 as destroyed",
+                "it may hold the only replica of some writes. Bring the disk back, or if {} will never return, name \
+                 it as destroyed",
                 member.id
             );
             losses.waits.insert(member.id, not_replaced(&why));

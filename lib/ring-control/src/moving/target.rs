@@ -321,7 +321,7 @@ impl TargetBuilder<'_> {
         };
         target.replication_factor_now = copies;
         if copies < wanted {
-            let wait = "more copies are made once the new nodes have joined";
+            let wait = "more replicas are made once the new nodes have joined";
             target.waits.push(wait.to_owned());
         }
         let are_enough = target.now.are_enough_for(copies);
@@ -442,7 +442,7 @@ impl TargetBuilder<'_> {
             }
             // Only members get placements. Without this one, it would keep the copies of moves that were called off.
             Some(report) if missed_its_release(report, self.ring) => Some(format!(
-                "{name} has not taken the placement that frees it of its copies"
+                "{name} has not taken the placement that frees it of its replicas"
             )),
             Some(_) => None,
             None if self.losses.given_up.contains(&member.id) => None,

@@ -273,7 +273,7 @@ fn draining_more_than_can_be_spared_is_refused_in_words() {
             .problem
             .unwrap()
             .to_string()
-            .contains("active nodes for 3 copies")
+            .contains("active nodes for 3 replicas")
     );
 }
 

@@ -28,7 +28,7 @@ pub enum ApplyError {
     #[error("node {0} cannot leave: it owns vnodes, or a move names it")]
     StillUsed(NodeId),
     /// A move names a node that is not a member.
-    #[error("partition {partition}: node {node} is no member")]
+    #[error("partition {partition}: node {node} is not a member")]
     NoMember {
         /// Partition that was to be moved.
         partition: PartitionId,

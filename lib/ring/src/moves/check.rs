@@ -25,7 +25,7 @@ pub enum MoveError {
     #[error("move {0}: it needs a node to add or a node to remove, and not the same")]
     Nodes(MoveId),
     /// The move names a node that is not a member.
-    #[error("move {id}: node {} is no node, there are {nodes}", node.0)]
+    #[error("move {id}: node {} is not a node, there are {nodes}", node.0)]
     UnknownNode {
         /// The move.
         id: MoveId,

@@ -60,7 +60,7 @@ fn moves_that_break_an_invariant_are_refused_by_name() {
         ),
         (
             |it| it[0].add = Some(NodeIndex(4)),
-            "e3-p0: node 4 is no node, there are 4".into(),
+            "e3-p0: node 4 is not a node, there are 4".into(),
         ),
         (
             |it| it[0].since = RingEpoch(6),

@@ -84,7 +84,7 @@ impl fmt::Display for WaitReason {
             Self::Drain { node, to } => {
                 write!(f, "{node} drains: {} may lack something", to.join(", "))
             }
-            Self::Clean { node } => write!(f, "{node} has not deleted its copy"),
+            Self::Clean { node } => write!(f, "{node} has not deleted its replica"),
         }
     }
 }

@@ -56,7 +56,7 @@ fn documents_that_break_an_invariant_are_refused_by_name() {
     );
     assert_refused(
         |it| it.owners[3] = NodeIndex(4),
-        "partition 1: owner 4 is no node, there are 4",
+        "partition 1: owner 4 is not a node, there are 4",
     );
     assert_refused(
         |it| it.owners[3] = NodeIndex(3),

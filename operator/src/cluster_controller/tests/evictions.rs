@@ -56,7 +56,7 @@ async fn nobody_may_go_while_a_node_mends_its_copies() {
     let (status, message) = lab.disruption().await;
     assert_eq!(status, "False");
     assert!(
-        message.contains("orders-default-1 mends 7 of its copies"),
+        message.contains("orders-default-1 repairs 7 of its replicas"),
         "{message}"
     );
     assert_eq!(lab.budget().1, 3);
@@ -226,7 +226,7 @@ async fn what_nodes_still_go_by_counts_beside_the_spec() {
     lab.every_node(|node| node.write = "all".into());
     let (status, message) = lab.disruption().await;
     assert_eq!(status, "False");
-    assert!(message.contains("requests need every copy"), "{message}");
+    assert!(message.contains("requests need every replica"), "{message}");
     lab.every_node(|node| node.write = "quorum".into());
     lab.edit(|cluster| cluster.spec.consistency.write = "all".into());
     assert_eq!(lab.disruption().await.0, "False");

@@ -521,7 +521,7 @@ async fn copies_that_are_still_to_be_made_are_blamed_on_no_node() {
         }
     }
     let told = lab.message("FullyReplicated");
-    assert!(told.contains("lack a copy; all nodes serve"), "{told}");
+    assert!(told.contains("lack a replica; all nodes serve"), "{told}");
 }
 
 #[tokio::test]

@@ -123,7 +123,7 @@ impl Rules {
         let name = self.subjects.get(&claims.sub);
         name.and_then(|name| self.users.get(name)).ok_or_else(|| {
             format!(
-                "{} is no user: name it in a KVUser's serviceAccounts",
+                "{} is not a user: name it in a KVUser's serviceAccounts",
                 claims.sub
             )
         })
@@ -158,7 +158,7 @@ impl User {
         let hashes = user.passwords.iter();
         let hashes = hashes.map(|hash| blake3::Hash::from_slice(hash));
         let passwords = hashes.collect::<Result<Vec<_>, _>>().map_err(|_| {
-            let reason = format!("a password of {:?} is no hash of 32 bytes", user.name);
+            let reason = format!("a password of {:?} is not a hash of 32 bytes", user.name);
             FieldRefused::invalid("access", reason)
         })?;
         Ok(Self {

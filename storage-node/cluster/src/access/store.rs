@@ -65,7 +65,7 @@ impl AccessStore {
     pub fn open(directory: &Path) -> Self {
         let file = directory.join(FILE);
         let rules = read(&file).unwrap_or_else(|why| {
-            tracing::error!(file = %file.display(), why, "who may do what can't be read; clients wait until the node is told again");
+            tracing::error!(file = %file.display(), why, "the access rules can't be read; clients wait until the node is told again");
             None
         });
         Self(Arc::new(Inner {

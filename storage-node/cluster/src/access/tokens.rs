@@ -43,7 +43,7 @@ pub(super) enum TokenRefused {
     Incomplete,
     #[error("the token has expired: send a new one (the kubelet renews its file)")]
     Expired,
-    #[error("the token does not count yet: compare the clocks of this node and of the issuer")]
+    #[error("the token is not valid yet: compare the clocks of this node and of the issuer")]
     Early,
     #[error("the token lasts too long: ask for one of {MAX_LIFE_SECONDS} seconds at most")]
     Lasting,

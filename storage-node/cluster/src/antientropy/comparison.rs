@@ -36,15 +36,15 @@ const MOVE_BYTES: usize = 64;
 /// Why a comparison ended early. Repairs made until then remain.
 #[derive(Debug, thiserror::Error)]
 pub enum ComparisonError {
-    #[error("this node's copy: {0}")]
+    #[error("this node's replica: {0}")]
     Here(#[from] ReplicaError),
-    #[error("the other owner's copy: {0}")]
+    #[error("the other owner's replica: {0}")]
     There(#[from] PeerFailure),
-    #[error("this node's copy: {0}")]
+    #[error("this node's replica: {0}")]
     Refused(#[from] RequestError),
-    #[error("a read of this node's copy took too long")]
+    #[error("a read of this node's replica took too long")]
     Slow,
-    #[error("the other owner's disk has no room for values")]
+    #[error("the other owner's disk has no free space for values")]
     FullThere,
 }
 

@@ -26,11 +26,11 @@ pub(super) struct WayLabels {
 metrics! {
     /// Metrics of anti-entropy. Clones share the same values.
     pub struct AntiEntropyMetrics {
-        /// Comparisons of this node's copies with other owners' that it began.
+        /// Anti-entropy comparisons with other owners that this node started.
         pub(super) comparisons: Family<ComparisonLabels, Counter> as "anti_entropy_comparisons",
         /// Time of one comparison, repairs included.
         pub(super) seconds: Histogram as "anti_entropy_comparison" in Seconds = Histogram::new(exponential_buckets(0.001, 4.0, 11)),
-        /// Blocks of hash trees read on each side.
+        /// Blocks of Merkle trees read on each side.
         pub(super) blocks: Counter as "anti_entropy_blocks",
         /// Bytes of messages and states of comparisons that this node began.
         pub(super) bytes: Counter as "anti_entropy" in Bytes,
@@ -64,12 +64,12 @@ impl Collector for LagCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let lag = self.0.lag();
         let mut report = |name, help, value: f64| report_gauge(&mut encoder, name, help, value);
-        let help = "The longest time that a pair of copies was not compared, of those whose comparisons this node begins";
+        let help = "Longest time since a pair of replicas was compared, among the anti-entropy comparisons that this node starts";
         report("anti_entropy_lag_seconds", help, lag.longest.as_secs_f64())?;
-        let help = "How long that may be";
+        let help = "Upper bound for the time between two comparisons of a pair of replicas";
         report("anti_entropy_bound_seconds", help, lag.bound.as_secs_f64())?;
         let help = "Pairs over the bound";
         report("anti_entropy_overdue_pairs", help, lag.overdue as f64)?;
-        report("anti_entropy_pairs", "Pairs of copies", lag.pairs as f64)
+        report("anti_entropy_pairs", "Pairs of replicas", lag.pairs as f64)
     }
 }

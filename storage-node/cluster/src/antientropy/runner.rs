@@ -232,7 +232,7 @@ impl AntiEntropy {
             Ok(outcome) => (outcome.is_complete(), self.tell(pair, reason, outcome)),
             Err(error) => {
                 let (partition, peer) = pair;
-                tracing::debug!(%partition, %peer, %error, "a comparison of copies ended early");
+                tracing::debug!(%partition, %peer, %error, "a comparison of replicas ended early");
                 (false, "failed")
             }
         };
@@ -258,7 +258,7 @@ impl AntiEntropy {
         metrics.unreadable_leaves.inc_by(outcome.unreadable as u64);
         if outcome.keys > 0 || outcome.unreadable > 0 {
             let reason: &str = reason.into();
-            tracing::info!(%partition, %peer, reason, ?outcome, "copies differed");
+            tracing::info!(%partition, %peer, reason, ?outcome, "replicas differed");
         }
         match outcome {
             outcome if !outcome.is_complete() => "incomplete",

@@ -47,11 +47,11 @@ pub struct ScrubSettings {
 metrics! {
     /// Metrics of the scrub. Clones share the same values.
     pub struct ScrubMetrics {
-        /// Vnodes read back whole.
+        /// Vnodes scrubbed completely.
         vnodes: Counter as "scrubbed_vnodes",
         /// Bytes of records read back.
         bytes: Counter as "scrubbed" in Bytes,
-        /// Sums of hash trees that were not those of the data: a mistake or damage, alert on it.
+        /// Hashes in Merkle trees that did not match the data: a bug or damage, alert on it.
         wrong_sums: Counter as "scrub_wrong_sums",
         /// Blocks of leaves with a record that could not be read back.
         unreadable: Counter as "scrub_unreadable_blocks",
@@ -186,7 +186,7 @@ impl Scrub {
         }
         metrics.vnodes.inc();
         if wrong > 0 {
-            tracing::error!(%partition, wrong, "sums of the hash tree were not those of the data");
+            tracing::error!(%partition, wrong, "hashes in the Merkle tree did not match the data");
             self.compare_with_all(placement, partition);
         }
         let now_ms = self.parts.clock.wall_ms();

@@ -96,7 +96,7 @@ impl Coordinator {
             return Err(RequestError::rejected(ErrorCode::InvalidArgument, message));
         }
         let Ok(_turn) = self.0.listings.try_acquire() else {
-            let message = format!("{AT_ONCE} listings are being worked on here; try again later");
+            let message = format!("{AT_ONCE} listings are running here; try again later");
             return Err(RequestError::overloaded(message, RETRY_AFTER));
         };
         let placement = self.0.placement.require()?;

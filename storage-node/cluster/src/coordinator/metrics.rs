@@ -30,7 +30,7 @@ pub(super) struct RepairLabels {
 metrics! {
     /// Metrics of the coordinator. Cheap to clone; all clones share the same values.
     pub struct CoordinatorMetrics {
-        /// Reads that found stale replicas and mended them, by whether the reader waited.
+        /// Reads that found stale replicas and repaired them, by whether the reader waited.
         pub(super) read_repairs: Family<RepairLabels, Counter> as "read_repairs",
         /// Reads in which the replicas' digests differed.
         pub(super) digest_mismatches: Counter as "read_digest_mismatches",
@@ -40,13 +40,13 @@ metrics! {
         pub(super) forwarded_writes: Counter as "forwarded_writes",
         /// Rounds started over because a node acted under another placement.
         pub(super) placement_restarts: Counter as "placement_restarts",
-        /// Owners that did not take a minted write in time; they are stale until repaired.
+        /// Owners that did not take a replicated write in time; they are stale until repaired.
         pub(super) replica_write_failures: Counter as "replica_write_failures",
         /// Owners for which another node keeps a write that counts as acknowledged.
         pub(super) sloppy_writes: Counter as "sloppy_writes",
         /// Reads that met a deleted key in the middle of its removal, and did not copy it back.
         pub(super) repairs_left_to_reaping: Counter as "read_repairs_left_to_reaping",
-        /// Keys that clients wanted far more often than others in the last 10 s.
+        /// Keys that clients requested far more often than others in the last 10 s.
         hot_keys: Gauge as "hot_keys",
         /// Share of the hottest key in all reads, or writes, of the last 10 s; 0: none is hot.
         hottest_key_share: Gauge<f64, AtomicU64> as "hottest_key_share",

@@ -38,13 +38,13 @@ struct TargetLabels {
 metrics! {
     /// Counters of hints. Clones share the same values.
     pub struct HintMetrics {
-        /// Writes kept for owners that were away; sloppy ones were counted for an acknowledgement.
+        /// Hints stored for owners that were down; sloppy ones were counted for an acknowledgement.
         stored: Family<KindLabels, Counter> as "hints_stored",
-        /// Writes that are not kept, or no more; their partitions are marked for repair.
+        /// Hints that were dropped or never stored; their partitions are marked for repair.
         dropped: Family<ReasonLabels, Counter> as "hints_dropped",
-        /// Kept writes that their owners have taken.
+        /// Hints delivered to their targets.
         delivered: Counter as "hints_delivered",
-        /// Writes that others had kept for this node, by what became of them.
+        /// Hints received from other nodes, by outcome.
         received: Family<OutcomeLabels, Counter> as "hints_received",
     }
 }
@@ -105,13 +105,13 @@ impl Collector for BacklogCollector {
             age.get_or_create(&labels).set(gauged(age_seconds));
         }
         let marks = gauged(self.hints.repairs_needed().len());
-        let help = "Writes kept, by the node that they are for";
+        let help = "Hints stored, by target node";
         report(&mut encoder, "hints_pending", help, &hints)?;
-        let help = "Bytes of them on disk";
+        let help = "Bytes of hints on disk";
         report(&mut encoder, "hints_pending_bytes", help, &bytes)?;
-        let help = "Age of the oldest of them, to 10 s";
+        let help = "Age of the oldest hint, to 10 s";
         report(&mut encoder, "hints_oldest_age_seconds", help, &age)?;
-        let help = "Partitions at other nodes that lack writes which nobody keeps";
+        let help = "Partitions at other nodes that lack writes for which there are no hints";
         report_gauge(&mut encoder, "hints_repairs_needed", help, marks)
     }
 }

@@ -178,7 +178,7 @@ impl Hints {
                 Err(ReplicaError::DiskFull) => DropReason::DiskFull,
                 Err(ReplicaError::Overloaded { .. }) => DropReason::Waiting,
                 Err(error) => {
-                    tracing::warn!(%error, "a write was not kept for an owner that is away");
+                    tracing::warn!(%error, "a hint was not stored for an owner that is down");
                     DropReason::Failed
                 }
             };

@@ -200,7 +200,8 @@ impl Membership {
     /// Handles a gossip message from a peer, and returns the reply with what this node knows.
     pub fn on_gossip(&self, told: &pb::Gossip) -> Result<pb::GossipReply, FieldRefused> {
         let from = wire::read_node(&told.from);
-        let from = from.ok_or_else(|| FieldRefused::invalid("from", "is no node's 16 bytes"))?;
+        let from =
+            from.ok_or_else(|| FieldRefused::invalid("from", "is not a node id of 16 bytes"))?;
         let rumors = wire::read_rumors(&told.rumors);
         let answer = self.with(|gossip, now| gossip.on_gossip(from, &rumors, now));
         self.compare_placements(from, &rumors);
@@ -224,8 +225,8 @@ impl Membership {
     /// Tries to reach a node on behalf of a peer, and returns whether that node answered.
     pub async fn reach(&self, reach: &pb::Reach, deadline: Instant) -> Result<bool, RequestError> {
         let target = wire::read_node(&reach.target);
-        let target =
-            target.ok_or_else(|| FieldRefused::invalid("target", "is no node's 16 bytes"))?;
+        let target = target
+            .ok_or_else(|| FieldRefused::invalid("target", "is not a node id of 16 bytes"))?;
         if target == self.0.id {
             return Ok(true);
         }

@@ -17,21 +17,21 @@ struct PeerLabels {
 metrics! {
     /// Metrics of gossip. Clones share the same values.
     pub struct MembershipMetrics {
-        /// Other nodes of the placement by what is believed of them.
+        /// Other nodes of the placement by their liveness as this node sees it.
         peers: Family<PeerLabels, Gauge> as "gossip_peers",
         /// Other nodes that this one has not reached for 20 s though they run.
         pub(super) unreached: Gauge as "gossip_peers_unreached",
-        /// Messages sent to tell others and to probe them.
+        /// Gossip messages and probes sent.
         pub(super) messages: Counter as "gossip_messages",
-        /// Messages that no answer came to in time.
+        /// Messages that timed out.
         pub(super) unanswered: Counter as "gossip_messages_unanswered",
-        /// Bytes of gossip sent, questions and answers.
+        /// Bytes of gossip sent, requests and responses.
         pub(super) bytes: Counter as "gossip_sent_bytes",
         /// Suspicions that this node raised or joined.
         pub(super) accusations: Counter as "gossip_accusations",
-        /// Suspicions that nobody contradicted in time here.
+        /// Suspicions that nobody refuted in time here.
         pub(super) declared_down: Counter as "gossip_declared_down",
-        /// Accusations of this node that it contradicted.
+        /// Suspicions of this node that it refuted.
         pub(super) refutations: Counter as "gossip_refutations",
         /// 0: this node trusts its observations; up to 8: it gives others nine times as long.
         pub(super) local_health: Gauge as "gossip_local_health",

@@ -41,7 +41,7 @@ impl Moves {
         let obstacle = ended.err().map(|obstacle| obstacle.to_string());
         if let Some(obstacle) = &obstacle {
             if aside.lock().insert(partition) {
-                tracing::warn!(%partition, obstacle, "a copy is not held any more and not deleted");
+                tracing::warn!(%partition, obstacle, "a replica is not held any more and not deleted");
             }
         } else {
             aside.lock().remove(&partition);

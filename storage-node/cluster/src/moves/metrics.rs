@@ -24,17 +24,17 @@ metrics! {
         pub(super) bytes_out: Counter as "move_out" in Bytes,
         /// Bytes a second that moves may take in each direction.
         pub(super) bytes_per_second: Gauge as "move_rate_limit_bytes_per_second",
-        /// Keys that were taken into copies of joining owners.
+        /// Keys that were taken into replicas of joining owners.
         pub(super) filled_keys: Counter as "move_filled_keys",
-        /// Bytes of states that were taken into copies of joining owners.
+        /// Bytes of states that were taken into replicas of joining owners.
         pub(super) filled_bytes: Counter as "move_filled" in Bytes,
         /// Leaves that comparisons for moves have covered for the first time, plus those that they are done with.
         pub(super) comparison_progress: Counter as "move_comparison_progress",
-        /// Attempts at a move's work that came to nothing.
+        /// Attempts at a move's work that failed.
         pub(super) obstacles: Counter as "move_obstacles",
-        /// Copies that were deleted because this node does not hold them any more.
+        /// Replicas that were deleted because this node does not hold them any more.
         pub(super) erased: Counter as "move_copies_erased",
-        /// Copies that this node does not hold any more and keeps until most of the partition's owners show theirs.
+        /// Replicas that this node does not hold any more and keeps until most of the partition's owners show theirs.
         pub(super) aside: Gauge as "move_copies_aside",
     }
 }

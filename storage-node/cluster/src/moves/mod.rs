@@ -72,21 +72,21 @@ pub struct MoveOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
     /// This node has not created a replica for the move yet.
-    #[error("this node has not made a copy for the move yet")]
+    #[error("this node has not made a replica for the move yet")]
     NoCopy,
     /// The disk has no room for another replica.
     #[error(
-        "this node's disk has no room for the copy ({room}): free some space, or move another partition"
+        "this node's disk has no free space for the replica ({room}): free some space, or move another partition"
     )]
     NoRoom {
         /// How much space is free, in words.
         room: &'static str,
     },
     /// The replica was damaged, and was emptied to start over.
-    #[error("the copy was damaged, and begins again")]
+    #[error("the replica was damaged, and begins again")]
     Damaged,
     /// The replica lost data, and requests that relied on it may still be running.
-    #[error("waiting for requests to end that counted on what the copy lost")]
+    #[error("waiting for requests to end that counted on what the replica lost")]
     NotQuiet,
     /// Writes that this node admitted before this stage are not settled yet.
     #[error("waiting for older writes on this node to end")]
@@ -100,7 +100,7 @@ pub enum Obstacle {
         why: String,
     },
     /// The replicas still differ after the largest number of comparisons.
-    #[error("the copy on node {node} still differs after {rounds} comparisons")]
+    #[error("the replica on node {node} still differs after {rounds} comparisons")]
     StillDiffers {
         /// The node whose replica was compared with this node's.
         node: NodeId,
@@ -117,7 +117,7 @@ pub enum Obstacle {
     },
     /// This node no longer holds a replica, but too few owners confirm that they have its data.
     #[error(
-        "this node's copy is kept aside: {found} of the partition's owners serve what it holds, {needed} have to"
+        "this node's replica is kept aside: {found} of the partition's owners serve what it holds, {needed} have to"
     )]
     Unproven {
         /// Number of owners that confirm it.
@@ -127,7 +127,7 @@ pub enum Obstacle {
     },
     /// This node no longer holds a replica, but it contains writes that were never sent to another owner.
     #[error(
-        "this node's copy is kept aside: it holds writes of clients, and nothing that shows who else has them"
+        "this node's replica is kept aside: it holds writes of clients, and nothing that shows who else has them"
     )]
     OnlyCopy,
     /// This node's own replica failed.

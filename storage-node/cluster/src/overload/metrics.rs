@@ -18,9 +18,9 @@ struct ClassLabel {
 metrics! {
     /// Metrics of overload protection.
     pub(super) struct OverloadMetrics {
-        /// Client requests that may be worked on at once, now.
+        /// Current concurrency limit for client requests.
         limit: Gauge as "requests_limit",
-        /// The 99th percentile of successful requests that counts as usual on this node.
+        /// The 99th percentile of successful requests that is this node's latency baseline.
         usual: Ratio as "requests_usual_p99_seconds",
         /// The share of its allowance that background work may use now; below 1 it gives way to clients, or has just begun.
         shares: Family<ClassLabel, Ratio> as "background_share",

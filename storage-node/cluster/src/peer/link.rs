@@ -95,7 +95,7 @@ enum SessionError {
     Ended,
     #[error("{found:?} answers at its address")]
     OtherNode { found: String },
-    #[error("it is made anew with other certificates")]
+    #[error("it is reopened with other certificates")]
     Renewed,
 }
 

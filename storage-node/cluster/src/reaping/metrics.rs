@@ -18,23 +18,23 @@ struct ReasonLabels {
 metrics! {
     /// Metrics of reaping. Clones share the same values.
     pub struct ReapingMetrics {
-        /// Deleted keys that are still kept, where this node is the first live owner.
+        /// Tombstones that are still kept, where this node is the first live owner.
         tombstones: Gauge as "tombstones",
-        /// Bytes of the deleted keys that are still kept.
+        /// Bytes of the tombstones that are still kept.
         tombstone_bytes: Gauge as "tombstone" in Bytes,
-        /// Deleted keys that are old enough to go and can't, by what holds them up.
+        /// Tombstones that are old enough to be removed but are blocked, by reason.
         blocked: Family<ReasonLabels, Gauge> as "tombstones_blocked",
-        /// Bytes of the deleted keys that can't go, by what holds them up.
+        /// Bytes of the blocked tombstones, by reason.
         blocked_bytes: Family<ReasonLabels, Gauge> as "tombstones_blocked" in Bytes,
         /// Estimated memory of the tombstones that wait between the two phases of their removal.
         pub(super) waiting: Gauge as "tombstones_waiting" in Bytes,
         /// Scans of all partitions for what can be reclaimed.
         passes: Counter as "reaping_passes",
-        /// Deleted keys that this node has had forgotten by all owners.
+        /// Tombstones that this node has had removed from all owners.
         pub(super) reaped: Counter as "tombstones_reaped",
-        /// Keys of deleted keyspaces that were removed from this node's copies.
+        /// Keys of deleted keyspaces that were removed from this node's replicas.
         pub(super) forgotten: Counter as "deleted_keyspaces_keys_removed",
-        /// Expired values whose bytes were dropped from this node's copies.
+        /// Expired values whose bytes were dropped from this node's replicas.
         pub(super) values_dropped: Counter as "expired_values_dropped",
         /// Bytes of the expired values that were dropped.
         pub(super) bytes_dropped: Counter as "expired_values_dropped" in Bytes,

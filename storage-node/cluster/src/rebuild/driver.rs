@@ -177,7 +177,7 @@ impl Rebuilder {
         {
             tracing::warn!(%partition, %error, "vnode can't be filled");
         } else {
-            tracing::debug!(%partition, %error, "vnode not mended");
+            tracing::debug!(%partition, %error, "vnode not repaired");
         }
     }
 
@@ -302,7 +302,7 @@ impl Rebuilder {
         let is_patient = now < since + self.options.longest_request * PATIENCE
             || serving(&self.ask_others(job).await) >= owners_needed(job.others.len());
         if !is_patient {
-            tracing::warn!(partition = %copy.partition, "another owner stays away: the older copy serves, perhaps with deleted keys");
+            tracing::warn!(partition = %copy.partition, "another owner stays away: the older replica serves, perhaps with deleted keys");
         }
         is_patient
     }

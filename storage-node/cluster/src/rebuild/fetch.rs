@@ -76,7 +76,9 @@ impl<T: Throttle> CopyFetcher<'_, T> {
         while !rebuilding.is_read(from) {
             if !replica.has_room_for_background() {
                 // It continues once there is free space again.
-                return Ok(Fetched::Part("this node's disk has no room for it".into()));
+                return Ok(Fetched::Part(
+                    "this node's disk has no free space for it".into(),
+                ));
             }
             let after = rebuilding.position(from).unwrap_or_default();
             let answer = match ahead.take() {

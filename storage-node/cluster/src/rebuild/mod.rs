@@ -79,13 +79,13 @@ pub struct CopyId {
 metrics! {
     /// Metrics of rebuilding. Clones share the same values.
     pub struct RebuildMetrics {
-        /// Vnodes that are damaged, or being filled, and do not answer for all of their keys.
+        /// Vnodes that are damaged, or being rebuilt, and do not answer for all of their keys.
         unsound: Gauge as "vnodes_unsound",
         /// Vnodes that gave up damaged data.
         given_up: Counter as "vnodes_given_up",
         /// Times that the number of damaged vnodes made the node rebuild all of them.
         disks_lost: Counter as "disks_lost",
-        /// Vnodes that serve after they were filled.
+        /// Vnodes that serve after they were rebuilt.
         made_whole: Counter as "vnodes_made_whole",
         /// Keys taken from other owners.
         keys: Counter as "rebuild_keys",

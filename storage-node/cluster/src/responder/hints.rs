@@ -53,7 +53,7 @@ impl Admitted<'_> {
             return Err(FieldRefused::invalid("keyspace", reason).into());
         }
         let target = read_node(&kept.target)
-            .ok_or_else(|| FieldRefused::invalid("target", "is no node's id"))?;
+            .ok_or_else(|| FieldRefused::invalid("target", "is not a node id"))?;
         let state = wire::state_in("state", &kept.state)?;
         let kept = KeepFor {
             target,

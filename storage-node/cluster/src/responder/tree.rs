@@ -68,7 +68,7 @@ impl Admitted<'_> {
         let patience = self.time_left() / 2;
         let permit = timeout(patience, self.node.tree_reads.acquire()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| {
-            let message = format!("{MAX_TREE_READS} reads of hash trees are under way here");
+            let message = format!("{MAX_TREE_READS} reads of Merkle trees are under way here");
             RequestError::overloaded(message, RETRY_AFTER)
         })
     }

@@ -153,7 +153,7 @@ impl Comparer {
                     ReplicaError::Unrecognised { .. } | ReplicaError::Overloaded { .. },
                 )) => break,
                 Err(error @ (WayError::Own(_) | WayError::Refused { .. })) => {
-                    tracing::debug!(%partition, %error, "a copy is compared with another site later");
+                    tracing::debug!(%partition, %error, "a replica is compared with another site later");
                     self.due.postpone(partition, self.now());
                     self.look_at_changes().await;
                 }
@@ -328,7 +328,7 @@ impl Comparer {
         if before < started_ms && !mistake::is_made(Mistake::UnwitnessedStartIgnored) {
             tracing::info!(
                 site = self.site.name(),
-                "another site has started anew, perhaps on older disks: all data is compared with it"
+                "another site has restarted, perhaps on older disks: all data is compared with it"
             );
             self.compare_all_anew(now);
         }

@@ -77,12 +77,12 @@ impl Collector for DiskStanding {
         for (name, help, figure) in [
             (
                 "disk_sync_p99",
-                "99 of 100 synced log writes of the last minute took less; not there when there were too few",
+                "99th percentile of synced log writes in the last minute; absent when there were too few",
                 own.pace.sync,
             ),
             (
                 "disk_read_p99",
-                "99 of 100 reads from the disk in the last minute took less; not there when there were too few",
+                "99th percentile of disk reads in the last minute; absent when there were too few",
                 own.pace.read,
             ),
         ] {

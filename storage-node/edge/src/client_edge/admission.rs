@@ -35,7 +35,7 @@ impl ClientEdge {
             self.0.metrics.refuse();
             self.0.metrics.lately().count_refused();
             let at_once = self.0.overload.requests_in_flight();
-            let message = format!("{at_once} requests are being worked on; try again later");
+            let message = format!("{at_once} requests are in flight; try again later");
             RequestError::overloaded(message, self.0.limits.overload_retry_after)
         })
     }

@@ -66,7 +66,7 @@ pub fn usual_expiry(keyspace: &Keyspace) -> Expiry {
 pub fn update_refused(step: usize, why: Refusal) -> RequestError {
     let reason = match why {
         Refusal::WrongType(kind) => format!("the key is a {}", kind.as_str().replace('_', " ")),
-        Refusal::NotANumber => "what is to be added to is no number of 64 bits".to_owned(),
+        Refusal::NotANumber => "what is to be added to is not a number of 64 bits".to_owned(),
         Refusal::Overflow => "the sum would not fit 64 bits".to_owned(),
         Refusal::NotMet => "the condition is not met".to_owned(),
         Refusal::TooMany => format!("the key has {MOST_MEMBERS} members; no key may have more"),

@@ -76,7 +76,7 @@ impl Door {
         match timeout(HANDSHAKE, self.enter(connection, first)).await {
             Ok(Ok((connection, caller))) => Entry::Open(connection, caller),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a connection is not let in");
+                tracing::debug!(%error, "a connection is rejected");
                 Entry::Refused(error)
             }
             Err(_) => Entry::Over,

@@ -162,14 +162,12 @@ impl Collector for ComparedClock {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let ClockStanding { ahead_ms, doubt } = self.standing();
         let name = "clock_doubtful";
-        let help =
-            "1 while this node's clock is no good for stamps: it mints no writes and drops nothing";
+        let help = "1 while this node's clock can't be trusted for timestamps: it originates no writes and drops nothing";
         report_gauge(&mut encoder, name, help, i64::from(doubt.is_some()))?;
         let is_unheard = matches!(doubt, Some(ClockDoubt::Unheard { .. }));
         let help = "1 while this node has heard too few others since its start to judge its clock";
         report_gauge(&mut encoder, "clock_unheard", help, i64::from(is_unheard))?;
-        let help =
-            "How far this node's clock is ahead of the middle one of the ring; negative: behind";
+        let help = "How far this node's clock is ahead of the median of the ring; negative: behind";
         #[expect(clippy::cast_precision_loss, reason = "exact for 285,000 years")]
         let gauge = ConstGauge::new(ahead_ms as f64 / 1_000.0);
         let unit = Some(&Unit::Seconds);

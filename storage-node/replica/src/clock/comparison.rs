@@ -41,8 +41,8 @@ const COUNTS_FOR: Duration = Duration::from_secs(600);
 pub enum ClockDoubt {
     /// The clock was compared with too few other clocks since the node started.
     #[error(
-        "this node has compared its wall clock with {heard} other nodes since it started, and needs {needed}: it stamps no \
-         writes until then"
+        "this node has compared its wall clock with {heard} other nodes since it started, and needs {needed}: it can't \
+         timestamp writes until then"
     )]
     Unheard {
         /// Number of other nodes that it was compared with.
@@ -52,7 +52,7 @@ pub enum ClockDoubt {
     },
     /// Most other clocks agree with each other, but not with this one.
     #[error(
-        "this node's wall clock is {} ms {} those of most nodes: it stamps no writes; check its time synchronisation",
+        "this node's wall clock is {} ms {} those of most nodes: it can't timestamp writes; check its time synchronisation",
         ahead_ms.unsigned_abs(),
         if *ahead_ms > 0 { "ahead of" } else { "behind" }
     )]
@@ -62,8 +62,8 @@ pub enum ClockDoubt {
     },
     /// No majority of the clocks agrees, so nobody can tell which one is right.
     #[error(
-        "the nodes' wall clocks differ by {apart_ms} ms and more, and no majority agrees: this node stamps no writes; check \
-         the time synchronisation of all"
+        "the nodes' wall clocks differ by {apart_ms} ms and more, and no majority agrees: this node can't timestamp \
+         writes; check the time synchronisation of all"
     )]
     Disputed {
         /// Distance of the two middle clocks, in milliseconds.

@@ -86,7 +86,7 @@ impl Document {
         let names = self.keyspaces.keys().chain(&self.removed);
         let bad = names.clone().find(|name| KeyspaceName::new(name).is_err());
         if let Some(bad) = bad {
-            return Err(format!("{bad:?} is no keyspace's name"));
+            return Err(format!("{bad:?} is not a keyspace name"));
         }
         if self.version == 0 || self.voters.is_empty() || names.count() > 2 * MAX_KEYSPACES {
             return Err("it has no version, no voters, or too many keyspaces".to_owned());

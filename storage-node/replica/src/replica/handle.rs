@@ -430,7 +430,7 @@ impl Replica {
 
     fn key_of(&self, vnode: &Vnode, entry: &Entry) -> Result<DecodedKey, ReplicaError> {
         let key = key_encoding::decode(&entry.key);
-        key.ok_or_else(|| self.damaged(vnode, format!("{:?} is no key", entry.key)))
+        key.ok_or_else(|| self.damaged(vnode, format!("{:?} is not a key", entry.key)))
     }
 
     fn key_digest(&self, vnode: &Vnode, entry: &Entry) -> Result<KeyDigest, ReplicaError> {

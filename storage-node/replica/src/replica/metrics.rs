@@ -33,7 +33,7 @@ struct RoomLabels {
 metrics! {
     /// Metrics of the replica. Cheap to clone.
     pub(super) struct ReplicaMetrics {
-        /// Operations on this node's copies; outcome is ok or the error code.
+        /// Operations on this node's replicas; outcome is ok or the error code.
         operations: Family<OperationLabels, Counter> as "replica_operations",
         /// Time of a synced log write (fsync included).
         pub(super) log_sync_seconds: Histogram as "log_sync" in Seconds = Histogram::new(exponential_buckets(0.00005, 2.0, 16)),
@@ -100,7 +100,7 @@ impl Collector for RoomCollector {
             let gauge = rooms.get_or_create(&RoomLabels { state });
             gauge.set(i64::from(room == now));
         }
-        let help = "1 for how much room there is on the disk, 0 for the other states";
+        let help = "1 for the current state of the disk's free space, 0 for the other states";
         report(&mut encoder, "disk_room", help, &rooms)
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn decode_entry(
 ) -> Result<(DecodedKey, KeyState), EngineError> {
     let key = key_encoding::decode(&entry.key).ok_or_else(|| EngineError::Corruption {
         operation,
-        detail: format!("{:?} is no key", entry.key),
+        detail: format!("{:?} is not a key", entry.key),
     })?;
     Ok((key, decode(&entry.key, &entry.value)?))
 }

@@ -45,7 +45,7 @@ impl Replica {
         let erased = erased.await??;
         if erased {
             self.shared.erased.lock().push(partition);
-            tracing::info!(%partition, "a copy that is not held any more was deleted");
+            tracing::info!(%partition, "a replica that is not held any more was deleted");
         }
         Ok(erased)
     }
@@ -95,7 +95,7 @@ impl Replica {
             Ok(Err(error)) => error.into(),
             Err(error) => error,
         };
-        tracing::warn!(error = %failed, "space of deleted copies is not free yet");
+        tracing::warn!(error = %failed, "space of deleted replicas is not free yet");
     }
 
     /// Returns an error if the partition is no longer served under this epoch, so that the result of a finished

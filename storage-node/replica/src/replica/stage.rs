@@ -196,7 +196,7 @@ pub(super) fn make(
             round_lease::inherit_promises(&mut batch, vnode);
             engine.write(&batch, Persistence::Synced)?;
             vnode.filled(None);
-            tracing::info!(%partition, "vnode is whole and serves");
+            tracing::info!(%partition, "vnode is intact and serves");
             Ok(())
         }
         StageChange::ForgetCaches => {

@@ -260,7 +260,7 @@ pub(super) fn build(engine: &dyn Engine, partitions: PartitionCount) -> Result<(
     tracing::info!(
         first,
         of = partitions.get(),
-        "building hash trees over data that has none"
+        "building Merkle trees over data that has none"
     );
     let mut keys: u64 = 0;
     for partition in partitions
@@ -285,7 +285,7 @@ pub(super) fn build(engine: &dyn Engine, partitions: PartitionCount) -> Result<(
         let built = u64::from(tree.root().total().keys);
         keys += built;
         if built > 0 {
-            tracing::info!(%partition, keys, "hash tree built");
+            tracing::info!(%partition, keys, "Merkle tree built");
         }
     }
     note_all_built(engine)
@@ -301,7 +301,7 @@ fn progress(engine: &dyn Engine) -> Result<Option<u32>, EngineError> {
             Ok(Some(u32::from_le_bytes(next)))
         }
         _ => Err(recovery::unreadable(
-            "read the record of hash trees",
+            "read the record of Merkle trees",
             &record,
             FORMAT,
         )),

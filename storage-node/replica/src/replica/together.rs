@@ -146,7 +146,7 @@ impl Committer {
         for entry in &found {
             let member = key_encoding::decode(&entry.key).and_then(|key| key.member);
             let member = member.ok_or_else(|| {
-                let detail = format!("{:?} is no member", entry.key);
+                let detail = format!("{:?} is not a member", entry.key);
                 damaged(vnode, detail, &self.metrics)
             })?;
             let state = record::decode(&entry.key, &entry.value);

@@ -128,7 +128,7 @@ impl Committer {
             let state = intact(vnode, state, &self.metrics)?;
             let member = key_encoding::decode(&entry.key).and_then(|key| key.member);
             let member = member.ok_or_else(|| {
-                let detail = format!("{:?} is no member", entry.key);
+                let detail = format!("{:?} is not a member", entry.key);
                 damaged(vnode, detail, &self.metrics)
             });
             Ok((entry.key.clone(), member?, state))

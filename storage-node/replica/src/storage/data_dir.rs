@@ -47,7 +47,7 @@ pub enum DataDirError {
     #[error(
         "data directory {} was last opened by a newer program ({by}) and has data format {found}, this program ({}) \
          reads up to {}; nothing was changed: start the newer program again, or give this node an empty directory, \
-         which the other copies then fill", path.display(), versions::own().program, versions::own().data
+         which the other replicas then fill", path.display(), versions::own().program, versions::own().data
     )]
     Format {
         /// The directory.

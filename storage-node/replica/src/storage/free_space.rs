@@ -160,7 +160,7 @@ impl FreeSpace {
         if room > before {
             tracing::warn!(room = room.as_str(), "the disk is filling up");
         } else if room < before {
-            tracing::info!(room = room.as_str(), "the disk has more room again");
+            tracing::info!(room = room.as_str(), "the disk has more free space again");
         }
         *last = Some((now, room));
         room

@@ -71,7 +71,7 @@ pub fn open_or_replace(
     set_aside(data_dir, now_ms).map_err(|error| aside_error(&error))?;
     tracing::error!(
         reason,
-        "the database is set aside, an empty one is filled from the other owners"
+        "the database is set aside, an empty one is rebuilt from the other owners"
     );
     Store::open(data_dir, options)
 }

@@ -76,14 +76,14 @@ fn mend(path: &Path, object: &[u8]) {
     }
     let file = path.display();
     match replace(path, object) {
-        Ok(()) => tracing::info!(%file, "a file without two sound copies was written anew"),
-        Err(error) => tracing::warn!(%file, %error, "a file stays without a second sound copy"),
+        Ok(()) => tracing::info!(%file, "a file without two intact copies was rewritten"),
+        Err(error) => tracing::warn!(%file, %error, "a file stays without a second intact copy"),
     }
 }
 
 fn encode(object: &[u8]) -> io::Result<Vec<u8>> {
     let object @ [b'{', fields @ .., b'}'] = object.trim_ascii() else {
-        return Err(io::Error::other("the content is no JSON object"));
+        return Err(io::Error::other("the content is not a JSON object"));
     };
     let copy = &[header(object).as_bytes(), fields].concat()[..];
     Ok([copy, BETWEEN, SPACES, copy, END].concat())

@@ -125,7 +125,7 @@ pub fn settled(engine: &dyn Engine) -> Result<u64, EngineError> {
     let generation = record[..].try_into().map(u64::from_le_bytes);
     generation.map_err(|_| EngineError::Corruption {
         operation: "read which runs this database continues",
-        detail: format!("{record:02x?} is no restart count"),
+        detail: format!("{record:02x?} is not a restart count"),
     })
 }
 

@@ -45,7 +45,7 @@ impl Store {
     /// missing: this is noted in the database, whose replicas must then be completed.
     pub(super) fn open_cut(data_dir: &DataDir, options: &RocksOptions) -> Result<Self, StoreError> {
         Self::open_database(data_dir, options, |engine, error| {
-            tracing::error!(%error, "the log has lost writes: the database is kept, and its copies are made whole");
+            tracing::error!(%error, "the log has lost writes: the database is kept, and its replicas are repaired");
             if matches!(error, HighWaterError::LogDamaged) {
                 recovery::note_gaps(engine)?;
             }
@@ -96,7 +96,7 @@ impl Store {
         // A write behind the gap replaces a lost record, but only adds to the hash tree. The scrub corrects the sums.
         if had_gap {
             if let Err(error) = recovery::make_scrubs_due(&engine) {
-                tracing::warn!(%error, "hash trees may have wrong sums until their next scrub");
+                tracing::warn!(%error, "Merkle trees may have wrong hashes until their next scrub");
             } else {
                 let _ = fs::remove_file(&gap_mark); // if it stays, it costs one more scrub
             }

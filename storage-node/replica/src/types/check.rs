@@ -128,7 +128,7 @@ pub fn check_change(change: &Change, most: usize) -> Result<(), FieldRefused> {
 }
 
 /// Reason for refusing an id that no list element can have. It would be the name of a different record.
-const NO_ID: &str = "is no element's id";
+const NO_ID: &str = "is not an element id";
 
 /// Returns an error if no member can have this name, or if it can't take the value that is asked for.
 fn check_member(kind: Kind, change: &MemberChange) -> Result<(), FieldRefused> {
@@ -142,7 +142,7 @@ fn check_member(kind: Kind, change: &MemberChange) -> Result<(), FieldRefused> {
             refuse("put", "must be empty: members of sets have no values")
         }
         (Kind::SortedSet, MemberWrite::Put(value)) if !is_score(value) => {
-            refuse("score", "is no number")
+            refuse("score", "is not a number")
         }
         _ => Ok(()),
     }

@@ -187,11 +187,11 @@ impl Admin for AdminService {
         installed.map_err(|error| match error {
             AccessError::Refused(refused) => RequestError::from(refused),
             AccessError::File { .. } => {
-                tracing::error!(%error, "keep who may do what");
+                tracing::error!(%error, "store the access rules");
                 RequestError::rejected(ErrorCode::Unavailable, error.to_string())
             }
         })?;
-        tracing::info!(issue, "who may do what has changed");
+        tracing::info!(issue, "the access rules have changed");
         Ok(Response::new(pb::InstallAccessResponse {}))
     }
 }

@@ -214,7 +214,7 @@ fn read_choice<T: DeserializeOwned>(
 ) -> Result<Option<T>, FieldRefused> {
     let read = |name| serde_json::from_value(Value::String(name));
     let choice = name.map(read).transpose();
-    choice.map_err(|error| FieldRefused::invalid(field, format!("is no such choice: {error}")))
+    choice.map_err(|error| FieldRefused::invalid(field, format!("is not a valid choice: {error}")))
 }
 
 fn write_choice(choice: impl Serialize) -> String {

@@ -80,7 +80,7 @@ pub(super) fn parse<'body, T: JsonBody<'body>>(bytes: &'body [u8]) -> Result<T, 
     match bytes.trim_ascii_start().first() {
         // Only objects are accepted: serde would also accept a list with the fields in order.
         Some(b'{') => {}
-        Some(_) => return Err(refused("is no JSON object")),
+        Some(_) => return Err(refused("is not a JSON object")),
         None => return Err(refused("is empty")),
     }
     serde_json::from_slice(bytes)

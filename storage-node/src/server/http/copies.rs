@@ -123,7 +123,7 @@ pub(super) async fn get(
     let admitted = edge.admit()?;
     let keyspace = edge.keyspace(&keyspace, Right::Read).await?;
     let _place = known.places.try_acquire().map_err(|_| {
-        let message = format!("{MAX_AT_ONCE} others look at copies of keys; try again later");
+        let message = format!("{MAX_AT_ONCE} others look at replicas of keys; try again later");
         RequestError::overloaded(message, RETRY_AFTER)
     })?;
     let found = edge.copies(&admitted, &keyspace, (key, timeout)).await?;

@@ -157,7 +157,7 @@ pub(super) fn refuse_other_names(request: &Request) -> Option<Response> {
     };
     // Browsers may take names that are no hosts here, such as `a{b.example`.
     let Ok(authority) = authority else {
-        return Some(forbidden("host: is no name of this machine"));
+        return Some(forbidden("host: is not a name of this machine"));
     };
     let host = authority.host();
     let address = host.trim_start_matches('[').trim_end_matches(']');

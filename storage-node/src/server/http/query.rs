@@ -169,7 +169,7 @@ fn parse_flag(name: &'static str, text: &str) -> Result<bool, FieldRefused> {
 
 fn parse_context(text: &str) -> Result<JsonContext, FieldRefused> {
     serde_json::from_str(text)
-        .map_err(|error| FieldRefused::invalid("min_context", format!("is no context: {error}")))
+        .map_err(|error| FieldRefused::invalid("min_context", format!("is not a context: {error}")))
 }
 
 #[cfg(test)]

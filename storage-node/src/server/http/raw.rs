@@ -101,7 +101,7 @@ pub(super) fn with_context(mut response: Response, context: &JsonContext) -> Res
 
 fn parse_context(header: &HeaderValue) -> Result<JsonContext, FieldRefused> {
     serde_json::from_slice(header.as_bytes()).map_err(|error| {
-        FieldRefused::invalid("x-annulus-context", format!("is no context: {error}"))
+        FieldRefused::invalid("x-annulus-context", format!("is not a context: {error}"))
     })
 }
 

@@ -101,7 +101,7 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
         situation.disks(
             DiskState::Damaged,
             "AnnulusCopiesNotWhole",
-            "copies are being mended",
+            "replicas are being repaired",
         ),
         // A node whose disk hangs reports this about itself; the others see it as down.
         situation.disks(DiskState::Hung, "AnnulusDiskSlow", "disk does not answer"),
@@ -159,18 +159,18 @@ impl Situation<'_> {
             let doubtful = self.doubtful;
             let problem = self.problem("AnnulusDegraded", title, "", &down);
             let text = format!(
-                "{cause}Further copies are being mended, so up to {doubtful} of {all} partitions may lack their quorum. {}",
+                "{cause}Further replicas are being repaired, so up to {doubtful} of {all} partitions may lack their quorum. {}",
                 Kind::named(problem.id).to_do
             );
             return Some(Problem { text, ..problem });
         }
         let quorum = if self.left.at_the_limit {
-            "all have their quorum, some with no copy to spare"
+            "all have their quorum, some with no replica to spare"
         } else {
             "all have their quorum"
         };
         let facts = format!(
-            "{cause}{} of {all} partitions lack a copy; {quorum}. ",
+            "{cause}{} of {all} partitions lack a replica; {quorum}. ",
             counts.missing
         );
         Some(self.problem("AnnulusDegraded", title, &facts, &down))

@@ -165,7 +165,8 @@ impl Peer for PeerService {
             ages.age(frame.written_ms, self.responder.clock().now());
             frame.hello
         });
-        let hello = hello.ok_or_else(|| Status::invalid_argument("the first frame is no hello"))?;
+        let hello =
+            hello.ok_or_else(|| Status::invalid_argument("the first frame is not a hello"))?;
         let log = |refusal: &Status| self.log_refusal(&hello, origin, refusal);
         self.check(&hello).inspect_err(log)?;
         if let Some(caller) = caller {

@@ -167,7 +167,7 @@ async fn whoever_speaks_another_protocol_is_told_so_and_cut() {
         ),
         (
             "POST / HTTP/1.1\r\nhost: a\r\n\r\nset a b\r\n",
-            "!ERR this is no HTTP port",
+            "!ERR this is not an HTTP port",
         ),
     ] {
         let mut redis = client(&ring, 0).await;

@@ -326,7 +326,12 @@ async fn the_answers_that_a_transaction_holds_count_as_its_memory() {
     }
     let mut refused = 0;
     for redis in &mut open {
-        refused += usize::from(redis.ask("exec").await.contains("had no room"));
+        refused += usize::from(
+            redis
+                .ask("exec")
+                .await
+                .contains("had no memory budget left"),
+        );
     }
     assert!(refused > 0);
 }

@@ -144,7 +144,7 @@ fn from_environment() -> Result<AmazonS3Builder, String> {
         };
         if matches!(key, Endpoint | S3Endpoint | StsEndpoint) && !is_endpoint(&value) {
             return Err(format!(
-                "{name} is no address; write it as https://s3.example, without credentials"
+                "{name} is not an address; write it as https://s3.example, without credentials"
             ));
         }
         builder = builder.with_config(key, value);

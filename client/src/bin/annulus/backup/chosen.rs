@@ -19,7 +19,7 @@ pub(super) struct Chosen {
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
 
-    /// The most that is read in a second, such as 50MiB.
+    /// Read rate limit per second, such as 50MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<u64>,
 }

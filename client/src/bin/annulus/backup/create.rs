@@ -17,10 +17,11 @@ use crate::exit::{Exit, UsageError};
 use crate::output::{self, Format, say};
 use crate::{clock, text};
 
-/// Backs a cluster up while it works.
+/// Backs a cluster up while it serves requests.
 ///
 /// Every write that was acknowledged before is in the backup, or one that replaced it. What has not
-/// changed since the last backup is not copied again. Interrupted, the same command again goes on.
+/// changed since the last backup is not copied again. If interrupted, run the same command again to
+/// resume.
 ///
 /// Examples:
 ///   annulus backup create /mnt/backups
@@ -44,8 +45,8 @@ pub(crate) struct Create {
     #[arg(long, value_name = "TIME", value_parser = text::duration, conflicts_with = "verify")]
     verify_every: Option<Duration>,
 
-    /// The most that is read from all nodes together in a second, such as 50MiB. By default as much
-    /// as they give beside their clients, who come first in any case.
+    /// Read rate limit per second for all nodes together, such as 50MiB. Unlimited by default;
+    /// client requests always have priority.
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<u64>,
 

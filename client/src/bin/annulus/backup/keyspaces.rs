@@ -83,15 +83,15 @@ fn fitted(kept: &Kept, copies: usize) -> Kept {
     let (name, rules) = (&kept.name, levels::fitted(&kept.rules, copies));
     if rules != kept.rules {
         say!(
-            "warning: a consistency level of keyspace {name} in the backup needs more copies than the {copies} of this \
-             cluster, and counts as `all`"
+            "warning: a consistency level of keyspace {name} in the backup needs more replicas than the {copies} of \
+             this cluster, and counts as `all`"
         );
     }
     if let Some((reads, writes)) = levels::apart(&rules, copies) {
         say!(
             "warning: with its levels from the backup, keyspace {name} reads {reads} and writes {writes} of this \
-             cluster's {copies} copies, so a read may miss an acknowledged write. To prevent that: `annulus keyspace \
-             set {name} --read-consistency quorum --write-consistency quorum`"
+             cluster's {copies} replicas, so a read may miss an acknowledged write. To prevent that: `annulus \
+             keyspace set {name} --read-consistency quorum --write-consistency quorum`"
         );
     }
     Kept {

@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::output::{self, Format, say};
 use crate::text;
 
-/// Lists the backups of a place, the newest first.
+/// Lists the backups in a location, the newest first.
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub(super) const INSTEAD: &str =
 /// Returns the mark of a backup's restore.
 pub(super) fn mark_of(backup: &str) -> anyhow::Result<KeyspaceName> {
     let name = format!("restoring-{}", backup.to_lowercase());
-    KeyspaceName::new(&name).with_context(|| format!("{backup} is no name of a backup"))
+    KeyspaceName::new(&name).with_context(|| format!("{backup} is not a name of a backup"))
 }
 
 /// Marks the cluster before anything is restored into it. Fails if the backup may not be merged into this cluster.

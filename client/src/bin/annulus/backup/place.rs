@@ -11,7 +11,7 @@ use super::bucket::Bucket;
 use super::folder::Folder;
 use crate::exit::UsageError;
 
-/// Where backups are, and which keys open them.
+/// Where backups are, and their encryption keys.
 #[derive(Debug, clap::Args)]
 pub(super) struct Place {
     /// Where the backups are: a folder, or s3://bucket/prefix.
@@ -63,7 +63,7 @@ fn parse(text: &str) -> Result<Arc<dyn Files>, String> {
     let path = text.strip_prefix("file://").unwrap_or(text);
     if path.is_empty() || path.contains("://") {
         let forms = "/mnt/backups, file:///mnt/backups or s3://bucket/prefix";
-        return Err(format!("is no place for backups; write it as {forms}"));
+        return Err(format!("is not a backup location; write it as {forms}"));
     }
     Ok(Arc::new(Folder(path.into())))
 }

@@ -23,12 +23,12 @@ use crate::output::{self, Format, say};
 use crate::waiting::{Wait, insist};
 use crate::{admin, text};
 
-/// Brings a backup back: into a new cluster, or one keyspace into a running one.
+/// Restores a backup: into a new cluster, or one keyspace into a running one.
 ///
-/// The new cluster may have any number of nodes, partitions and copies. Point no clients at it before
-/// the command has ended. With --keyspace, keys are written into a running cluster as clients would
-/// write them: those that are there stay as they are, unless --overwrite is given.
-/// What is damaged is named and left out, and the command fails then.
+/// The new cluster may have any number of nodes, partitions and replicas. Point no clients at it
+/// before the command has ended. With --keyspace, keys are written into a running cluster as clients
+/// would write them: those that are there stay as they are, unless --overwrite is given. What is
+/// damaged is named and left out, and the command fails then.
 ///
 /// Examples:
 ///   annulus backup restore /mnt/backups --endpoint new-cluster:9600
@@ -39,7 +39,7 @@ pub(crate) struct Restore {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Goes on where the same command was interrupted, and skips the partitions that it had finished. It takes the
+    /// Resumes where the same command was interrupted, and skips the partitions that it had finished. It takes the
     /// same backup, even if there is a newer one by now.
     #[arg(long = "continue", conflicts_with_all = ["keyspace", "target", "prefix", "overwrite"])]
     goes_on: bool,
@@ -123,7 +123,7 @@ async fn bring_back(
     }
     let damaged = fill(&client, (reading, &nodes), &mark, &vnodes)
         .await
-        .context("not all is restored; the same command with --continue goes on")?;
+        .context("not all is restored; the same command with --continue resumes it")?;
     if damaged.is_empty() {
         marks::remove(&client, &mark).await?;
     }
@@ -193,14 +193,14 @@ async fn check_readable(placement: &Placement, before: &[Vnode]) -> anyhow::Resu
         let ids: Vec<u64> = ids.copied().collect();
         ensure!(
             ids.len() > owners.len() / 2,
-            "partition {partition} can be read from only {} of its {} copies: see with `annulus status` why. If the \
-             others can't be rebuilt, restore into a new cluster",
+            "partition {partition} can be read from only {} of its {} replicas: see with `annulus status` why. If \
+             the others can't be rebuilt, restore into a new cluster",
             ids.len(),
             owners.len()
         );
         ensure!(
             ids.iter().any(|id| before.contains(id)),
-            "all copies of partition {partition} have moved, lost data or got new ids meanwhile"
+            "all replicas of partition {partition} have moved, lost data or got new ids meanwhile"
         );
     }
     Ok(())
@@ -240,7 +240,7 @@ async fn vnodes_at(
                 if judged >= owned {
                     return Ok(vnodes);
                 }
-                format!("{name} shows only {judged} of its {owned} copies")
+                format!("{name} shows only {judged} of its {owned} replicas")
             }
             Err(why) => format!(
                 "{name} does not answer at {address} ({why}): all nodes have to, to be restored to"

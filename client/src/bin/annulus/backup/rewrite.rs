@@ -105,7 +105,7 @@ pub(super) async fn run(
     let damaged = reading.each("restored", async |records: Vec<KeyRecord>| {
         writing.all(records).await
     });
-    let not_all = "not all is written; the same command again goes on, once it can";
+    let not_all = "not all is written; run the same command again to resume";
     let damaged = damaged.await.context(not_all)?;
     let is_there = keyspaces::check_still_there(client, [&rules]);
     is_there.await.context(not_all)?;

@@ -13,10 +13,10 @@ use crate::exit::Exit;
 use crate::output::{self, Format};
 use crate::text;
 
-/// Reads a backup back: every object, every key.
+/// Verifies a backup by reading every object and every key.
 ///
-/// Names what is damaged, and fails then. The next backup copies a damaged object anew once its file
-/// is deleted. Needs no cluster.
+/// Names what is damaged, and fails then. The next backup uploads a damaged object again once its
+/// file is deleted. Needs no cluster.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Verify {
     #[command(flatten)]

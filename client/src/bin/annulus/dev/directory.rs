@@ -10,7 +10,7 @@ use super::local_ring::Reports;
 pub(crate) enum DirectoryError {
     #[error(
         "{name}'s directory holds the data of another node ({actual}, not {expected}). Delete that directory \
-         alone and start again: the others keep their data, and {name} is filled from them"
+         alone and start again: the others keep their data, and {name} is rebuilt from them"
     )]
     WrongNode {
         name: String,
@@ -23,7 +23,7 @@ pub(crate) enum DirectoryError {
     )]
     WrongSize { existing: usize, asked: u16 },
     #[error(
-        "the directory's ring has a node {name}: it is no local ring's; give another --data-dir"
+        "the directory's ring has a node {name}: it is not a local ring's; give another --data-dir"
     )]
     OtherNames { name: String },
     #[error("plan the ring: {0}")]

@@ -160,7 +160,7 @@ impl Driver {
         let events = self.events.clone();
         if files::prepare(&self.layout, node, self.ring.as_ref())? {
             let name = node_name(node);
-            say!("{name} has lost its directory; its copies are filled from the other nodes");
+            say!("{name} has lost its directory; its replicas are rebuilt from the other nodes");
         }
         if let Some(security) = &self.security {
             security.equip(&self.layout, node)?;
@@ -209,8 +209,8 @@ impl Driver {
         );
         if self.security.is_some() {
             say!(
-                "Requests are encrypted, and a user's. For applications, and for {annulus} where this is not the usual \
-                 directory:\n  set -a; . {}; set +a",
+                "Requests are encrypted and authenticated. For applications, and for {annulus} where this is not the \
+                 usual directory:\n  set -a; . {}; set +a",
                 self.layout.client_file().display(),
             );
         }

@@ -361,7 +361,7 @@ mod tests {
         let Rest::Refused(error) = rest else {
             panic!("{rest:?}")
         };
-        assert!(error.contains("active nodes for 3 copies"), "{error}");
+        assert!(error.contains("active nodes for 3 replicas"), "{error}");
     }
 
     #[test]

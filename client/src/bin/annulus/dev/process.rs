@@ -151,7 +151,7 @@ pub(super) fn node_program() -> anyhow::Result<PathBuf> {
         let path = PathBuf::from(path);
         if !path.is_file() {
             bail!(
-                "ANNULUS_NODE_BIN names {}, which is no file",
+                "ANNULUS_NODE_BIN names {}, which is not a file",
                 path.display()
             );
         }

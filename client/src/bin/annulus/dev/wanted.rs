@@ -91,7 +91,7 @@ impl Wanted {
         let active = self.nodes.difference(&self.draining).count();
         if active < copies {
             return Err(UsageError(format!(
-                "{active} nodes can't hold {copies} copies of everything; add a node first"
+                "{active} nodes can't hold {copies} replicas of everything; add a node first"
             )));
         }
         Ok((self, told))

@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     nodes: u16,
 
-    /// What a node sends or receives at most, for the estimate: the default of clusters.
+    /// Transfer rate limit of a node, for the estimate: the default of clusters.
     #[arg(long, value_name = "BYTES", default_value_t = 50 << 20, value_parser = clap::value_parser!(u64).range(1..))]
     bytes_per_second: u64,
 }
@@ -70,7 +70,7 @@ pub(super) async fn run(
     let copies = placement.replication_factor().get();
     if command.nodes < u16::from(copies) {
         return Err(UsageError(format!(
-            "{} nodes can't hold {copies} copies of everything; give --nodes {copies} or more",
+            "{} nodes can't hold {copies} replicas of everything; give --nodes {copies} or more",
             command.nodes
         ))
         .into());

@@ -84,7 +84,7 @@ pub(super) fn fill(nodes: &mut [NodeStatus], state: &State) {
             ("alive", "ok") => None,
             ("alive", "low") => Some("disk is filling up"),
             ("alive", "full") => Some("disk is full, values are refused"),
-            ("alive", "damaged") => Some("copies are being mended"),
+            ("alive", "damaged") => Some("replicas are being repaired"),
             ("alive", _) => Some("disk does not answer"),
             (_, "hung") => Some("disk did not answer when last heard"),
             _ => Some("does not answer other nodes"),

@@ -194,7 +194,7 @@ fn each_stage_waits_for_what_it_says_and_names_it() {
     it.waits("e6-p0 COMMIT: node-0 drains: node-2 may lack something");
     it.report(A).drained = it.nodes(&[B, C, D]);
     it.enters(Stage::Cleanup);
-    it.waits("e6-p0 CLEANUP: node-0 has not deleted its copy");
+    it.waits("e6-p0 CLEANUP: node-0 has not deleted its replica");
     it.report(A).cleaned = true;
     it.ends_with(&[D, B, C]);
 }
@@ -244,7 +244,7 @@ fn a_joining_owner_that_dies_later_is_an_owner_that_died() {
 fn an_owner_that_dies_late_is_replaced_before_the_leaver_has_deleted_its_copy() {
     for dies in [B, C, D] {
         let mut it = Story::at(Stage::Cleanup);
-        it.waits("e6-p0 CLEANUP: node-0 has not deleted its copy");
+        it.waits("e6-p0 CLEANUP: node-0 has not deleted its replica");
         it.stands(dies, Standing::GivenUp);
         it.ends_with(&[D, B, C]);
     }

@@ -337,7 +337,7 @@ impl Replica {
         entry: &Entry,
     ) -> Result<(Member, KeyState), ReplicaError> {
         let member = self.key_of(vnode, entry)?.member.ok_or_else(|| {
-            let detail = format!("{:?} is no member", entry.key);
+            let detail = format!("{:?} is not a member", entry.key);
             self.damaged(vnode, detail)
         })?;
         let state = self.intact(vnode, record::decode(&entry.key, &entry.value))?;
