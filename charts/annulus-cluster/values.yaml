@@ -10,9 +10,9 @@ image: ""
 # -- When nodes pull it: Always, IfNotPresent or Never; the operator's default when empty.
 imagePullPolicy: ""
 
-# -- Copies of every key.
+# -- Replicas of every key.
 replicationFactor: 3
-# -- Copies that answer a request which does not say so itself: one, quorum, all, local_quorum or a
+# -- Replicas that answer a request which does not say so itself: one, quorum, all, local_quorum or a
 # number.
 consistency:
   read: quorum
@@ -36,7 +36,7 @@ rebalance:
   maxBytesPerSecond: 50Mi
   streamsPerNode: 2
 
-# -- How long a lost disk is waited for before its copies are made anew.
+# -- How long a lost disk is waited for before its replicas are rebuilt.
 replaceAfter: 15m
 # -- Whether data moves without being asked: Automatic or Manual.
 approval: Automatic

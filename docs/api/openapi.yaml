@@ -112,7 +112,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/types/{key}:
     get:
-      summary: Reads a value with a type, or a page of its members
+      summary: Reads a CRDT value, or a page of its members
       parameters:
       - $ref: '#/components/parameters/key'
       - $ref: '#/components/parameters/after_member'
@@ -126,7 +126,7 @@ paths:
         '404': {$ref: '#/components/responses/Error'}
         default: {$ref: '#/components/responses/Error'}
     post:
-      summary: Changes a value with a type. What others do at the same time merges with it
+      summary: Changes a CRDT value. What others do at the same time merges with it
       parameters:
       - $ref: '#/components/parameters/key'
       - $ref: '#/components/parameters/r'
@@ -142,7 +142,7 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         default: {$ref: '#/components/responses/Error'}
     delete:
-      summary: Deletes a value with a type, with all its members
+      summary: Deletes a CRDT value, with all its members
       parameters:
       - $ref: '#/components/parameters/key'
       - $ref: '#/components/parameters/r'
@@ -261,7 +261,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/keyspaces/{keyspace}/types/{key}:
     get:
-      summary: Reads a value with a type, or a page of its members
+      summary: Reads a CRDT value, or a page of its members
       parameters:
       - $ref: '#/components/parameters/keyspace'
       - $ref: '#/components/parameters/key'
@@ -276,7 +276,7 @@ paths:
         '404': {$ref: '#/components/responses/Error'}
         default: {$ref: '#/components/responses/Error'}
     post:
-      summary: Changes a value with a type. What others do at the same time merges with it
+      summary: Changes a CRDT value. What others do at the same time merges with it
       parameters:
       - $ref: '#/components/parameters/keyspace'
       - $ref: '#/components/parameters/key'
@@ -293,7 +293,7 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         default: {$ref: '#/components/responses/Error'}
     delete:
-      summary: Deletes a value with a type, with all its members
+      summary: Deletes a CRDT value, with all its members
       parameters:
       - $ref: '#/components/parameters/keyspace'
       - $ref: '#/components/parameters/key'
@@ -306,7 +306,7 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/keyspaces/{keyspace}/keys:
     get:
-      summary: Lists the keys of a keyspace, page by page, in no order of meaning
+      summary: Lists the keys of a keyspace, page by page, in no particular order
       parameters:
       - $ref: '#/components/parameters/keyspace'
       - $ref: '#/components/parameters/prefix'
@@ -399,8 +399,8 @@ paths:
     get:
       summary: Tells the same, and then what changes
       description: >-
-        The first event, state, has the whole; those that follow, change, have a merge patch (RFC 7396) each, one a second at most. Who is slow is given
-        the whole again. A comment comes when there is no news for 10 s. The stream ends when the node stops. A node has 32 of them; one more is answered 429.
+        The first event, state, has the full state; those that follow, change, have a merge patch (RFC 7396) each, one a second at most. A slow client is sent
+        the full state again. A comment comes when there is no news for 10 s. The stream ends when the node stops. A node has 32 of them; one more is answered 429.
       parameters:
       - $ref: '#/components/parameters/r'
       - $ref: '#/components/parameters/w'
@@ -430,7 +430,7 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
   /v1/hot-keys:
     get:
-      summary: Tells which keys the clients of this node want far more often than others
+      summary: Tells which keys the clients of this node request far more often than others
       description: >-
         Of the last 10 s, the hottest first. Hot is what is wanted at least 100 times a second, and ten times as often as the average key or as often as
         all others together. Users are told of keys that they may read.
@@ -455,7 +455,7 @@ paths:
     get:
       summary: Tells which of a key's owners has which versions of it, and what concurrent values began with
       description: >-
-        Each owner is asked, so this costs as much as a read of all, and 16 are answered at a time. Not for keyspaces whose values have types.
+        Each owner is asked, so this costs as much as a read of all, and 16 are answered at a time. Not for CRDT keyspaces.
       parameters:
       - name: keyspace
         in: query
@@ -524,13 +524,13 @@ components:
     timeout:
       name: timeout
       in: query
-      description: How long the request may take, 30s at most; a bare number is seconds.
+      description: The request's timeout, 30s at most; a bare number is seconds.
       schema: {type: string, default: 2s}
       example: 500ms
     sloppy:
       name: sloppy
       in: query
-      description: Other nodes may stand in for owners that are away, where the keyspace allows it.
+      description: Use a sloppy quorum, if the keyspace allows it - other nodes stand in for owners that are down.
       schema: {type: boolean, default: false}
     min_context:
       name: min_context
@@ -665,7 +665,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Keyspace'}
     KeyspaceDeleted:
-      description: Nothing reads it any more. What it had leaves the disks by and by.
+      description: Nothing reads it any more. Its data is removed from disk in the background.
     Cluster:
       description: How the cluster is.
       headers:
@@ -894,7 +894,7 @@ components:
         at_ms: {type: integer, description: When that time ended.}
         requests: {type: integer}
         failed: {type: integer, description: Those of them that failed by no fault of the client.}
-        p99_ms: {type: number, description: "99 of 100 took no longer. Absent where there were none."}
+        p99_ms: {type: number, description: "The 99th percentile of latency. Absent where there were none."}
     Copies:
       type: object
       required: [partition, owners]
@@ -929,14 +929,14 @@ components:
       type: object
       description: What is left out is the default, or stays as it is.
       properties:
-        conflict: {type: string, enum: [siblings, lww, types, strong], default: siblings, description: What becomes of concurrent writes. It can't be changed later.}
-        read: {type: string, default: quorum, description: How many owners must answer a read that doesn't say - as r.}
-        write: {type: string, default: quorum, description: How many owners must have a write that doesn't say - as w.}
-        default_ttl: {type: integer, minimum: 0, maximum: 315360000, default: 0, description: Seconds that a write lives that doesn't say. 0 is for ever.}
-        durability: {type: string, enum: [sync, async], default: sync, description: Whether an acknowledged write is on disks or on its way there.}
+        conflict: {type: string, enum: [siblings, lww, types, strong], default: siblings, description: How concurrent writes are resolved. It can't be changed later.}
+        read: {type: string, default: quorum, description: How many owners must answer a read by default - as r.}
+        write: {type: string, default: quorum, description: How many owners must have a write by default - as w.}
+        default_ttl: {type: integer, minimum: 0, maximum: 315360000, default: 0, description: Default time to live in seconds. 0 is for ever.}
+        durability: {type: string, enum: [sync, async], default: sync, description: Whether a write is synced to disk before it is acknowledged.}
         max_value_bytes: {type: integer, minimum: 1, maximum: 16777216, default: 1048576}
         allow_sloppy: {type: boolean, default: false, description: Whether requests may be sloppy.}
-        evict: {type: string, enum: [lru, lfu], description: Makes it a cache - which keys go first when there is no room for all. It can't be given or taken away later.}
+        evict: {type: string, enum: [lru, lfu], description: Makes it a cache - the eviction policy. It can't be added or removed later.}
         max_bytes: {type: integer, minimum: 0, default: 0, description: "Of a cache the most bytes at each node, 1 MiB or more. 0 is as many as its disk has to spare."}
     Keyspace:
       type: object
@@ -976,9 +976,9 @@ components:
         replication_factor: {type: integer}
         by_state: {$ref: '#/components/schemas/ByState'}
         nodes: {type: object, additionalProperties: {$ref: '#/components/schemas/Node'}, description: "The members, by name."}
-        down_after_ms: {type: integer, description: How long a suspect has to contradict when several nodes suspect it.}
+        down_after_ms: {type: integer, description: How long a suspect has to refute the suspicion when several nodes suspect it.}
         own: {$ref: '#/components/schemas/OwnState'}
-        log: {type: array, items: {$ref: '#/components/schemas/Change'}, description: "What changed of late, the latest first; 100 at most."}
+        log: {type: array, items: {$ref: '#/components/schemas/Change'}, description: "Recent changes, the latest first; 100 at most."}
     Problem:
       type: object
       required: [id, severity, title, text]
@@ -994,7 +994,7 @@ components:
       description: Numbers of partitions.
       required: [whole, missing, lost, moving]
       properties:
-        whole: {type: integer, description: All owners are there.}
+        whole: {type: integer, description: All owners are up.}
         missing: {type: integer, description: "Some owners are down, and a quorum is left."}
         lost: {type: integer, description: No quorum is left until some of them are back.}
         moving: {type: integer, description: They are moved from node to node. Each is one of the above as well.}
@@ -1011,13 +1011,13 @@ components:
         vnodes_planned: {type: integer, description: How many that will be once nothing moves any more. Absent while nothing does.}
         liveness: {type: string, enum: [alive, suspect, down]}
         since_ms: {type: integer}
-        accusers: {type: array, items: {type: string}, description: "Who accuses it, by name; four at most."}
+        accusers: {type: array, items: {type: string}, description: "The nodes that suspect it, by name; four at most."}
         disk: {type: string, enum: [ok, low, full, damaged, hung]}
         epoch: {type: integer}
         version: {type: string}
         generation: {type: integer, description: How often it was started.}
         requests_in_flight: {type: integer}
-        hint_bytes: {type: integer, description: Writes that it keeps for other nodes.}
+        hint_bytes: {type: integer, description: Hints that it keeps for other nodes.}
     OwnState:
       type: object
       description: What the asked node alone knows of itself.
@@ -1029,11 +1029,11 @@ components:
         data_bytes: {type: integer}
         disk_free_bytes: {type: integer, description: In steps of 1 MiB.}
         disk_total_bytes: {type: integer}
-        unsound_vnodes: {type: integer, description: Copies that are damaged or not filled yet.}
-        compared_ms: {type: integer, description: "Since then all its copies have been compared with those of the other owners, in whole minutes."}
+        unsound_vnodes: {type: integer, description: Replicas that are damaged or not rebuilt yet.}
+        compared_ms: {type: integer, description: "Since then all its replicas have been compared with those of the other owners, in whole minutes."}
         compared_within_ms: {type: integer, description: How long ago that may be.}
-        clock_problem: {type: string, description: Why it stamps no writes.}
-        hints: {type: object, additionalProperties: {$ref: '#/components/schemas/Hints'}, description: "Writes that it keeps for nodes that are away, by name."}
+        clock_problem: {type: string, description: Why it can't timestamp writes.}
+        hints: {type: object, additionalProperties: {$ref: '#/components/schemas/Hints'}, description: "Hints that it keeps for nodes that are down, by name."}
     Hints:
       type: object
       required: [hints, bytes, oldest_ms]
@@ -1077,8 +1077,8 @@ components:
       required: [partition, stage]
       properties:
         partition: {type: integer}
-        from: {type: string, description: The owner that gives its copy away; absent when copies are added.}
-        to: {type: string, description: The owner that is given one.}
+        from: {type: string, description: The owner that gives up its replica; absent when replicas are added.}
+        to: {type: string, description: The owner that receives one.}
         stage: {type: string, enum: [PREPARE, DUAL, STREAM, VERIFY, READ_NEW, COMMIT, CLEANUP]}
     Error:
       type: object

@@ -38,7 +38,7 @@ export function Data({ state, ring, at: [keyspace = 'kv', key = ''] }) {
   return html`<h1>Data</h1>
     <${Ask} keyspaces=${keyspaces} keyspace=${keyspace} name=${key}/>
     ${rules?.conflict && html`<p class="dim">${keyspace}: ${POLICIES[policy]};
-      ${` reads ask ${LEVELS[rules.read] ?? `${rules.read} owners`}, writes are on the disks of ${LEVELS[rules.write] ?? `${rules.write} owners`}`}${rules.default_ttl ? `; values live for ${span(rules.default_ttl * 1000)}` : ''}${rules.evict ? '; it is a cache: the least used keys go when there is no room for all' : ''}.</p>`}
+      ${` reads ask ${LEVELS[rules.read] ?? `${rules.read} owners`}, writes are on the disks of ${LEVELS[rules.write] ?? `${rules.write} owners`}`}${rules.default_ttl ? `; values live for ${span(rules.default_ttl * 1000)}` : ''}${rules.evict ? '; it is a cache: the least used keys are evicted when it is full' : ''}.</p>`}
     <div class="split data">
       <div>${key
         ? html`<${Value} key=${`${keyspace}/${key}`} keyspace=${keyspace} name=${key} state=${state} ring=${ring} policy=${policy} isCache=${rules?.evict}/>`
@@ -138,7 +138,7 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
       return html`<li key=${owner} data-replica=${owner} data-copy=${copy?.copy}>
         <${NodeLink} name=${owner}/> <${Liveness} of=${state.nodes[owner]?.liveness ?? 'alive'}/>${copy && html` <span class="dim">${has(copy)}</span>`}</li>`;
     })}</ul>
-      ${!isCache && copies.some(({ copy }) => ['stale', 'absent'].includes(copy)) && html`<p>Reads mend what differs, and so do regular comparisons.</p>`}
+      ${!isCache && copies.some(({ copy }) => ['stale', 'absent'].includes(copy)) && html`<p>Read repair and anti-entropy fix what differs.</p>`}
       <p><a href=${link('ring', 'key', keyspace, name)}>Partition ${partition} on the ring</a></p>`}
   </section>`;
 }

@@ -16,14 +16,14 @@ export function Gossip({ state, ring, now }) {
   return html`<div class="split">
     <div><h1>Gossip</h1>
       <${Picture} state=${state} ring=${ring} node=${chosen} partition=${null} accusations choose=${(_, name) => setChosen(name)}/>
-      <ul class="legend" aria-label="Lines"><li class="sees">${short(state.asked)} finds alive</li><li class="suspects">suspects</li><li class="down">finds down</li><li class="accuses">others accuse</li></ul></div>
+      <ul class="legend" aria-label="Lines"><li class="sees">${short(state.asked)} finds alive</li><li class="suspects">suspects</li><li class="down">finds down</li><li class="accuses">others suspect</li></ul></div>
     <div>
-      <p>Every second each node tells a few others what it knows. Who does not answer, and whom nobody else reaches
-        either, is a <b>suspect</b>; who does not contradict that within ${span(state.down_after_ms)} or more counts as <b>down</b>.
+      <p>Every second each node gossips with a few others. A node that does not answer, and that no other node reaches
+        either, is a <b>suspect</b>; a suspect that does not refute that within ${span(state.down_after_ms)} or more counts as <b>down</b>.
         That changes where requests go, never who owns what.</p>
-      <p><b>${state.asked}</b> believes ${alive} of ${several(others.length, 'other node')} to be alive. Others may see it differently for some seconds.</p>
-      <div class="scroll" role="region" aria-label="Beliefs" tabindex="0"><table>
-        <thead><tr><th>Node</th><th>Believed</th><th>Since</th><th>Accused by</th></tr></thead>
+      <p><b>${state.asked}</b> sees ${alive} of ${several(others.length, 'other node')} as alive. Others may see it differently for some seconds.</p>
+      <div class="scroll" role="region" aria-label="Liveness" tabindex="0"><table>
+        <thead><tr><th>Node</th><th>Status</th><th>Since</th><th>Suspected by</th></tr></thead>
         <tbody>${rows.map(name => html`<${Belief} key=${name} name=${name} node=${state.nodes[name]} state=${state} now=${now} chosen=${name === chosen}/>`)}</tbody>
       </table></div>
       ${more}
@@ -36,7 +36,7 @@ function Belief({ name, node, state, now, chosen }) {
   const waited = node.liveness === 'suspect' && node.since_ms ? (now - node.since_ms) / state.down_after_ms : null;
   return html`<tr class=${chosen ? 'chosen' : ''} data-node=${name} data-liveness=${node.liveness}>
     <th scope="row"><${NodeLink} name=${name}/></th>
-    <td><${Liveness} of=${node.liveness}/>${waited !== null && html` <progress value=${Math.min(1, waited)} max="1" aria-label=${`${percent(Math.min(1, waited))} of the time to contradict`}/>`}</td>
+    <td><${Liveness} of=${node.liveness}/>${waited !== null && html` <progress value=${Math.min(1, waited)} max="1" aria-label=${`${percent(Math.min(1, waited))} of the time to refute`}/>`}</td>
     <td>${node.since_ms ? html`<${Since} ms=${node.since_ms} now=${now}/>` : html`<span class="dim">all the time</span>`}</td>
     <td>${name === state.asked ? html`<span class="dim">this node</span>` : (node.accusers ?? []).map(short).join(', ')}</td>
   </tr>`;
@@ -50,7 +50,7 @@ export function TryIt({ state, ring, others }) {
   if (share(ring, name => name === victim, quorum) < 1) return null;
   const [namespace, cluster] = state.cluster_name?.split('/') ?? [];
   return html`<section><h2>Try it</h2>
-    <p>Take a node away and look on: it becomes a suspect, then it is down, and reads and writes go on. ${cluster
+    <p>Stop a node and watch: it becomes a suspect, then it is down, and reads and writes go on. ${cluster
       ? 'Its pod comes back by itself, with its data.'
       : 'To bring it back, end the local ring with Ctrl-C and start it again.'}</p>
     <${Command}>${cluster

@@ -8,7 +8,7 @@ import { Quorum } from './learn/quorum.mjs';
 import { Write } from './learn/write.mjs';
 
 /** Lessons by their name in the address, without a prototype, as pages. */
-const LESSONS = { __proto__: null, '': ['Quorum', Quorum], away: ['A zone goes away', Away], write: ['Follow a write', Write], gossip: ['Gossip to play with', Rumors] };
+const LESSONS = { __proto__: null, '': ['Quorum', Quorum], away: ['A zone fails', Away], write: ['Follow a write', Write], gossip: ['Gossip to play with', Rumors] };
 
 export function Learn({ state, ring, at }) {
   const [lesson = ''] = at, [, Lesson] = LESSONS[lesson] ?? LESSONS[''];

@@ -10,7 +10,7 @@ import { bytes, clock, count, percent, several, span } from '../words.mjs';
 
 const RANK = { down: 0, suspect: 1, alive: 2 };
 
-const DISKS = { ok: '', low: 'disk is filling up', full: 'disk is full', damaged: 'copies are being mended', hung: 'disk does not answer' };
+const DISKS = { ok: '', low: 'disk is filling up', full: 'disk is full', damaged: 'replicas are being repaired', hung: 'disk does not answer' };
 
 export const Now = ({ state, ring, now }) => html`
   <${Verdict} state=${state} ring=${ring} now=${now}/>
@@ -26,7 +26,7 @@ export function headline(state, ring) {
   const [worst] = state.problems, most = state.replication_factor;
   // While the number of copies changes, some partitions have fewer.
   const fewest = (ring?.owners ?? []).reduce((least, row) => Math.min(least, row.length), most);
-  const copies = `${fewest < most ? `${fewest} to ` : ''}${several(most, 'copy', 'copies')}`;
+  const copies = `${fewest < most ? `${fewest} to ` : ''}${several(most, 'replica')}`;
   return {
     founding: ['The ring is being founded', `${state.asked} runs, and waits to be told who owns what. Requests are refused until then.`],
     healthy: ['All is well', `${several(Object.keys(state.nodes).length, 'node')} hold ${copies} of every key.`],
@@ -60,8 +60,8 @@ function Partitions({ state, ring }) {
   const { whole, missing, lost, moving } = state.by_state;
   const receivers = [...new Set(ring.moves.map(move => move.to).filter(Boolean))];
   return html`<ul class="counts" aria-label="Partitions">
-    <li class="whole"><b>${count(whole)}</b> whole</li>
-    <li class=${missing ? 'missing' : 'none'}><b>${count(missing)}</b> lack a copy</li>
+    <li class="whole"><b>${count(whole)}</b> healthy</li>
+    <li class=${missing ? 'missing' : 'none'}><b>${count(missing)}</b> lack a replica</li>
     <li class=${lost ? 'lost' : 'none'}><b>${count(lost)}</b> below quorum</li>
     <li class=${moving ? 'moving' : 'none'}><b>${count(moving)}</b> moving${receivers.length > 0 && ` to ${receivers.slice(0, 3).join(', ')}${receivers.length > 3 ? ' …' : ''}`}</li>
   </ul>`;
@@ -129,7 +129,7 @@ function Nodes({ state, now }) {
 function notes(node, epoch, now) {
   const since = node.liveness !== 'alive' && node.since_ms && `for ${span(now - node.since_ms)}`.replaceAll(' ', '\u00a0');
   const behind = node.liveness === 'alive' && node.epoch > 0 && node.epoch < epoch && `is at epoch ${node.epoch}`;
-  const leaves = node.state === 'draining' && 'gives its data away';
+  const leaves = node.state === 'draining' && 'is draining';
   return [since, DISKS[node.disk], behind, leaves].filter(Boolean).join('; ');
 }
 
@@ -144,8 +144,8 @@ function Own({ state, now }) {
       // What is in the log alone is not counted yet.
       ['Data', own.data_bytes ? bytes(own.data_bytes) : undefined],
       ['Disk', used !== undefined && html`${percent(used)} of ${bytes(own.disk_total_bytes)} used <${Bar} share=${used} label=${`${percent(used)} used`}/>`],
-      ['Copies compared', own.compared_ms && `${now - own.compared_ms > own.compared_within_ms ? 'late: ' : ''}within ${span(now - own.compared_ms)}`],
-      ['Copies', own.unsound_vnodes > 0 ? `${own.unsound_vnodes} are being mended` : undefined],
+      ['Replicas compared', own.compared_ms && `${now - own.compared_ms > own.compared_within_ms ? 'late: ' : ''}within ${span(now - own.compared_ms)}`],
+      ['Replicas', own.unsound_vnodes > 0 ? `${own.unsound_vnodes} are being repaired` : undefined],
     ]}/>
     ${kept.map(([name, { hints, bytes: size, oldest_ms }]) => html`<p key=${name} data-kept-for=${name}>Keeps <b>${several(hints, 'write')}</b> (${bytes(size)}) for <${NodeLink} name=${name}/>, the
       oldest ${span(now - oldest_ms)} old. They are delivered when it is back.</p>`)}

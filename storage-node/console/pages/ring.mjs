@@ -23,7 +23,7 @@ export function Ring({ state, ring, now, at }) {
       ${partition !== null && html`<${Partition} state=${state} ring=${ring} partition=${partition} token=${found?.token}/>`}
       ${node && html`<${Node} state=${state} ring=${ring} name=${node} now=${now}/>`}
       ${partition === null && !node && html`<p>All keys are hashed onto this circle. It is cut into ${count(ring.partitions)} equal
-        partitions; ${ring.replication_factor > 1 ? `${ring.replication_factor} nodes keep a copy of each, in different zones where there are enough` : 'one node keeps each'}.
+        partitions; ${ring.replication_factor > 1 ? `${ring.replication_factor} nodes keep a replica of each, in different zones where there are enough` : 'one node keeps each'}.
         Type a key, or choose a node or a partition.</p>`}
       <${Moves} ring=${ring}/>
     </div>
@@ -60,7 +60,7 @@ function Partition({ state, ring, partition, token }) {
   const sets = ownerSets(ring, partition), move = ring.moves.find(one => one.partition === partition);
   const says = name => {
     const { liveness } = state.nodes[name] ?? {};
-    return liveness === 'down' ? 'what it misses is kept for it' : sets.length > 1 && name === move?.to ? 'is being given its copy' : '';
+    return liveness === 'down' ? 'what it misses is kept as hints' : sets.length > 1 && name === move?.to ? 'is receiving its replica' : '';
   };
   return html`<section aria-live="polite">
     <h2>Partition ${count(partition)} of ${count(ring.partitions)}</h2>
@@ -109,7 +109,7 @@ function Moves({ ring }) {
 
 const Legend = ({ state, node }) => {
   const { whole, missing, lost, moving } = state.by_state;
-  const kinds = [['whole', whole, 'whole'], ['missing', missing, 'lack a copy'], ['lost', lost, 'below quorum'], ['moving', moving, 'moving'], ['held', state.nodes[node]?.vnodes, `held by ${node}`]];
+  const kinds = [['whole', whole, 'healthy'], ['missing', missing, 'lack a replica'], ['lost', lost, 'below quorum'], ['moving', moving, 'moving'], ['held', state.nodes[node]?.vnodes, `held by ${node}`]];
   return html`<ul class="legend" aria-label="Partitions">${kinds.filter(([, some]) => some).map(([kind, some, text]) => html`<li key=${kind} class=${kind}>${count(some)} ${text}</li>`)}</ul>`;
 };
 

@@ -7,9 +7,9 @@ import { Learn } from '../pages/learn.mjs';
 import { headline } from '../pages/now.mjs';
 
 test('it is not said that a ring serves while requests may fail', () => {
-  const degraded = severity => headline({ verdict: 'degraded', nodes: {}, problems: [{ severity, title: 'node-2: copies are being mended', text: 'Why.' }] });
-  assert.deepEqual(degraded('warning'), ['Serving. node-2: copies are being mended', 'Why.']);
-  assert.deepEqual(degraded('critical'), ['node-2: copies are being mended', 'Why.']);
+  const degraded = severity => headline({ verdict: 'degraded', nodes: {}, problems: [{ severity, title: 'node-2: replicas are being repaired', text: 'Why.' }] });
+  assert.deepEqual(degraded('warning'), ['Serving. node-2: replicas are being repaired', 'Why.']);
+  assert.deepEqual(degraded('critical'), ['node-2: replicas are being repaired', 'Why.']);
 });
 
 test('a node is only offered for a trial if reads and writes go on without it', () => {
@@ -60,6 +60,6 @@ test('keyspaces are asked for until the chosen one is among them', async t => {
 
 test('the headline claims no copies that some keys lack', () => {
   const state = { verdict: 'healthy', nodes: { a: {}, b: {}, c: {} }, problems: [], replication_factor: 3 };
-  assert.equal(headline(state, { owners: [[0, 1, 2], [1]] })[1], '3 nodes hold 1 to 3 copies of every key.');
-  assert.equal(headline(state, { owners: [[0, 1, 2], [1, 2, 0]] })[1], '3 nodes hold 3 copies of every key.');
+  assert.equal(headline(state, { owners: [[0, 1, 2], [1]] })[1], '3 nodes hold 1 to 3 replicas of every key.');
+  assert.equal(headline(state, { owners: [[0, 1, 2], [1, 2, 0]] })[1], '3 nodes hold 3 replicas of every key.');
 });

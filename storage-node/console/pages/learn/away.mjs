@@ -20,8 +20,8 @@ export function Away({ state, ring }) {
   const left = LEVELS.map(([level, needed]) => [level, share(ring, name => away.has(name), needed)]);
   const cut = LEVELS.map(([level, needed]) => [level, share(ring, name => !away.has(name), needed)]);
   const [, [, atQuorum]] = left;
-  return html`<h1>May these nodes go away?</h1>
-    <p>Take nodes or whole zones away, in thought. Nothing happens to them.</p>
+  return html`<h1>What if these nodes fail?</h1>
+    <p>Simulate the failure of nodes or whole zones. Nothing happens to them.</p>
     <div class="split">
       <div>${zones.map(zone => {
         const members = names.filter(name => state.nodes[name].zone === zone), gone = members.filter(name => away.has(name)).length;
@@ -31,10 +31,10 @@ export function Away({ state, ring }) {
       })}</div>
       <div>
         <section class=${`verdict ${atQuorum === 1 ? (away.size ? 'degraded' : 'healthy') : 'unavailable'}`} aria-live="polite"><div>
-          <h2>${away.size === 0 ? 'All are there' : atQuorum === 1 ? 'Yes: everything goes on' : `No: ${percent(1 - atQuorum)} of the keys would wait`}</h2>
-          <p>${away.size === 0 ? 'Choose who goes.' : atQuorum === 1
-            ? `Without ${several(away.size, 'node')} every key can be read and written at quorum. What those miss is kept for them, for three hours.`
-            : 'Too few of their copies would be left to read or write them at quorum. They are not lost: they are back with the nodes.'}</p>
+          <h2>${away.size === 0 ? 'All are up' : atQuorum === 1 ? 'All keys stay available' : `${percent(1 - atQuorum)} of the keys would be unavailable`}</h2>
+          <p>${away.size === 0 ? 'Choose the nodes that fail.' : atQuorum === 1
+            ? `Without ${several(away.size, 'node')} every key can be read and written at quorum. The writes that they miss are kept as hints for three hours.`
+            : 'Too few of their replicas would be left to read or write them at quorum. They are not lost: they are back with the nodes.'}</p>
         </div></section>
         <${Side} title=${`The ${several(names.length - away.size, 'node')} that ${names.length - away.size === 1 ? 'is' : 'are'} left`} shares=${left}/>
         ${away.size > 0 && html`<${Side} title="If they still run, and are only cut off: their side" shares=${cut}/>
@@ -46,6 +46,6 @@ export function Away({ state, ring }) {
 }
 
 const Side = ({ title, shares }) => html`<table class="levels"><caption>${title}</caption>
-  <thead><tr><th>Copies that are asked</th><th colspan="2">Keys that can be read and written</th></tr></thead>
+  <thead><tr><th>Consistency level</th><th colspan="2">Keys that can be read and written</th></tr></thead>
   <tbody>${shares.map(([level, part]) => html`<tr key=${level}><th scope="row">${level}</th><td class="figure">${percent(part)}</td><td class="share"><${Bar} share=${part} label=${percent(part)} kind=${part === 1 ? 'whole' : part > 0 ? 'missing' : 'lost'}/></td></tr>`)}</tbody>
 </table>`;

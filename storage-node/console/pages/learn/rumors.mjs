@@ -17,7 +17,7 @@ export function Rumors({ state }) {
   }, [runs, patience]);
   const left = model.nodes.filter(node => node.runs).length;
   return html`<h1>How do nodes find out who is gone?</h1>
-    <p>These ${NODES} nodes exist in your browser alone. Choose one to end it, and again to start it. Each second everybody talks to three others, drawn by lot.</p>
+    <p>These ${NODES} nodes exist in your browser alone. Choose one to end it, and again to start it. Each second everybody talks to three others, chosen at random.</p>
     <div class="split">
       <svg class="ring" viewBox="-330 -270 660 540" role="group" aria-label="A made-up ring. The table beside it says the same.">
         ${model.nodes.map((node, index) => html`<${Member} key=${index} node=${node} index=${index} said=${opinions(model, index)} end=${() => setModel(before => toggle(before, index))}/>`)}
@@ -26,8 +26,8 @@ export function Rumors({ state }) {
       <div>
         <p><button type="button" onClick=${() => setRuns(!runs)}>${runs ? 'Pause' : 'Go on'}</button>
           ${!runs && html` <button type="button" onClick=${() => setModel(step(model, patience))}>One second</button>`}
-          ${' '}<button type="button" onClick=${() => setModel(begin(NODES))}>Begin anew</button></p>
-        ${model.nodes.some((node, index) => !node.runs || opinions(model, index).alive < left - 1) && html`<table><thead><tr><th>Node</th><th>In truth</th><th>What the others believe</th></tr></thead>
+          ${' '}<button type="button" onClick=${() => setModel(begin(NODES))}>Restart</button></p>
+        ${model.nodes.some((node, index) => !node.runs || opinions(model, index).alive < left - 1) && html`<table><thead><tr><th>Node</th><th>In truth</th><th>What the others see</th></tr></thead>
           <tbody>${model.nodes.map((node, index) => {
             const { alive, suspect, down } = opinions(model, index);
             if (node.runs && !suspect && !down) return null;
@@ -35,7 +35,7 @@ export function Rumors({ state }) {
               <td>${[[alive, 'alive'], [suspect, 'suspect'], [down, 'down']].filter(([some]) => some).map(([some, word]) => `${some} say ${word}`).join(', ')}</td></tr>`;
           })}</tbody></table>`}
         ${left === NODES && html`<p class="dim">Everybody runs, and everybody knows.</p>`}
-        <p>Who gets no answer says so, and others repeat it. A suspect that runs hears of it, and contradicts; one that does not within ${several(patience, 'second')} counts
+        <p>A node that gets no answer gossips its suspicion, and others spread it. A suspect that runs hears of it, and refutes it; one that does not within ${several(patience, 'second')} counts
           as down, as on this cluster. The real protocol has others try first, and trusts itself less when it is slow.</p>
       </div>
     </div>`;

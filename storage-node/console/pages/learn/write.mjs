@@ -35,7 +35,7 @@ export function Write({ state, ring, at: [key = 'user:42'] }) {
             may say what came after what: so concurrent writes are recognised, and none is lost.</li>
           ${others.length > 0 && html`<li><b>All owners are told at once</b>, ${list(others)} too, while ${minter} writes to its own disk.</li>`}
           <li><b>${quorum(owners.length)} of ${owners.length} have it on disk: “done”.</b> Not in memory: synced. It would survive if all nodes lost power now.</li>
-          <li><b>The rest follows.</b> ${gone.length ? html`${list(gone)} ${gone.length > 1 ? 'are' : 'is'} down: the write is kept, and delivered later.` : 'Whoever is away gets it when it is back; copies are compared all the time, and mended.'}</li>
+          <li><b>The rest follows.</b> ${gone.length ? html`${list(gone)} ${gone.length > 1 ? 'are' : 'is'} down: the write is kept as a hint, and delivered later.` : 'A node that is down gets it by hinted handoff; anti-entropy compares and repairs replicas all the time.'}</li>
         </ol>`}
       </div>
     </div>`;

@@ -73,9 +73,9 @@ test('whether nodes may go away counts those that go down meanwhile', WITHIN, as
   const ring = new MadeUp({ nodes: 5, partitions: 64 }), page = await browser.open(`${await open(ring)}console/#/learn/away`);
   await page.see('.choice input');
   await page.evaluate('document.querySelector(".choice input").click()');
-  assert.match(await page.see('.verdict.degraded h2'), /^Yes/);
+  assert.match(await page.see('.verdict.degraded h2'), /^All keys stay available/);
   ring.lose(1);
-  assert.match(await page.see('.verdict.unavailable h2'), /^No/);
+  assert.match(await page.see('.verdict.unavailable h2'), /of the keys would be unavailable$/);
   ring.lose(0);
   assert.match(await page.see('.verdict.degraded p'), /^Without 1 node /);
   await page.close();

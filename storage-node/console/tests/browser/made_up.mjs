@@ -55,7 +55,7 @@ export class MadeUp {
     const by_state = { whole: 0, missing: 0, lost: 0, moving: 0 };
     for (const state of states(this.#ring, this.#isDown)) by_state[state]++;
     const [worst] = inOrder(nodes).filter(this.#isDown);
-    const problems = worst ? [{ id: 'AnnulusDegraded', severity: 'warning', title: `${worst} is down`, text: 'Some partitions lack a copy.', command: `kubectl describe pod ${worst}`, since_ms: since }] : [];
+    const problems = worst ? [{ id: 'AnnulusDegraded', severity: 'warning', title: `${worst} is down`, text: 'Some partitions lack a replica.', command: `kubectl describe pod ${worst}`, since_ms: since }] : [];
     const log = worst ? [{ at_ms: since, node: worst, text: 'down' }] : [];
     return {
       asked: 'orders-default-0', cluster_name: 'shop/orders', at_ms: since, cluster_id: `made-up-${members.length}`, ...ring, by_state, nodes, problems, log,
