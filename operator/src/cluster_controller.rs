@@ -1,6 +1,6 @@
 //! The reconcile loop of a KVCluster: observes the cluster, writes its objects, changes its ring, and reports.
 //!
-//! `run` has the order of the steps. `docs/reading-the-code.md` says what each of them does.
+//! `run` has the order of the steps. `docs/architecture.md` says what each of them does.
 //!
 //! The loop is level-triggered: each run starts from what the API and the nodes report. What `Context` remembers
 //! between runs may be lost at any time. If a write fails or is refused, the other objects are written nevertheless. If

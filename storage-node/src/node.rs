@@ -340,7 +340,7 @@ impl Node {
 ///
 /// A node on a disk of another ring does not end, because only it can tell the operator what is on the disk.
 fn first_phase(config: &Config, data: &Data) -> PhaseSetter {
-    let phase = PhaseSetter::new();
+    let phase = PhaseSetter::default();
     let placed = data.placement.current().map(|it| it.cluster_id());
     let held = placed.or_else(|| data.dir.as_ref()?.cluster_id());
     if let (Some(held), Some(meant)) = (held, config.cluster_id)

@@ -12,7 +12,7 @@ use crate::cache::root;
 use crate::in_turns::Spread;
 use crate::steps::{execute, output};
 
-/// The figures and their picture, which `docs/benchmarks.md` shows.
+/// The figures and their picture, which `docs/performance.md` shows.
 const TABLE: &str = "docs/growth.csv";
 const PICTURE: &str = "docs/growth.svg";
 

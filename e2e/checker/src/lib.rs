@@ -14,7 +14,7 @@
 //! Soundness first: a rule reports a violation only if no correct run could have produced the recording. An operation
 //! with the outcome `unknown` may take effect at any later time or never; a request may have become two events; clocks
 //! are wrong by up to the [`Tolerance`]. Facts that the recording leaves out (a dot, a context, an owner's state) are
-//! not judged. `docs/protocol/checker.md` describes the rules.
+//! not judged. `docs/development/simulation.md` describes the rules.
 //!
 //! The crate is pure: no clock, no network, no randomness. Others record the histories and cause the faults.
 

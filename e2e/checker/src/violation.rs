@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::operation::{KeyName, Operation, OperationId};
 
-/// Rules, as described in `docs/protocol/checker.md`.
+/// Rules, as described in `docs/development/simulation.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rule {

@@ -2,7 +2,7 @@
 //!
 //! A [`Move`] is part of the [`Placement`](crate::Placement), and so is its [`Stage`]. Every change of a stage is a new
 //! epoch, so a node that holds the placement knows which nodes each request needs, without asking. The stages, the
-//! barrier between them, the crash matrix and the reasons are in `docs/protocol/moves.md`.
+//! barrier between them, the crash matrix and the reasons are in `docs/design/ring.md`.
 //!
 //! | module | owns |
 //! |---|---|

@@ -60,3 +60,29 @@ fn is_free(port: u16) -> bool {
 fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_stays_free_although_a_process_is_started_while_it_is_tried() {
+        let address = free_address();
+        let starting = std::thread::spawn(|| {
+            for _ in 0..200 {
+                std::process::Command::new("true").status().unwrap();
+            }
+        });
+        while !starting.is_finished() {
+            assert!(is_free(address.port()), "{address} is held by a child");
+        }
+        let _listener = std::net::TcpListener::bind(address).unwrap();
+        assert!(!is_free(address.port()));
+        starting.join().unwrap();
+    }
+
+    #[test]
+    fn no_ring_gets_the_ports_of_another() {
+        assert_ne!(free_base_port(3), free_base_port(3));
+    }
+}

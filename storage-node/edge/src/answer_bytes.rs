@@ -44,6 +44,7 @@ pub struct AnswerRoom {
 }
 
 impl AnswerRoom {
+    /// Returns the number of bytes that are reserved.
     pub fn bytes(&self) -> usize {
         self.permit.num_permits()
     }
@@ -66,6 +67,7 @@ impl StreamRooms {
 }
 
 impl AnswerBytes {
+    /// Creates the budget of `limits.max_answer_bytes`.
     pub fn new(limits: &Limits, metrics: RequestMetrics) -> Self {
         Self {
             free: Arc::new(Semaphore::new(limits.max_answer_bytes)),
@@ -110,6 +112,7 @@ impl AnswerBytes {
 pub struct AnswerPlaces(Arc<Semaphore>);
 
 impl AnswerPlaces {
+    /// Creates a limit of this many responses at a time.
     pub fn new(places: usize) -> Self {
         Self(Arc::new(Semaphore::new(places)))
     }

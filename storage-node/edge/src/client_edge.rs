@@ -41,7 +41,8 @@ use super::contexts::Contexts;
 use super::phase::Phase;
 use super::request_bytes::RequestBytes;
 use crate::Limits;
-use crate::{Operation, Parent, RequestMetrics, Span, Traces};
+use crate::request_metrics::{Operation, RequestMetrics};
+use crate::traces::{Parent, Span, Traces};
 
 /// Timeout for other nodes to pass on a message that a client publishes.
 const LONGEST_SAYING: Duration = Duration::from_secs(1);
@@ -54,17 +55,29 @@ pub struct ClientEdge(Arc<Parts>, Option<Arc<Login>>, Option<Parent>);
 
 /// The parts that a client edge is built from.
 pub struct Parts {
+    /// Carries requests out.
     pub coordinator: Coordinator,
+    /// Changes keyspaces.
     pub agreement: Agreement,
+    /// Users and their rights.
     pub access: Access,
+    /// Signs and verifies causal contexts.
     pub contexts: Contexts,
+    /// Whether the node serves.
     pub phase: watch::Receiver<Phase>,
+    /// The configured limits.
     pub limits: Limits,
+    /// Source of deadlines and timestamps.
     pub clock: Arc<dyn Clock>,
+    /// Metrics of requests.
     pub metrics: RequestMetrics,
+    /// Queue of spans for the collector.
     pub traces: Traces,
+    /// Adaptive limit on concurrent requests.
     pub overload: Overload,
+    /// Memory budget for requests.
     pub request_bytes: RequestBytes,
+    /// Memory budget for responses.
     pub answer_bytes: AnswerBytes,
     /// Tasks of requests from batch streams, and of changes of keyspaces. They continue whatever their client does.
     pub requests: TaskTracker,
@@ -84,6 +97,7 @@ pub struct Shown {
 /// One of the values that a reader sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownSibling {
+    /// The sibling's bytes.
     pub value: Bytes,
     /// Clock that covers this value, and what the same vnode wrote before it.
     pub clock: VersionVector,
@@ -98,6 +112,7 @@ impl Shown {
 }
 
 impl ClientEdge {
+    /// Creates the edge that all ports share.
     pub fn new(parts: Parts) -> Self {
         Self(Arc::new(parts), None, None)
     }
@@ -105,6 +120,7 @@ impl ClientEdge {
     /// Returns this edge for the client that sent a request with these headers and extensions, and for the trace that
     /// it names. If the client had to log in before the request was read, the login is in the extensions, and is not
     /// read again.
+    #[must_use]
     pub fn asked_in(mut self, headers: &HeaderMap, extensions: &Extensions) -> Self {
         let logged_in = extensions.get::<Arc<Login>>().cloned();
         self.1 = logged_in.or_else(|| Login::read(headers, extensions).map(Arc::new));
@@ -132,6 +148,7 @@ impl ClientEdge {
     }
 
     /// Returns this edge for the client with this login; `None` if the client did not identify itself.
+    #[must_use]
     pub fn asked_by(self, login: Option<Login>) -> Self {
         Self(self.0, login.map(Arc::new), self.2)
     }
@@ -270,10 +287,12 @@ impl ClientEdge {
         self.0.answer_bytes.take_up_to(bytes)
     }
 
+    /// Returns what signs and verifies causal contexts.
     pub fn contexts(&self) -> &Contexts {
         &self.0.contexts
     }
 
+    /// Returns the configured limits.
     pub fn limits(&self) -> &Limits {
         &self.0.limits
     }
@@ -283,10 +302,12 @@ impl ClientEdge {
         &self.0.metrics
     }
 
+    /// Returns the memory budget for requests.
     pub fn request_bytes(&self) -> &RequestBytes {
         &self.0.request_bytes
     }
 
+    /// Returns the tracker of running requests, which a draining node waits for.
     pub fn requests(&self) -> &TaskTracker {
         &self.0.requests
     }

@@ -27,6 +27,7 @@ pub struct JsonContext {
 pub struct Contexts(ContextKey);
 
 impl Contexts {
+    /// Signs with the cluster's key.
     pub fn new(secret: ContextKey) -> Self {
         Self(secret)
     }

@@ -44,7 +44,9 @@ pub enum Protocol {
 /// The two ways to stop a listener: `drain` lets connections finish their requests, `abort` closes them at once.
 #[derive(Debug, Clone, Default)]
 pub struct Stop {
+    /// Stops accepting connections and requests.
     pub drain: CancellationToken,
+    /// Closes all connections.
     pub abort: CancellationToken,
 }
 
@@ -96,11 +98,13 @@ impl Listener {
     }
 
     /// Returns this listener with rules for who may connect.
+    #[must_use]
     pub fn behind(self, door: Door) -> Self {
         Self { door, ..self }
     }
 
     /// Returns this listener as one that still takes connections when clients have used up their open files.
+    #[must_use]
     pub fn before_clients(self) -> Self {
         let files_left = FilesLeft::Eighth;
         Self { files_left, ..self }

@@ -44,11 +44,13 @@ impl Phase {
 #[derive(Debug)]
 pub struct PhaseSetter(watch::Sender<Phase>);
 
-impl PhaseSetter {
-    pub fn new() -> Self {
+impl Default for PhaseSetter {
+    fn default() -> Self {
         Self(watch::Sender::new(Phase::WaitingForPlacement))
     }
+}
 
+impl PhaseSetter {
     /// Returns the present phase.
     pub fn get(&self) -> Phase {
         *self.0.borrow()

@@ -54,6 +54,7 @@ pub type Room = OwnedSemaphorePermit;
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .refused.message)]
 pub struct BodyRefused {
+    /// The error for the client.
     pub refused: RequestError,
     #[source]
     status: Status,
@@ -72,6 +73,7 @@ pub fn too_late() -> RequestError {
 }
 
 impl RequestBytes {
+    /// Creates the budget of `limits.max_request_bytes`.
     pub fn new(limits: &Limits, metrics: &RequestMetrics) -> Self {
         Self::of(limits, limits.max_request_bytes, Some(metrics.clone()))
     }
@@ -82,6 +84,7 @@ impl RequestBytes {
     }
 
     /// Returns a separate limit of this many bytes, whose refusals are counted with those of this one.
+    #[must_use]
     pub fn apart(&self, limits: &Limits, bytes: usize) -> Self {
         Self::of(limits, bytes, self.0.metrics.clone())
     }

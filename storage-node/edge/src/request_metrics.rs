@@ -23,9 +23,13 @@ use super::Lately;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum Operation {
+    /// Read of a key.
     Get,
+    /// Write of a key.
     Put,
+    /// Delete of a key.
     Delete,
+    /// Listing of keys.
     List,
     /// Change of a typed value.
     Update,
@@ -124,6 +128,7 @@ fn durations() -> Histogram {
 }
 
 impl RequestMetrics {
+    /// Creates the metrics in this registry.
     pub fn register(registry: &mut Registry) -> Self {
         Self {
             scraped: Scraped::registered(registry),

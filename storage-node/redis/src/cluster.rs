@@ -36,6 +36,7 @@ struct Range<'placement> {
 }
 
 impl Cluster {
+    /// Creates the view of the node `own`. Only the port for Redis Cluster clients has a `port_above_grpc`.
     pub fn new(coordinator: Coordinator, own: NodeId, port_above_grpc: Option<i32>) -> Self {
         Self {
             coordinator,

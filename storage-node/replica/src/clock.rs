@@ -1,7 +1,7 @@
 //! The node's clocks: monotonic time and wall time.
 //!
 //! This is the only place that asks the system for the time. It also has what other nodes' clocks say about this
-//! one's (`docs/protocol/clocks.md`). All other code is given an `Arc<dyn Clock>`, so that a test or a simulation
+//! one's (`docs/design/replication.md`). All other code is given an `Arc<dyn Clock>`, so that a test or a simulation
 //! decides what time it is.
 //!
 //! | module | owns |

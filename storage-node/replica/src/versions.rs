@@ -18,7 +18,7 @@
 //! A program opens a directory with its own data format or an older one, and marks it with its own format before it
 //! touches the database. It refuses a newer one, and changes nothing there.
 //!
-//! What is promised between releases, and how to change a message or a format: `docs/protocol/releases.md`.
+//! What is promised between releases, and how to change a message or a format: `docs/development/releases.md`.
 
 use annulus_ring::FINGERPRINT_FORMAT;
 

@@ -64,7 +64,7 @@ impl Default for Reaping {
 
 impl Reaping {
     pub(super) fn validate(&self, limits: &Limits, hints: &HintLimits) -> Result<(), ConfigError> {
-        // Rule T1 of `docs/protocol/deletes.md`: a tombstone outlives every late write that it must cover.
+        // Rule T1 of `docs/design/replication.md`: a tombstone outlives every late write that it must cover.
         let younger = hints
             .ttl
             .saturating_add(limits.max_request_timeout)

@@ -1,3 +1,4 @@
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
@@ -270,5 +271,38 @@ fn who_believes_everybody_is_reached_from_elsewhere_only_where_that_is_said() {
     ] {
         let config = Config::parse(&with(&allowed)).unwrap();
         config.validate().unwrap();
+    }
+}
+
+/// The parser is the only list of the settings: it names a section's fields when it refuses an unknown one.
+#[test]
+fn the_reference_has_each_setting() {
+    let page = include_str!("../../../docs/operations/settings.md");
+    let rows = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let mut sections: BTreeMap<Vec<&str>, BTreeSet<&str>> = BTreeMap::new();
+    for row in rows {
+        let path: Vec<_> = row.split('.').collect();
+        // A name in capitals stands for any key of a map.
+        let fields = path
+            .iter()
+            .enumerate()
+            .filter(|(_, name)| **name != name.to_uppercase());
+        for (depth, field) in fields {
+            sections
+                .entry(path[..depth].to_vec())
+                .or_default()
+                .insert(field);
+        }
+    }
+    assert!(sections.len() > 10, "{sections:?}");
+    for (section, documented) in sections {
+        let nest = |inner, name| format!("{{{name}: {inner}}}");
+        let yaml = section.iter().rev().fold("{zzz: 1}".to_owned(), nest);
+        let refused = Config::parse(&yaml).unwrap_err().to_string();
+        let (_, expected) = refused.split_once("expected one of ").expect(&refused);
+        let known: BTreeSet<_> = expected.lines().next().unwrap().split(", ").collect();
+        assert_eq!(documented, known, "the settings under {section:?}");
     }
 }

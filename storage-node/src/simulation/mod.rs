@@ -19,9 +19,8 @@
 //! Invariant: everything runs on one thread, in paused runtimes, and draws random numbers from the seed alone. So a
 //! seed produces the same events every time.
 //!
-//! Leaves to others: the clients, the schedule of faults and the checks (`tests/simulation`). gRPC between nodes and to
-//! clients is simulated with whole nodes ([`Simulated`]) over a simulated TCP, in `tests/turmoil`. `docs/simulation.md`
-//! explains how to use both.
+//! Leaves to others: the clients, the schedule of faults, the checks, and whole nodes ([`Simulated`]) over a simulated
+//! TCP. They are in `e2e/simulation`; `docs/development/simulation.md` explains how to use them.
 
 pub mod chance;
 pub mod cluster;

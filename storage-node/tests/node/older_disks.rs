@@ -10,10 +10,10 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, SOON, copy, until};
+use crate::process::free_addresses;
 use crate::reaping::{hurry, keys};
 use crate::trio::Trio;
 use crate::wrong_clocks::{put_all, wrong_values};
-use free_addresses;
 
 /// Node whose disk is restored or copied.
 const VICTIM: usize = 2;

@@ -1,9 +1,7 @@
 //! Tests of the program itself: its command line, its signals, and its data over restarts.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use annulus_node::Addresses;
 use annulus_proto::admin::v1 as pb;
@@ -13,8 +11,8 @@ use annulus_test_support::ports::free_address;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio::net::unix::pipe;
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -475,20 +473,4 @@ async fn a_bad_configuration_is_named_and_nothing_starts() {
             "nothing is made before all is known to be good"
         );
     }
-}
-
-#[test]
-fn a_port_stays_free_although_a_process_is_started_while_it_is_tried() {
-    let address = free_address();
-    let starting = std::thread::spawn(|| {
-        for _ in 0..200 {
-            std::process::Command::new("true").status().unwrap();
-        }
-    });
-    while !starting.is_finished() {
-        assert!(is_free(address), "{address} is held by a child");
-    }
-    let _listener = std::net::TcpListener::bind(address).unwrap();
-    assert!(!is_free(address));
-    starting.join().unwrap();
 }

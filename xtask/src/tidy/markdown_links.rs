@@ -1,4 +1,5 @@
-//! Checks that links between the project's own documents lead to existing files, and that code which they name is there.
+//! Checks that links between the project's own documents lead to existing files and headings, and that code
+//! which they name is there.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
     if !source.has_extension("md") {
         return Vec::new();
     }
-    let folder = root().join(source.path.parent().expect("a file has a folder"));
+    let page = root().join(&source.path);
     let mut findings = Vec::new();
     let mut is_code = false;
     for (at, line) in source.text.lines().enumerate() {
@@ -17,20 +18,29 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
         if is_code {
             continue; // `Name[Type](argument)` is a call
         }
-        let problems = links(line).filter_map(|(text, target)| problem(&folder, text, target));
+        let problems = links(line).filter_map(|(text, target)| problem(&page, text, target));
         findings.extend(problems.map(|problem| source.finding(at + 1, problem)));
     }
     findings
 }
 
-fn problem(folder: &Path, text: &str, target: &str) -> Option<String> {
-    let path = target.split('#').next().unwrap_or_default();
-    if path.is_empty() || path.contains("://") || path.starts_with("mailto:") {
+fn problem(page: &Path, text: &str, target: &str) -> Option<String> {
+    let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
+    if path.contains("://") || path.starts_with("mailto:") {
         return None;
     }
-    let file = folder.join(path);
+    let file = if path.is_empty() {
+        page.to_owned()
+    } else {
+        page.with_file_name("").join(path)
+    };
     if !file.exists() {
         return Some(format!("the link to `{target}` leads nowhere"));
+    }
+    if !anchor.is_empty() && file.extension().is_some_and(|kind| kind == "md") {
+        let page = std::fs::read_to_string(&file).unwrap_or_default();
+        let is_there = page.lines().filter_map(anchor_of).any(|it| it == anchor);
+        return (!is_there).then(|| format!("the link to `{target}` leads to no heading"));
     }
     let name = item(text).filter(|_| file.extension().is_some_and(|kind| kind == "rs"))?;
     let code = std::fs::read_to_string(file).unwrap_or_default();
@@ -40,6 +50,13 @@ fn problem(folder: &Path, text: &str, target: &str) -> Option<String> {
         .flat_map(|line| line.split(|letter| !is_in_names(letter)))
         .any(|word| word == name);
     (!is_there).then(|| format!("`{name}` is not in {path}"))
+}
+
+/// Returns the anchor that GitHub gives a heading; `None` if the line is none.
+fn anchor_of(line: &str) -> Option<String> {
+    let heading = line.strip_prefix('#')?.trim_start_matches('#').trim();
+    let words = heading.to_lowercase().replace(' ', "-");
+    Some(words.replace(|letter| !is_in_names(letter) && letter != '-', ""))
 }
 
 /// Returns the name of the item that a link's text is: `put` for `` `Edge::put` ``. `None`: it is other text.
@@ -84,5 +101,20 @@ mod tests {
     fn a_word_in_a_comment_is_no_code() {
         let found = problem(&root().join("xtask/src"), "`violation`", "tidy.rs");
         assert_eq!(found.as_deref(), Some("`violation` is not in tidy.rs"));
+    }
+
+    #[test]
+    fn a_link_leads_to_a_heading() {
+        let source = Source {
+            path: "CONTRIBUTING.md".into(),
+            text: "[a](#contributing), [b](README.md#annulus), [c](README.md#no-such-heading)"
+                .into(),
+        };
+        let found: Vec<_> = check(&source).into_iter().map(|it| it.what).collect();
+        assert_eq!(
+            found,
+            ["the link to `README.md#no-such-heading` leads to no heading"]
+        );
+        assert_eq!(anchor_of("## `R + W`, twice?").unwrap(), "r--w-twice");
     }
 }

@@ -1,7 +1,7 @@
 //! Sites and backups on real processes, with the sizes, times and limits that they are designed for.
 //!
 //! These tests take minutes and measure, so they only run when asked for: `cargo xtask bench sites backups`. They print
-//! their figures, and fail if one misses its limit. See `docs/benchmarks.md`.
+//! their figures, and fail if one misses its limit. See `docs/performance.md`.
 //!
 //! | file | owns |
 //! |---|---|

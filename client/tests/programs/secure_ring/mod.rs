@@ -12,8 +12,8 @@
 //! | `ring`, `calls`, `openssl` | the means of these tests |
 //!
 //! Nodes run with their default limits. Times are printed, but only generous bounds are asserted, because other tests
-//! share the machine. The long attacks are run by hand: `cargo test --workspace --test secure_ring -- --ignored
-//! --test-threads 1 --nocapture`. Needs the program `openssl`.
+//! share the machine. The long attacks are run by hand: `cargo test --workspace --test programs secure_ring --
+//! --ignored --test-threads 1 --nocapture`. Needs the program `openssl`.
 
 mod application;
 mod bad_clients;

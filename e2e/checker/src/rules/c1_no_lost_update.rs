@@ -1,5 +1,5 @@
 //! C1, no lost update: an acknowledged value exists at rest, unless a write that was not rejected and whose context
-//! included the value has replaced it (`docs/protocol/reads-and-writes.md`, "What R + W > N gives").
+//! included the value has replaced it (`docs/guarantees.md`).
 //!
 //! Checked at each snapshot of the owners. A value that no write can have replaced must be a sibling. An acknowledged
 //! value or delete must at least be covered by the owners' clocks. Each loss is reported once.

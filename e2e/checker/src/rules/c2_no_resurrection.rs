@@ -1,6 +1,6 @@
 //! C2, no resurrection: once the replacement of a value was acknowledged, the value never reappears, neither at rest
 //! nor in a read that must see every acknowledged write. The same holds for expired values
-//! (`docs/protocol/versions.md`, "State and merge"). And a value that no owner held at rest never returns, whatever its
+//! (`docs/design/replication.md`, "Versions"). And a value that no owner held at rest never returns, whatever its
 //! client was told.
 //!
 //! Values are identified by their dots, because a request that was written twice may correctly come back under its

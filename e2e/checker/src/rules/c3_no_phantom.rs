@@ -1,6 +1,5 @@
 //! C3, no phantom: each value that a read shows, or that a node holds at rest, was written to that key by a put that
-//! had begun and was not rejected. And no read shows a put twice (`docs/protocol/reads-and-writes.md`, "What a failure
-//! means"; `versions.md`, "Retries").
+//! had begun and was not rejected. And no read shows a put twice (`docs/design/replication.md`, "Retries").
 
 use std::collections::{HashMap, HashSet};
 

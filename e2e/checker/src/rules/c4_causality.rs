@@ -1,6 +1,6 @@
 //! C4, causality: a context covers the values that are shown with it, and no others unless they were replaced; an
 //! answer includes the context that the request asked for; a dot names one value, for ever
-//! (`docs/protocol/versions.md`).
+//! (`docs/design/replication.md`).
 //!
 //! A context that covers too much leads to a lost update: the next write with it replaces a value that its client has
 //! not seen. Contexts in answers to puts are exempt: as version vectors they cover all earlier events of the minting

@@ -1,6 +1,6 @@
 //! C5, freshness: a read with R + W > N sees every write that was acknowledged before it began, or what replaced that
-//! write. And a later quorum read sees everything that an earlier one has seen (`docs/protocol/reads-and-writes.md`, "A
-//! read").
+//! write. And a later quorum read sees everything that an earlier one has seen (`docs/design/replication.md`,
+//! "Reads").
 //!
 //! A delete that found nothing and wrote nothing counts as a read that shows no value.
 

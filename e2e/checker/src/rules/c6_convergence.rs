@@ -1,5 +1,5 @@
 //! C6, convergence: after faults are healed and repair has run, all owners of a key hold the same state
-//! (`docs/protocol/versions.md`, "State and merge").
+//! (`docs/design/replication.md`, "Versions").
 //!
 //! Two differences are allowed: the replicas' memory of requests, and the bytes of expired values, which some replicas
 //! may have dropped.

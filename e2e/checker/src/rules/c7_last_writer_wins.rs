@@ -1,6 +1,6 @@
 //! C7, last writer wins: keyspaces with this policy have only one value per key, the one with the largest stamp of all
 //! acknowledged values. And a write has a larger stamp than the values that its context covered, and than those that
-//! were acknowledged well before it began (`docs/protocol/versions.md`, "Last writer wins").
+//! were acknowledged well before it began (`docs/design/replication.md`, "Last writer wins").
 //!
 //! Stamps are known from the versions in answers. [C2](super::c2_no_resurrection) checks that a replaced value does not
 //! come back.

@@ -1,4 +1,4 @@
-//! C8, linearizability of `strong` keys, on whose value the owners agree (`docs/protocol/strong.md`): there is an order
+//! C8, linearizability of `strong` keys, on whose value the owners agree (`docs/design/types.md`): there is an order
 //! of the requests for a key that explains every answer, and in which no request comes before one that had ended when
 //! it began.
 //!

@@ -1,5 +1,5 @@
 //! C9, epochs: a node's ring epoch never falls, and each epoch has only one placement
-//! (`docs/protocol/reads-and-writes.md`, "Epochs").
+//! (`docs/design/ring.md`, "Epochs").
 
 use std::collections::{BTreeMap, HashMap};
 

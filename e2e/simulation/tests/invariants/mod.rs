@@ -20,7 +20,7 @@
 //! | [`epochs_never_fall`] | I25: a node's epoch never falls; I16, I24: an epoch has only one placement |
 //! | [`values_live_out_their_time`] | I26: a value's bytes are dropped only after its time to live |
 //!
-//! Where all other invariants are checked: `docs/simulation.md`.
+//! Where all other invariants are checked: `docs/development/simulation.md`.
 
 pub(crate) mod acknowledged_is_on_disk;
 mod clocks_never_shrink;

@@ -1,6 +1,6 @@
 //! Deliberate mistakes in the code, with the number of seeds within which the simulation must find each.
 //!
-//! With `cargo xtask simulate --mistakes` this prints the table of `docs/simulation.md`. `ANNULUS_MISTAKES` limits it
+//! `cargo xtask simulate --mistakes` prints these numbers. `ANNULUS_MISTAKES` limits it
 //! to the given mistakes, separated by commas.
 
 use std::time::Duration;
@@ -64,7 +64,7 @@ const MISTAKES: [(Mistake, Tuned, u64); 45] = [
     (Mistake::CutForgotten, Plan::short, 10),
 ];
 
-/// Mistakes that the first seed does not find, with a seed that once did. `make test` tries this seed first, because
+/// Mistakes that the first seed does not find, with a seed that once did. `make test-all` tries this seed first, because
 /// seeds that find nothing take longest.
 const FOUND_LATER: [(Mistake, u64); 8] = [
     (Mistake::FenceOnlyBefore, 7),

@@ -1,5 +1,5 @@
 //! Simulations of whole clusters in one thread from one seed: real node code under faults, checked while it runs and at
-//! its end. `docs/simulation.md` explains how to write a scenario and read a failure.
+//! its end. `docs/development/simulation.md` explains how to write a scenario and read a failure.
 //!
 //! | file | owns |
 //! |---|---|

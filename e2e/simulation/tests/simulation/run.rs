@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::broken::Broken;
 use crate::invariants::{Invariants, tree_is_of_data};
+use crate::judgement;
 use crate::simulation::api_server::{ApiServer, Tally};
 use crate::simulation::contenders::Contenders;
 use crate::simulation::faults::{Faults, learn_vnodes};
@@ -22,7 +23,7 @@ use crate::simulation::operator::Operators;
 use crate::simulation::plan::{Fault, Plan};
 use crate::simulation::wishes::Wishes;
 use crate::simulation::workload::{Arena, Client};
-use crate::simulation::{calm, convergence, judgement, minted, typed};
+use crate::simulation::{calm, convergence, minted, typed};
 
 /// Result of a simulation.
 #[derive(Debug)]

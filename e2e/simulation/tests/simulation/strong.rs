@@ -57,9 +57,9 @@ fn contested(seed: u64, faults: &[Fault]) -> Plan {
     }
 }
 
-/// Mistakes with ballots take many seeds to find, which `docs/simulation.md` lists.
+/// Mistakes with ballots take many seeds to find.
 #[test]
-#[ignore = "takes long: cargo test --workspace --test simulation -- --ignored ballots"]
+#[ignore = "takes long: cargo test --workspace --profile optimized --test simulation -- --ignored ballots"]
 fn mistakes_with_ballots_are_found() {
     const WAYS: [Fault; 4] = [
         Fault::OneWay,

@@ -1,5 +1,5 @@
 //! Two owners of three lose data at once. That is more than writes are promised to survive, but the ring must serve
-//! again, with all that the remaining disks have: by itself, or after what `docs/operations/running.md` asks of people.
+//! again, with all that the remaining disks have: by itself, or after what `docs/operations/recovery.md` asks of people.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Simulations of whole nodes as in production (gRPC to clients, gRPC between nodes, admin port) over a simulated TCP
 //! (turmoil), with simulated disks and clocks, in one thread from one seed. Slower than `tests/simulation`, but closer
-//! to production: connections really break, hang and come back. See `docs/simulation.md`.
+//! to production: connections really break, hang and come back. See `docs/development/simulation.md`.
 //!
 //! | file | owns |
 //! |---|---|

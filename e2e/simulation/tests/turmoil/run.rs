@@ -10,7 +10,9 @@ use tokio::time::sleep;
 
 use crate::broken::Broken;
 use crate::invariants::Invariants;
+use crate::judgement;
 use crate::turmoil::clients::{Arena, Client};
+use crate::turmoil::convergence;
 use crate::turmoil::faults::Faults;
 use crate::turmoil::machine::Machine;
 use crate::turmoil::operator::Operator;
@@ -18,7 +20,6 @@ use crate::turmoil::panics::{count_panics, no_panics};
 use crate::turmoil::plan::{Fault, Plan, REPLICAS};
 use crate::turmoil::still_clock::Still;
 use crate::turmoil::world::World;
-use crate::turmoil::{convergence, judgement};
 
 /// Result of a simulation.
 #[derive(Debug)]

@@ -13,7 +13,7 @@
 //! on its disk; it never returns to an older document.
 //!
 //! Leaves to others: how a change modifies the document (`keyspace`). The protocol for people:
-//! `docs/protocol/keyspaces.md`.
+//! `docs/design/ring.md`.
 
 mod driver;
 mod sealed;

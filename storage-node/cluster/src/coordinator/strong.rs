@@ -1,5 +1,5 @@
 //! Requests to `strong` keyspaces, in which a majority of a key's owners agrees on each change, ballot by ballot
-//! (`docs/protocol/strong.md`).
+//! (`docs/design/types.md`).
 //!
 //! | module | owns |
 //! |---|---|

@@ -18,7 +18,7 @@
 //!
 //! A hint is the full state of one key for one target node. A later hint for the same key replaces it. Hints are stored
 //! in the engine, and written by the partition's committer under the group's fsync
-//! (`docs/adr/0010-hints-in-the-engine.md`).
+//! (`docs/design/decisions.md`).
 //!
 //! Invariants:
 //! - an ordinary hint is optional: it may be dropped, and then its partition is marked as in need of repair at that

@@ -46,7 +46,7 @@ const LOAD_PAGE: ScanLimit = ScanLimit {
 };
 
 /// Most hints, and most of their bytes, in one delivery, unless a single hint is larger. The receiver merges a delivery
-/// as a whole, and clients' writes there wait for it (`docs/benchmarks.md`).
+/// as a whole, and clients' writes there wait for it.
 const DELIVERY_PAGE: ScanLimit = ScanLimit {
     entries: 64,
     bytes: 256 << 10,

@@ -20,7 +20,7 @@
 //! changes where requests go, never who owns what; a node of which nothing is known counts as alive.
 //!
 //! Leaves to others: the placement (`placement`), what is done for a node that is down (`hints`). The
-//! protocol for people: `docs/protocol/membership.md`.
+//! protocol for people: `docs/design/ring.md`.
 
 mod absence;
 mod driver;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use annulus_replica::config_fields as fields;
 use serde::Deserialize;
 
-/// Settings of gossip and failure detection. They must be the same on every node; `docs/protocol/membership.md`
-/// describes the effect of other values. They are validated where they are configured (`config`).
+/// Settings of gossip and failure detection. They must be the same on every node.
+/// They are validated where they are configured (`config`).
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GossipOptions {

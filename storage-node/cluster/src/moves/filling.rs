@@ -100,7 +100,7 @@ impl Moves {
 
     /// Checks that no running request relies on data that the replica lost. This also applies to a replica that takes
     /// the place of a lost one, if there are keyspaces whose owners agree by consensus (rule S5 of
-    /// `docs/protocol/strong.md`): its owners may still be asked to accept what only the lost one had.
+    /// `docs/design/types.md`): its owners may still be asked to accept what only the lost one had.
     fn check_quiet(
         &self,
         job: &Job,
@@ -124,7 +124,7 @@ impl Moves {
     }
 
     /// Notes how many bytes a source has, to show people the progress. If it is the leaver, the replica will keep its
-    /// promises (rule S12 of `docs/protocol/strong.md`).
+    /// promises (rule S12 of `docs/design/types.md`).
     fn note_source(
         &self,
         job: &Job,

@@ -1,7 +1,7 @@
 //! This node's part in moving partitions between nodes.
 //!
 //! The operator decides on moves, and the placement tells the stage of each. A node does what its placement asks of it,
-//! and reports the results ([`MoveReport`]). The stages, their order and the reasons are in `docs/protocol/moves.md`.
+//! and reports the results ([`MoveReport`]). The stages, their order and the reasons are in `docs/design/ring.md`.
 //!
 //! | module | owns |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Requests between the owners of a partition to remove tombstones, and the answers (`docs/protocol/deletes.md`). Also
+//! Requests between the owners of a partition to remove tombstones, and the answers (`docs/design/replication.md`). Also
 //! the request to forget what caches hold.
 //!
 //! Invariant: a request names at most [`MAX_TOMBSTONES`] tombstones, so that removing them never delays other work for

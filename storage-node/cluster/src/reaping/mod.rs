@@ -1,5 +1,5 @@
 //! Reaping: removes tombstones once nothing can bring the deleted keys back, and the bytes of expired values; deletes
-//! keys whose members are all removed. The rules, and why they are sufficient: `docs/protocol/deletes.md`.
+//! keys whose members are all removed. The rules, and why they are sufficient: `docs/design/replication.md`.
 //!
 //! | module | owns |
 //! |---|---|

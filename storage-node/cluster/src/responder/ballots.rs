@@ -1,4 +1,4 @@
-//! Answers requests about keys on whose value the owners agree by consensus (`docs/protocol/strong.md`).
+//! Answers requests about keys on whose value the owners agree by consensus (`docs/design/types.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Answers requests of other owners to remove tombstones (`docs/protocol/deletes.md`).
+//! Answers requests of other owners to remove tombstones (`docs/design/replication.md`).
 
 use annulus_causality::VnodeId;
 use annulus_proto::peer::v1::{

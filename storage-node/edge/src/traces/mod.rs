@@ -34,12 +34,15 @@ pub struct Parent {
 /// Span of a request that was answered.
 #[derive(Debug, Clone)]
 pub struct Span {
+    /// Kind of request.
     pub operation: Operation,
+    /// Name of the request's keyspace.
     pub keyspace: String,
     /// `ok`, `not_found` or the error code.
     pub outcome: &'static str,
     /// Time when the request was answered, in milliseconds since 1970.
     pub ended_ms: u64,
+    /// Duration of the request.
     pub took: Duration,
 }
 

@@ -1,6 +1,6 @@
 //! Rules for when tombstones and expired values may be removed, and the steps of their removal.
 //!
-//! This is the part of one replica in the protocol of `docs/protocol/deletes.md`. It confirms that it holds a
+//! This is the part of one replica in the protocol of `docs/design/replication.md`. It confirms that it holds a
 //! tombstone on disk; it removes one if nothing has changed since; it drops the bytes of expired values. The
 //! decisions are pure; the committer performs them.
 //!

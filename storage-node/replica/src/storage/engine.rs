@@ -294,7 +294,7 @@ pub struct EngineEstimates {
 }
 
 /// The error of a storage engine. After a failed [`Engine::write`] nobody knows what is on disk: the process must not
-/// acknowledge anything more, and must restart (`docs/protocol/durability.md`).
+/// acknowledge anything more, and must restart (`docs/design/storage.md`).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// Stored data is damaged. Retrying does not help: the replica must be rebuilt from others.

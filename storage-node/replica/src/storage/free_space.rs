@@ -1,7 +1,7 @@
 //! Measures the free space on the disk, and decides what the node must stop when it runs out.
 //!
 //! A full disk stops the log, and with it the node. So growth stops while there is still room for operations that
-//! free space: deletes, compactions, reads (`docs/protocol/durability.md`). The steps, by the share of free space: a
+//! free space: deletes, compactions, reads (`docs/design/storage.md`). The steps, by the share of free space: a
 //! warning; background work may not add data; clients' values are refused; a reserve file is deleted, so that deletes
 //! and compactions still find room. Each step ends by itself when space is free again.
 //!

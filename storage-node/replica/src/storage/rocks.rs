@@ -3,7 +3,7 @@
 //! Invariants: the write-ahead log is never disabled; a synced write is one `WriteBatch` with
 //! `sync = true`; `Resume()` is never called.
 //!
-//! Leaves to others: ending the process after a failed log write (`docs/protocol/durability.md`).
+//! Leaves to others: ending the process after a failed log write (`docs/design/storage.md`).
 //! RocksDB does not stay read-only if the disk was full: it resumes by itself once there is room.
 
 mod blobs;

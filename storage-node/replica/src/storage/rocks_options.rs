@@ -1,4 +1,4 @@
-//! The options of RocksDB, with reasons. `docs/protocol/durability.md` decides everything about the log.
+//! The options of RocksDB, with reasons. `docs/design/storage.md` decides everything about the log.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DBCompactionStyle,

@@ -24,7 +24,7 @@ use crate::turmoil::clients::Lines;
 use crate::turmoil::faults::Faults;
 use crate::turmoil::panics::no_panics;
 use crate::turmoil::plan::Plan;
-use crate::turmoil::{copies, judgement};
+use crate::{copies, judgement};
 
 /// Number of seeds in a normal test run; `ANNULUS_SITE_SEEDS` sets another number.
 const SEEDS: u64 = 3;

@@ -6,7 +6,7 @@
 //! has seen.
 //!
 //! Invariant: a request that is called new was not carried out before. If that can't be told, the answer says so
-//! (rule S7 of `docs/protocol/strong.md`).
+//! (rule S7 of `docs/design/types.md`).
 //!
 //! An owner that takes over a key can tell after half a second, the largest difference between two clocks; until then
 //! it refuses requests as `overloaded`. A retry whose condition does not hold is answered `unknown`, because the first

@@ -1,7 +1,7 @@
 //! Counts the owners' answers to the first step of a ballot, and to a read in one round: pure.
 //!
 //! While a partition moves, a majority means one of the old owners and one of the new (rule S3 of
-//! `docs/protocol/strong.md`).
+//! `docs/design/types.md`).
 //!
 //! Invariant: what is called settled was held by such a majority under one ballot.
 
