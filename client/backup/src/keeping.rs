@@ -218,9 +218,8 @@ mod tests {
         let mut manifest = Manifest::empty(id, cluster(""));
         manifest.lists = vec![ObjectName::of(&list)];
         store.put(&PartitionList::path(id, 0), list).await.unwrap();
-        let manifest = serde_json::to_vec(&manifest).unwrap();
         let path = Manifest::path(id);
-        store.put(&path, manifest.into()).await.unwrap();
+        store.put(&path, manifest.write().unwrap()).await.unwrap();
     }
 
     /// Returns a reading of all keyspaces of a backup.

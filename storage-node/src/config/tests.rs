@@ -301,8 +301,15 @@ fn the_reference_has_each_setting() {
         let nest = |inner, name| format!("{{{name}: {inner}}}");
         let yaml = section.iter().rev().fold("{zzz: 1}".to_owned(), nest);
         let refused = Config::parse(&yaml).unwrap_err().to_string();
-        let (_, expected) = refused.split_once("expected one of ").expect(&refused);
-        let known: BTreeSet<_> = expected.lines().next().unwrap().split(", ").collect();
+        let (_, expected) = refused.split_once(", expected ").expect(&refused);
+        let known: BTreeSet<_> = expected
+            .lines()
+            .next()
+            .unwrap()
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .collect();
         assert_eq!(documented, known, "the settings under {section:?}");
     }
 }

@@ -88,8 +88,8 @@ mod tests {
     fn a_link_that_names_code_needs_it_in_the_file() {
         let line =
             "[`Source::finding`](tidy.rs), [`findin`](tidy.rs), [findin](tidy.rs), [a](no.md)";
-        let folder = root().join("xtask/src");
-        let found = links(line).filter_map(|(text, target)| problem(&folder, text, target));
+        let page = root().join("xtask/src/page.md");
+        let found = links(line).filter_map(|(text, target)| problem(&page, text, target));
         let expected = [
             "`findin` is not in tidy.rs",
             "the link to `no.md` leads nowhere",
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_word_in_a_comment_is_no_code() {
-        let found = problem(&root().join("xtask/src"), "`violation`", "tidy.rs");
+        let found = problem(&root().join("xtask/src/page.md"), "`violation`", "tidy.rs");
         assert_eq!(found.as_deref(), Some("`violation` is not in tidy.rs"));
     }
 

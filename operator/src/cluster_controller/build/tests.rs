@@ -102,8 +102,11 @@ fn nodes_are_told_which_keyspaces_redis_clients_find() {
     let usual = built(&fixtures::cluster(3)).config;
     assert!(!usual.contains("redis"));
     let config = built(&example("all-fields.yaml")).config;
-    let databases = "redis:\n  databases:\n    0: types\n    1: locks\n";
-    assert!(config.contains(databases), "{config}");
+    let config: Value = serde_saphyr::from_str(&config).unwrap();
+    assert_eq!(
+        config["redis"],
+        json!({"databases": {"0": "types", "1": "locks"}})
+    );
 }
 
 #[test]

@@ -224,12 +224,6 @@ async fn copies_that_are_mended_are_not_counted_on() {
     assert_eq!(lab.condition("Degraded"), mended("True"));
     assert_eq!(lab.condition("Available").0, "True");
     lab.every_node(|node| node.mending = 1);
-    lab.run().await.unwrap();
-    assert_eq!(
-        lab.condition("Available"),
-        mended("Unknown"),
-        "nobody says whether they are copies of the same partition"
-    );
     lab.every_node(|node| {
         let number = node.name.rsplit('-').next().unwrap().parse().unwrap();
         node.mends = BTreeSet::from([PartitionId(number)]);

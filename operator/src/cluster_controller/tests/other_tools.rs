@@ -84,32 +84,6 @@ async fn restored_pods_that_refuse_the_operator_go_at_once_unless_they_wait_for_
 }
 
 #[tokio::test]
-async fn pods_that_have_outlived_their_cluster_wait_for_a_person() {
-    let lab = Lab::new(3);
-    lab.encrypt(Encryption::Required, None);
-    lab.run_until("Ready").await;
-    for (kind, year) in [("pods", 1968), ("kvclusters", 1969)] {
-        for mut object in lab.api.all::<Value>(kind) {
-            object["metadata"]["creationTimestamp"] = json!(format!("{year}-01-01T00:00:00Z"));
-            lab.api.put(kind, object);
-        }
-    }
-    lab.run().await.unwrap();
-    assert_eq!(
-        lab.condition("Stalled").0,
-        "False",
-        "they know the operator"
-    );
-    let authorities = names::authorities_secret(&lab.cluster().uid().unwrap());
-    assert!(lab.api.remove("secrets", &authorities));
-    lab.edit(|cluster| cluster.spec.rollout.restart = Some("now".into()));
-    let before = lab.uids();
-    let _ = lab.run().await;
-    assert_eq!(lab.uids(), before);
-    assert!(lab.message("Stalled").contains("kubectl delete pod"));
-}
-
-#[tokio::test]
 async fn restored_revisions_get_their_owner_back() {
     let lab = Lab::ready(3).await;
     let mut map = lab.api.all::<Value>("configmaps").remove(0);

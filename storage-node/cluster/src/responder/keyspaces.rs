@@ -12,7 +12,10 @@ use crate::agreement::Agreement;
 
 impl Responder {
     pub(super) async fn share_keyspaces(&self, shared: ShareKeyspaces) -> Answer {
-        let document = self.agreement()?.shared(shared).await?;
+        let document = match &self.0.agreement {
+            Some(agreement) => agreement.shared(shared).await?,
+            None => None,
+        };
         Ok(reply::Body::ShareKeyspaces(ShareKeyspacesReply {
             document,
         }))
