@@ -67,6 +67,7 @@ impl Target {
             context: VersionVector::new(),
             ttl: None,
             request_id: None,
+            retry_since_ms: None,
             deadline: self.clock.now() + Duration::from_secs(60),
             fence: RingEpoch::FIRST,
         };

@@ -14,6 +14,7 @@ mod crash_recovery;
 mod dev_process;
 mod dev_ring;
 mod forgetful_path;
+mod hanging_nodes;
 mod locks;
 mod readme;
 mod secure_ring;

@@ -148,6 +148,12 @@ pub enum MintError {
         "another write of this key had the same request id: give each write its own, and only its retries the same"
     )]
     RequestIdUsed,
+    /// The write is a retry, and the key [may have forgotten](KeyState::may_have_forgotten) its first try.
+    #[error(
+        "the key was written so often since the first try of this request, or so much later, that nobody knows \
+         whether that one was made; read the key, and decide again"
+    )]
+    FirstTryForgotten,
     /// The keyspace uses ballots, so no vnode may write alone.
     #[error("the key's owners agree on its value by ballots; none of them writes it alone")]
     NeedsBallot,

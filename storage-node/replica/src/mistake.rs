@@ -39,6 +39,8 @@ pub enum Mistake {
     FailedSyncIgnored,
     /// A retried write becomes a second event.
     RetryMintsAgain,
+    /// After a lost answer, a coordinator hands a write to the next owner as if it were new.
+    SecondTryIsNew,
     /// A vnode uses one counter for all its keys.
     OneCounterForVnode,
     /// A merged state loses its expiry.

@@ -92,6 +92,7 @@ impl TestNode {
             context: VersionVector::new(),
             ttl: None,
             request_id: None,
+            retry_since_ms: None,
             deadline: self.clock.now() + Duration::from_secs(60),
             fence: EPOCH,
         };

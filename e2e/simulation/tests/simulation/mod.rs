@@ -20,6 +20,7 @@
 //! | `damaged_source`, `replaced`, `two_losses` | tests of a lost copy beside damage, a cut, or a second loss |
 //! | `many_copies` | tests of two lost disks at once among four or five copies |
 //! | `unrecognised_disks` | tests of older disks that serve while the node that knows better is cut off |
+//! | `lost_answers` | tests that a write takes effect once although its owner's answer is lost |
 //! | `partial_cut` | tests of two owners that do not reach each other |
 //! | [`gossip`] | gossip alone, for a day or in large rings |
 //! | [`slow_disks`] | tests that nodes find out which disk is slow |
@@ -38,6 +39,7 @@ mod faults;
 mod gossip;
 mod hung_disk;
 mod losses;
+mod lost_answers;
 mod many;
 mod many_copies;
 mod minted;

@@ -165,7 +165,8 @@ mod tests {
             write_quorum: Quorum::exactly(2),
             read_quorum: Quorum::exactly(2),
             request_id,
-            first_tried_ms: None,
+            first_tried_ms: 0,
+            is_retry: false,
             sloppy: false,
         }
     }

@@ -19,6 +19,7 @@ use super::delete_target::DeleteTarget;
 use super::get::{Read, context_not_reached};
 use super::owners::{are_up, too_few};
 use super::replicate::Replication;
+use super::write::first_try_forgotten;
 use super::{Coordinator, RoundError};
 use crate::peer::{Quorum, QuorumWrite, Reachability, Written};
 
@@ -90,6 +91,7 @@ impl Coordinator {
             context: write.context.clone(),
             ttl: write.ttl,
             request_id: Some(write.request_id),
+            retry_since_ms: write.retry_since_ms(),
             deadline: job.deadline,
             fence: job.placement.epoch(),
         };
@@ -101,7 +103,10 @@ impl Coordinator {
             }
             first => first,
         };
-        minted.map_err(|error| RoundError::of_change(error, &job.placement))
+        minted.map_err(|error| match error {
+            ReplicaError::NotMinted(MintError::FirstTryForgotten) => first_try_forgotten().into(),
+            error => RoundError::of_change(error, &job.placement),
+        })
     }
 
     /// Reads a state that covers the write's context, and merges it into this node's copy.

@@ -1,17 +1,20 @@
 //! Writes and deletes of clients: an owner of the key is asked to make them.
 //!
-//! For a retry with `tried_ms`, the key is first read at the keyspace's level, but from a majority if the write needs
-//! one. Where the last writer wins, the retry is checked again before the next owner is asked after a lost answer. A
-//! first try is not, because busy keys would otherwise refuse their writes whenever an owner fails.
+//! Invariant: a retry is never made if the key may have forgotten its first try. Each write is dated when it arrives, or
+//! by its client's `tried_ms`. Before a retry, the client's or this node's own after a lost answer, a quorum is asked for
+//! the first try; the owner that mints looks once more, in the committer's turn.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use annulus_causality::{Dot, HlcStamp, KeyState, MAX_SKEW_MS, RequestId, VersionVector};
+use annulus_causality::{
+    Dot, HlcStamp, KeyState, MAX_SKEW_MS, MintError, RequestId, VersionVector,
+};
 use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, RequestError};
 use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
+use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, version_at, version_of};
 use annulus_ring::Placement;
 use tokio::time::Instant;
@@ -84,7 +87,8 @@ impl Coordinator {
             context: with_first_try(request.context, first_try, keyspace),
             ttl: request.ttl,
             request_id: request.request_id.unwrap_or_else(|| self.draw_request_id()),
-            first_tried_ms,
+            first_tried_ms: first_tried_ms.unwrap_or_else(|| self.0.clock.known_ms().unwrap_or(0)),
+            is_retry: first_tried_ms.is_some(),
             sloppy: request.sloppy,
         };
         let key = (keyspace, &write.key);
@@ -143,7 +147,7 @@ impl Coordinator {
         let read = asks_more.then_some(Consistency::Quorum);
         let get = Get::new(&keyspace.name, &request.key, read, request.deadline);
         let state = self.get(get).await?.state;
-        find_first_try(&state, id, Some(since_ms))
+        find_first_try(&state, id, since_ms)
     }
 
     /// Refuses to acknowledge a backdated write that has lost to another one, which may be the earlier of the two.
@@ -171,23 +175,26 @@ impl Coordinator {
         is_again: bool,
         deadline: Instant,
     ) -> Result<Cow<'a, QuorumWrite>, RequestError> {
-        if !is_again {
+        if !is_again || mistake::is_made(Mistake::SecondTryIsNew) {
             return Ok(Cow::Borrowed(write));
         }
         let keyspace = self.0.keyspaces.of_bytes(&write.keyspace)?;
-        if keyspace.conflict != ConflictPolicy::Lww || keyspace.is_cache() {
+        if keyspace.is_cache() {
             return Ok(Cow::Borrowed(write));
         }
+        let retry = QuorumWrite {
+            is_retry: true,
+            ..write.clone()
+        };
         let now = self.0.clock.now();
         let half = now + deadline.saturating_duration_since(now) / 2;
         // The owner that was asked before may hang. In keyspaces whose reads ask all owners, the write would fail, too.
         let get = Get::new(&write.keyspace, &write.key, Some(Consistency::Quorum), half);
         let owners = usize::from(self.0.placement.require()?.replication_factor().get());
         let found = match Box::pin(self.get(get)).await {
-            Err(_) if needs_no_quorum(write, owners) => return Ok(Cow::Borrowed(write)),
+            Err(_) if needs_no_quorum(write, owners) => return Ok(Cow::Owned(retry)),
             found => found?,
         };
-        // The key may have forgotten a client's first try while the answer was waited for.
         let first_try = find_first_try(&found.state, write.request_id, write.first_tried_ms)?;
         // This many owners are asked for what the next one lacks. For a delete, they also say whether the key existed.
         let read_quorum = if write.value.is_some() {
@@ -198,7 +205,7 @@ impl Coordinator {
         Ok(Cow::Owned(QuorumWrite {
             context: with_first_try(write.context.clone(), first_try, &keyspace),
             read_quorum,
-            ..write.clone()
+            ..retry
         }))
     }
 
@@ -212,21 +219,27 @@ impl Coordinator {
     }
 }
 
-/// Returns the event of a request's first try, if there is one. `since_ms`: as [`QuorumWrite::first_tried_ms`].
+/// Returns the event of a request's first try, which began at `since_ms`, if there is one.
 ///
-/// Refuses a client's retry if the key may have forgotten the first try. It would be taken for a new write, and replace
-/// newer ones.
+/// Refuses the retry if the key may have forgotten the first try. It would be taken for a new write, and replace newer
+/// ones.
 fn find_first_try(
     state: &KeyState,
     id: RequestId,
-    since_ms: Option<u64>,
+    since_ms: u64,
 ) -> Result<Option<Dot>, RequestError> {
-    if !since_ms.is_some_and(|since_ms| state.may_have_forgotten(id, since_ms)) {
-        return Ok(state.known_request(id));
+    if state.may_have_forgotten(id, since_ms) {
+        return Err(first_try_forgotten());
     }
-    let message = "the key was written so often since the first try of this request, or so much later, that nobody \
-                   knows whether that one was made; read the key, and decide again";
-    Err(RequestError::unknown(ErrorCode::Conflict, message))
+    Ok(state.known_request(id))
+}
+
+/// Returns the error of a retry whose first try the key may have forgotten.
+pub(super) fn first_try_forgotten() -> RequestError {
+    RequestError::unknown(
+        ErrorCode::Conflict,
+        MintError::FirstTryForgotten.to_string(),
+    )
 }
 
 /// Whether a retry was answered with a stamp from before its first try began.

@@ -395,6 +395,7 @@ impl Peer<'_> {
             request_client: write.request_id.client,
             request_sequence: write.request_id.sequence,
             sloppy: write.sloppy,
+            retry_since_ms: write.retry_since_ms(),
         });
         let reply = self.ask(body, reply_of!(Write)).await?;
         Ok(Written {

@@ -25,11 +25,19 @@ pub struct QuorumWrite {
     pub read_quorum: Quorum,
     /// The client's identifier of the write, which is the same for retries.
     pub request_id: RequestId,
-    /// Wall time of the client's first try, in milliseconds since 1970; `None` if this is no retry. It is not sent to
-    /// other nodes.
-    pub first_tried_ms: Option<u64>,
+    /// Wall time of the first try, the client's or this one, in milliseconds since 1970; 0 if it is not known.
+    pub first_tried_ms: u64,
+    /// Whether an earlier try, the client's or the coordinator's, may have been made.
+    pub is_retry: bool,
     /// Whether fallback nodes may stand in for owners that are down (a sloppy quorum).
     pub sloppy: bool,
+}
+
+impl QuorumWrite {
+    /// Returns the time of the first try if this is a retry.
+    pub fn retry_since_ms(&self) -> Option<u64> {
+        self.is_retry.then_some(self.first_tried_ms)
+    }
 }
 
 /// Answer to a successful write or delete.

@@ -402,7 +402,8 @@ impl Admitted<'_> {
                 client: write.request_client,
                 sequence: write.request_sequence,
             },
-            first_tried_ms: None,
+            first_tried_ms: write.retry_since_ms.unwrap_or(0),
+            is_retry: write.retry_since_ms.is_some(),
             sloppy: write.sloppy,
         };
         let coordinator = &self.node.coordinator;

@@ -157,9 +157,11 @@ impl ReplicaError {
             Self::StaleEpoch { .. } => ErrorCode::StaleEpoch,
             Self::Overloaded { .. } => ErrorCode::Overloaded,
             Self::DeadlinePassed => ErrorCode::Timeout,
-            Self::NotMinted(MintError::SiblingLimit { .. } | MintError::ContextAhead) => {
-                ErrorCode::Conflict
-            }
+            Self::NotMinted(
+                MintError::SiblingLimit { .. }
+                | MintError::ContextAhead
+                | MintError::FirstTryForgotten,
+            ) => ErrorCode::Conflict,
             Self::DiskFull
             | Self::Engine(EngineError::NoSpace { .. })
             | Self::LogFailed(EngineError::NoSpace { .. }) => ErrorCode::DiskFull,

@@ -78,6 +78,8 @@ pub struct Write {
     pub ttl: Option<TimeToLive>,
     /// The client's id for the write, the same for each retry.
     pub request_id: Option<RequestId>,
+    /// Wall time of an earlier try that may have been made, in milliseconds since 1970; `None` if there was none.
+    pub retry_since_ms: Option<u64>,
     /// When the caller stops waiting; the write is not started after that.
     pub deadline: Instant,
     /// The ring epoch under which the write was admitted.

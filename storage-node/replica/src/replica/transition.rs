@@ -43,6 +43,11 @@ pub(super) fn write(
     local: Option<&KeyState>,
     write: &Write,
 ) -> Result<Transition, ReplicaError> {
+    if let (Some(local), Some(id), Some(since_ms)) = (local, write.request_id, write.retry_since_ms)
+        && local.may_have_forgotten(id, since_ms)
+    {
+        return Err(ReplicaError::NotMinted(MintError::FirstTryForgotten));
+    }
     let stamp = next_stamp(now_ms, local.and_then(KeyState::max_stamp));
     let new = new_write(write, stamp, now_ms);
     let local = local.filter(|local| {

@@ -50,6 +50,7 @@ impl Copy {
             context: VersionVector::new(),
             ttl: None,
             request_id: None,
+            retry_since_ms: None,
             deadline: SystemClock.now() + PATIENCE,
             fence: RingEpoch::FIRST,
         };

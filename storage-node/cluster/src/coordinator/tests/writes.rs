@@ -341,7 +341,8 @@ fn first_write(ask: &Ask, read_quorum: usize) -> QuorumWrite {
         write_quorum: Quorum::exactly(2),
         read_quorum: Quorum::exactly(read_quorum),
         request_id: ask.clone().id(1).request_id.unwrap(),
-        first_tried_ms: None,
+        first_tried_ms: SystemClock.wall_ms(),
+        is_retry: false,
         sloppy: false,
     }
 }
@@ -501,6 +502,31 @@ async fn a_retry_that_is_forgotten_while_an_answer_is_lost_changes_nothing() {
         verdict(&late.unwrap_err()),
         (ErrorCode::Conflict, Outcome::Unknown)
     );
+}
+
+#[tokio::test]
+async fn an_owner_refuses_a_retry_whose_first_try_it_may_have_forgotten() {
+    let cluster = Cluster::start(3).await;
+    let (node, ask) = (&cluster.nodes[0], Ask::key("k").lww().w("all"));
+    let retry = QuorumWrite {
+        is_retry: true,
+        ..first_write(&ask, 2)
+    };
+    node.put(&ask.clone().id(1), "first").await.unwrap();
+    for sequence in 2..10 {
+        node.put(&ask.clone().id(sequence), "new").await.unwrap();
+    }
+    // As if these had come after the coordinator's read.
+    let (epoch, deadline) = (
+        cluster.placement(1).epoch(),
+        SystemClock.now() + ask.timeout,
+    );
+    let peer = node.parts.peers.to(cluster.nodes[1].id, epoch, deadline);
+    let Err(crate::peer::PeerFailure::Refused(error)) = peer.write(&retry).await else {
+        panic!("it was not refused");
+    };
+    assert_eq!(verdict(&error), (ErrorCode::Conflict, Outcome::Unknown));
+    assert_eq!(node.values(&ask).await, ["new"]);
 }
 
 #[tokio::test]

@@ -24,6 +24,7 @@ impl Replica {
                 context: VersionVector::new(),
                 ttl: None,
                 request_id: None,
+                retry_since_ms: None,
                 deadline,
                 fence,
             };

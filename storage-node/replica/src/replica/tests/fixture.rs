@@ -315,6 +315,7 @@ pub(super) fn write(address: &KeyAddress, value: &'static str) -> Write {
         context: VersionVector::new(),
         ttl: None,
         request_id: None,
+        retry_since_ms: None,
         deadline: soon(),
         fence: EPOCH,
     }

@@ -1,0 +1,111 @@
+//! An owner makes a write, and its answer to the coordinator is lost while others replace the value. The coordinator's
+//! second try must not bring that value back, however many writes have followed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_causality::RECENT_REQUESTS_MAX;
+use annulus_node::simulation::{Mistake, SimNode, Terms, Way};
+use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome};
+use annulus_ring::NodeIndex;
+use bytes::Bytes;
+use futures::future::join;
+use tokio::time::sleep;
+
+use crate::simulation::plan::Plan;
+use crate::simulation::run::{arena, begin, in_simulation};
+
+/// Returns the values that the key has in the end, after `newer` writes that each replace what a read shows.
+fn values_after(keyspace: &KeyspaceName, newer: usize, mistake: Option<Mistake>) -> Vec<Bytes> {
+    let plan = Plan {
+        nodes: 4,
+        ..Plan::three_at_rest(mistake)
+    };
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(Duration::from_secs(30)).await;
+        let (cluster, key) = (&arena.cluster, Key::new("k").unwrap());
+        let placement = cluster.layout().current();
+        let (partition, stored) = cluster.layout().stored(keyspace, &key);
+        let owners = placement.owners(partition);
+        let node = |index| cluster.node(placement.node(index).id);
+        let stranger = (0..4).map(NodeIndex).find(|it| !owners.contains(it));
+        let coordinator = node(stranger.unwrap());
+        let terms = Terms {
+            timeout: Duration::from_secs(4),
+            ..Terms::default()
+        };
+        let answers = |way| {
+            for owner in owners {
+                cluster
+                    .network()
+                    .set_way(node(*owner).id(), coordinator.id(), way);
+            }
+        };
+        answers(Way::Cut);
+        let (first, reader) = (
+            coordinator.put(keyspace, &key, "first".into(), &terms),
+            node(owners[1]),
+        );
+        let read = async || reader.get(keyspace, &key, &terms).await.unwrap().state;
+        let others = async {
+            let has_it =
+                |node: &Arc<SimNode>| matches!(node.disk().durable_state(&stored), Ok(Some(_)));
+            while !cluster.nodes().iter().any(has_it) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            // The coordinator pauses until the others have written.
+            cluster.set_stalled(coordinator, true);
+            sleep(Duration::from_millis(300)).await;
+            assert_eq!(read().await.siblings().len(), 1, "the first try was made");
+            for _ in 0..newer {
+                let terms = Terms {
+                    context: read().await.context(),
+                    ..terms.clone()
+                };
+                reader
+                    .put(keyspace, &key, "newer".into(), &terms)
+                    .await
+                    .unwrap();
+            }
+            cluster.set_stalled(coordinator, false);
+            sleep(Duration::from_millis(1)).await; // the answer that has waited gets lost
+            answers(Way::Open);
+        };
+        let (written, ()) = join(first, others).await;
+        let is_forgotten = newer >= RECENT_REQUESTS_MAX && mistake.is_none();
+        let refusal = written.err().map(|error| (error.code, error.outcome));
+        assert_eq!(
+            refusal,
+            is_forgotten.then_some((ErrorCode::Conflict, Outcome::Unknown)),
+            "{keyspace}, {newer} writes"
+        );
+        let state = read().await;
+        state
+            .live(0)
+            .filter_map(|sibling| sibling.value(0).cloned())
+            .collect()
+    })
+}
+
+#[test]
+fn a_write_whose_answer_is_lost_takes_effect_once() {
+    for keyspace in [KeyspaceName::data(), KeyspaceName::kv()] {
+        for newer in [1, 7, 8, 9] {
+            assert_eq!(
+                values_after(&keyspace, newer, None),
+                ["newer"],
+                "{keyspace}, {newer} writes"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_second_try_without_a_date_is_found() {
+    for keyspace in [KeyspaceName::data(), KeyspaceName::kv()] {
+        let values = values_after(&keyspace, 9, Some(Mistake::SecondTryIsNew));
+        assert!(values.contains(&"first".into()), "{keyspace}: {values:?}");
+    }
+}
