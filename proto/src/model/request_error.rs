@@ -26,6 +26,15 @@ pub struct RequestError {
 }
 
 impl RequestError {
+    /// Returns the HTTP status. Libraries and proxies repeat a request after 503 and 429 by themselves, so a request that
+    /// may have had an effect gets 504 instead.
+    pub fn http_status(&self) -> u16 {
+        match (self.code.http_status(), self.outcome) {
+            (429 | 503, Outcome::Unknown) => 504,
+            (status, _) => status,
+        }
+    }
+
     /// Returns the error of a request that had no effect.
     pub fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {

@@ -60,8 +60,8 @@ impl IntoResponse for HttpError {
 /// Sets the status for an error, `retry-after` in whole seconds if there is advice, and `www-authenticate` if the
 /// client must log in.
 pub(super) fn with_status(error: &RequestError, mut response: Response) -> Response {
-    *response.status_mut() = StatusCode::from_u16(error.code.http_status())
-        .expect("the table of codes holds HTTP statuses");
+    *response.status_mut() =
+        StatusCode::from_u16(error.http_status()).expect("the table of codes holds HTTP statuses");
     if error.code == ErrorCode::Unauthenticated {
         let way = HeaderValue::from_static("Basic realm=\"annulus\"");
         response.headers_mut().insert(WWW_AUTHENTICATE, way);
@@ -112,6 +112,16 @@ mod tests {
             let response = HttpError(error).into_response();
             assert_eq!(response.status(), 429);
             assert_eq!(response.headers()[RETRY_AFTER], seconds);
+        }
+    }
+
+    #[test]
+    fn no_status_invites_a_retry_of_what_may_have_happened() {
+        for code in ErrorCode::ALL {
+            let status = HttpError(RequestError::unknown(*code, "x"))
+                .into_response()
+                .status();
+            assert!(![429, 503].contains(&status.as_u16()), "{code}");
         }
     }
 
