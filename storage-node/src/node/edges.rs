@@ -10,6 +10,7 @@ use annulus_cluster::responder::Responder;
 use annulus_replica::clock::Clock as _;
 use annulus_replica::watched::Watched;
 use annulus_tls::{Certificates, ClientCertificate};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 use tonic_health::ServingStatus;
@@ -146,8 +147,10 @@ impl Edges {
         node.tasks.until_stopped(lately.follow(node.clock.clone()));
         let reporter = HealthReporter::new();
         let health = HealthService::from_health_reporter(reporter.clone());
-        let following = follow_phase(sources.clone(), core.vouches, phase.clone(), reporter);
+        let following = follow_phase(sources.clone(), core.vouches, phase.clone());
         node.tasks.until_stopped(following);
+        let reporting = report_health(sources.clone(), phase.subscribe(), reporter);
+        node.tasks.until_stopped(reporting);
         if core.takes_part {
             serve_peers(listeners.peer, core.responder, sources, config);
         }
@@ -316,12 +319,10 @@ fn serve_peers(listener: Listener, responder: Responder, sources: &Sources, conf
 }
 
 /// Lets the node serve once it has a placement of this cluster, vouches for its disk and knows the keyspaces.
-/// Reports each change to the gRPC health service.
 async fn follow_phase(
     sources: Arc<Sources>,
     vouching: Arc<Watched<bool>>,
     phase: Arc<PhaseSetter>,
-    health: HealthReporter,
 ) {
     let (node, mut phases) = (&sources.node, phase.subscribe());
     loop {
@@ -334,21 +335,37 @@ async fn follow_phase(
                 phase.set(Phase::Serving);
             }
         }
-        let status = match phase.get() {
-            Phase::Serving => ServingStatus::Serving,
-            Phase::WaitingForPlacement | Phase::Draining { .. } | Phase::OtherRing => {
-                ServingStatus::NotServing
-            }
-        };
-        for service in grpc::SERVICES.into_iter().chain([""]) {
-            health.set_service_status(service, status).await;
-        }
         tokio::select! {
             biased;
             changed = phases.changed() => if changed.is_err() { return },
             () = node.placement.epoch_after(seen) => {}
             _ = vouching.wait_for(|vouches| vouches), if !vouches => {}
             () = node.keyspaces.version_after(0), if !knows => {}
+        }
+    }
+}
+
+/// Has the gRPC health service say what `/readyz` says.
+async fn report_health(
+    sources: Arc<Sources>,
+    mut phases: watch::Receiver<Phase>,
+    health: HealthReporter,
+) {
+    /// Disks, clocks and connections announce no change, so they are polled.
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
+    let mut reported = None;
+    loop {
+        let status = match sources.why_not_ready() {
+            None => ServingStatus::Serving,
+            Some(_) => ServingStatus::NotServing,
+        };
+        if reported.replace(status) != Some(status) {
+            for service in grpc::SERVICES.into_iter().chain([""]) {
+                health.set_service_status(service, status).await;
+            }
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(POLL_INTERVAL, phases.changed()).await {
+            return;
         }
     }
 }

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::clocks::Clocks;
 use crate::cluster::until;
+use crate::status::health_at;
 use crate::trio::Trio;
 
 const VICTIM: usize = 2;
@@ -27,6 +29,8 @@ async fn a_node_whose_disk_hangs_is_not_ready_and_holds_up_no_write_of_others() 
         trio.probe(VICTIM, "readyz").await == Some(503)
     };
     until(not_ready).await;
+    let health = async || health_at(trio.addresses(VICTIM).grpc, "").await;
+    until(async || health().await == ServingStatus::NotServing).await;
     // Once the others know, they no longer wait for it, although it is the first owner of a third of all keys.
     let are_quick = async || {
         let mut all = true;
@@ -40,5 +44,6 @@ async fn a_node_whose_disk_hangs_is_not_ready_and_holds_up_no_write_of_others() 
     until(are_quick).await;
     trio.hang_disk(VICTIM, false);
     trio.until_answers(VICTIM, "readyz").await;
+    until(async || health().await == ServingStatus::Serving).await;
     until(async || trio.put(VICTIM, "k", "after", "all").await).await;
 }

@@ -33,7 +33,11 @@ async fn connect(address: SocketAddr) -> Channel {
 }
 
 async fn health(node: &Node, service: &str) -> ServingStatus {
-    let mut client = HealthClient::new(connect(node.addresses().grpc).await);
+    health_at(node.addresses().grpc, service).await
+}
+
+pub(crate) async fn health_at(grpc: std::net::SocketAddr, service: &str) -> ServingStatus {
+    let mut client = HealthClient::new(connect(grpc).await);
     let request = HealthCheckRequest {
         service: service.to_owned(),
     };

@@ -34,25 +34,30 @@ async fn scrape(State(sources): State<Arc<Sources>>) -> Response {
     }
 }
 
-/// Answers `/readyz`: a node is ready while it serves.
-///
-/// A node is not ready while it drains, its clock is wrong, its disk hangs, or it is cut off from nodes that serve.
-/// `/livez` needs no check: a node whose storage failed has ended.
+/// Answers `/readyz`. `/livez` needs no check: a node whose storage failed has ended.
 async fn ready(State(sources): State<Arc<Sources>>) -> Response {
-    let not_ready =
-        |why: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
-    if sources.node.replica.disk_hangs() {
-        return not_ready("the disk does not answer");
+    match sources.why_not_ready() {
+        None => "ok\n".into_response(),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
-    let peers = sources.transport.peers();
-    let connected = peers.into_iter().map(|(_, connected)| connected);
-    if sources.withheld.applies(connected, sources.now()) {
-        return not_ready("this node reaches no other, and others serve");
-    }
-    match (sources.phase(), sources.clock_problem()) {
-        (Phase::Serving, None) => "ok\n".into_response(),
-        (Phase::Serving, Some(doubt)) => not_ready(&doubt.to_string()),
-        (phase, _) => not_ready(phase.as_str()),
+}
+
+impl Sources {
+    /// Returns why clients should use another node; `None` if this one is ready. `/readyz` and gRPC's health service
+    /// both say this.
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        if self.node.replica.disk_hangs() {
+            return Some("the disk does not answer".to_owned());
+        }
+        let peers = self.transport.peers();
+        let connected = peers.into_iter().map(|(_, connected)| connected);
+        if self.withheld.applies(connected, self.now()) {
+            return Some("this node reaches no other, and others serve".to_owned());
+        }
+        match self.phase() {
+            Phase::Serving => self.clock_problem().map(|doubt| doubt.to_string()),
+            phase => Some(phase.as_str().to_owned()),
+        }
     }
 }
 
