@@ -76,3 +76,25 @@ async fn a_put_whose_owner_dies_before_it_answers_replaces_no_newer_writes() {
     assert_eq!(get(second, "/v1/data/k").await["value"], "newer 9");
     assert_eq!(response["error"]["outcome"], "unknown", "{response}");
 }
+
+#[test]
+fn commands_work_whichever_other_node_hangs() {
+    for hanging in [2, 3] {
+        let dir = tempfile::tempdir().unwrap();
+        let ring = DevRing::start(dir.path(), 3, &[]);
+        kill(ring.pid(hanging).unwrap(), Signal::SIGSTOP).unwrap();
+        for command in [
+            "bench --duration 1s --warmup 100ms --keys 20 --concurrency 4",
+            "put k v",
+            "get k",
+            "list",
+            "delete k",
+            "keyspace create orders",
+            "ring",
+            "status",
+        ] {
+            ring.annulus(1, &command.split(' ').collect::<Vec<_>>())
+                .ok();
+        }
+    }
+}

@@ -233,7 +233,8 @@ pub(crate) async fn run(
 ) -> anyhow::Result<Exit> {
     command.check().map_err(UsageError)?;
     let client = connect(connection, &command).await?;
-    let ring = client.ring().await?;
+    // Not by that client: it could give all its time to a node that hangs.
+    let ring = connection.client().await?.ring().await?;
     let cpu = ServerCpu::new(&ring)?;
     let job = Arc::new(Job::new(command, client));
     let mut signals = Signals::new().context("listen to signals")?;

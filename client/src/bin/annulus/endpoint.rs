@@ -4,6 +4,7 @@ use std::iter::{once, once_with};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tokio::io::{self, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -142,17 +143,40 @@ impl Usual {
 
     async fn among(&self, clusters: impl Iterator<Item = Vec<String>>) -> Option<String> {
         if let Some(nodes) = self.found.get() {
-            let listening = first_listening(nodes.iter().cloned()).await;
+            let listening = best_of(nodes).await;
             return listening.or_else(|| nodes.first().cloned());
         }
         for nodes in clusters {
-            if let Some(listening) = first_listening(nodes.iter().cloned()).await {
+            if let Some(listening) = best_of(&nodes).await {
                 self.found.get_or_init(|| nodes);
                 return Some(listening);
             }
         }
         None
     }
+}
+
+/// Returns the first of a cluster's nodes whose process runs, or else the first that accepts connections.
+async fn best_of(nodes: &[String]) -> Option<String> {
+    if nodes.len() > 1 {
+        for node in nodes {
+            if hangs_up(node).await {
+                return Some(node.clone());
+            }
+        }
+    }
+    first_listening(nodes.iter().cloned()).await
+}
+
+/// Returns whether the other side ends a connection that this side has ended. The kernel accepts connections for a
+/// process that hangs, but does not end them.
+async fn hangs_up(address: &str) -> bool {
+    let probe = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.shutdown().await?;
+        io::copy(&mut stream, &mut io::sink()).await
+    };
+    matches!(timeout(CONNECT_TIMEOUT, probe).await, Ok(Ok(_)))
 }
 
 /// Returns the first address that accepts connections.
@@ -240,6 +264,15 @@ mod tests {
         assert_eq!(first([&one, &other]).await, Some(one));
         assert_eq!(first([NOBODY, &other]).await, Some(other));
         assert_eq!(first([NOBODY, "127.0.0.1:2"]).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_node_that_hangs_is_passed_over() {
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (hanging, running) = (listen().await, listen().await);
+        let nodes = [&hanging, &running].map(|it| it.local_addr().unwrap().to_string());
+        let (found, _) = tokio::join!(best_of(&nodes), async { running.accept().await.map(drop) });
+        assert_eq!(found.as_ref(), Some(&nodes[1]));
     }
 
     #[tokio::test]
