@@ -97,7 +97,7 @@ pub(crate) fn run(parts: &[Part], test_build: bool, against: Option<&Path>) -> R
     }
     parts.iter().try_for_each(|part| part.check_tool())?;
     let (mut build, folder) = if test_build {
-        (optimized::build(), optimized::PROFILE)
+        (optimized::build(), optimized::FOLDER)
     } else {
         let mut build = cargo(&["build", "--release", "--workspace", "--locked"]);
         build.args(["--bin", "annulus", "--bin", "annulus-node"]);

@@ -37,7 +37,7 @@ pub(crate) fn build_images() -> Result<()> {
     // Cargo builds the programs of each package whose tests are asked for.
     execute(nextest::build().args(["--test", "scenarios"]))?;
     execute(&mut kubernetes())?;
-    execute(&mut script("image", &["--profile", optimized::PROFILE]))
+    execute(&mut script("image", &["--profile", optimized::FOLDER]))
 }
 
 /// Fails with the reason if this machine can't build images.

@@ -32,15 +32,24 @@ pub(crate) fn rest(without_cluster: bool) -> Result<()> {
         lab::requirements().context("leave Kubernetes out with `make test-all E2E=no`")?;
     }
     let mut steps = Steps::new("test-all");
-    let build = Beside::start("optimised build", &optimized::build())?;
-    let simulations = build.then("simulations", &simulate::all()?)?;
     steps.command(
         "examples in the documentation",
         &mut cargo(&["test", "--workspace", "--locked", "--doc"]),
     )?;
     verify::with_other_tools(&mut steps)?;
-    let mut processes = nextest::run(&["--profile", "quick", "--ignore-default-filter"])?;
+    // After the checks, which fetch Helm into the same place.
+    let kubernetes = (!without_cluster)
+        .then(|| Beside::start("Kubernetes", &lab::kubernetes()))
+        .transpose()?;
+    let mut processes = nextest::run_prebuilt()?;
+    processes.args(["--profile", "quick", "--ignore-default-filter"]);
     processes.args(["--filterset", "not default() and not binary(simulation)"]);
+    // Until this build has ended, every other call of cargo would wait for it.
+    let build = Beside::start(
+        "optimised build",
+        optimized::build().args(["--test", "simulation"]),
+    )?;
+    let simulations = build.then("simulations", &simulate::all()?)?;
     steps.command("tests of processes", &mut processes)?;
     steps.run("optimised build, begun before", || build.finish())?;
     steps.run("console in a browser", console::in_browser)?;
@@ -48,11 +57,7 @@ pub(crate) fn rest(without_cluster: bool) -> Result<()> {
     steps.run("applications with Redis clients", || {
         redis_clients::run(SECONDS_OF_CLIENTS)
     })?;
-    let scenarios = if without_cluster {
-        Ok(())
-    } else {
-        on_kubernetes(&mut steps)
-    };
+    let scenarios = kubernetes.map_or(Ok(()), |built| on_kubernetes(&mut steps, built));
     steps.run("simulations, begun before", || simulations.finish())?;
     scenarios?;
     steps.finish();
@@ -60,7 +65,8 @@ pub(crate) fn rest(without_cluster: bool) -> Result<()> {
 }
 
 /// Runs the scenarios. One that fails does not stop the others.
-fn on_kubernetes(steps: &mut Steps) -> Result<()> {
+fn on_kubernetes(steps: &mut Steps, kubernetes: Beside) -> Result<()> {
+    steps.run("Kubernetes, begun before", || kubernetes.finish())?;
     let scenarios = Scenarios::find()?;
     steps.run("earlier clusters down", up::down)?; // an interrupted run may have left them broken
     steps.run("images", lab::build_images)?;

@@ -28,7 +28,7 @@ pub async fn call(program: &str, arguments: &[&str]) -> Result<String> {
 
 /// Returns the path of the command `annulus`, from the same build as the images.
 pub fn annulus() -> String {
-    let program = target_directory().join("optimized/annulus");
+    let program = target_directory().join("optimized/debug/annulus");
     program.to_string_lossy().into_owned()
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_cluster::access::{Access, Refusals};
 use annulus_cluster::net::Network;

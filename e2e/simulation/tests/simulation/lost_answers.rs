@@ -1,5 +1,6 @@
 //! An owner makes a write, and its answer to the coordinator is lost while others replace the value. The coordinator's
 //! second try must not bring that value back, however many writes have followed.
+#![expect(clippy::unwrap_used, reason = "a test that can't go on has failed")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -59,7 +59,7 @@ fn contested(seed: u64, faults: &[Fault]) -> Plan {
 
 /// Mistakes with ballots take many seeds to find.
 #[test]
-#[ignore = "takes long: cargo test --workspace --profile optimized --test simulation -- --ignored ballots"]
+#[ignore = "takes long: cargo test --workspace --config .cargo/optimized.toml --test simulation -- --ignored ballots"]
 fn mistakes_with_ballots_are_found() {
     const WAYS: [Fault; 4] = [
         Fault::OneWay,
