@@ -33,13 +33,17 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A group of keys of a KVCluster, under one set of rules. Deleting it deletes its keys.
+        description: >-
+          A group of keys of a KVCluster, under one set of rules. Deleting it deletes its
+          keys.
         properties:
           spec:
             description: A group of keys of a KVCluster, under one set of rules.
             properties:
               allowSloppy:
-                description: Whether writes may ask that other nodes stand in for owners that are away.
+                description: >-
+                  Whether writes may use a sloppy quorum, in which other nodes stand in for
+                  owners that are down.
                 type: boolean
               cluster:
                 description: Name of the KVCluster, in the same namespace. Immutable.
@@ -47,7 +51,7 @@ spec:
                 minLength: 1
                 type: string
               conflict:
-                description: What becomes of concurrent writes. Immutable.
+                description: How concurrent writes are resolved. Immutable.
                 enum:
                 - siblings
                 - lww
@@ -56,28 +60,28 @@ spec:
                 nullable: true
                 type: string
               defaultTtlSeconds:
-                description: Seconds that a write lives which does not say so itself; for ever when absent.
+                description: Default time to live of a write, in seconds; no expiry when absent.
                 format: int64
                 maximum: 315360000.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               durability:
-                description: What an acknowledgement promises.
+                description: Durability of an acknowledged write.
                 enum:
                 - sync
                 - async
                 nullable: true
                 type: string
               evict:
-                description: Which keys of a cache go first.
+                description: Eviction policy of a cache.
                 enum:
                 - lru
                 - lfu
                 nullable: true
                 type: string
               maxBytes:
-                description: 'Size limit of a cache: the most bytes at each node; as many as its disk has to spare when absent.'
+                description: "Size limit of a cache: the most bytes at each node; as many as its disk has to spare when absent."
                 format: int64
                 minimum: 1048576.0
                 nullable: true
@@ -97,7 +101,7 @@ spec:
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                 type: string
               read:
-                description: Copies that must answer a read that does not say so itself; as the KVCluster says when absent.
+                description: Replicas that must answer a read by default; as the KVCluster says when absent.
                 maxLength: 12
                 maximum: 9.0
                 minimum: 1.0
@@ -105,7 +109,9 @@ spec:
                 pattern: ^(one|quorum|all|local_quorum|[1-9])$
                 x-kubernetes-int-or-string: true
               write:
-                description: Copies that must have stored a write that does not say so itself; as the KVCluster says when absent.
+                description: >-
+                  Replicas that must have stored a write by default; as the KVCluster says when
+                  absent.
                 maxLength: 12
                 maximum: 9.0
                 minimum: 1.0
@@ -116,11 +122,13 @@ spec:
             - cluster
             type: object
             x-kubernetes-validations:
-            - message: 'cluster and name are immutable: make another KVKeyspace'
-              rule: self.cluster == oldSelf.cluster && has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
-            - message: 'conflict is immutable: make another KVKeyspace, and copy what is to stay'
-              rule: '!has(oldSelf.conflict) || (has(self.conflict) && self.conflict == oldSelf.conflict)'
-            - message: 'evict is given when it is made, or never: make another KVKeyspace'
+            - message: "cluster and name are immutable: make another KVKeyspace"
+              rule: >-
+                self.cluster == oldSelf.cluster && has(self.name) == has(oldSelf.name) &&
+                (!has(self.name) || self.name == oldSelf.name)
+            - message: "conflict is immutable: make another KVKeyspace, and copy what is to stay"
+              rule: "!has(oldSelf.conflict) || (has(self.conflict) && self.conflict == oldSelf.conflict)"
+            - message: "evict is given when it is made, or never: make another KVKeyspace"
               rule: has(self.evict) == has(oldSelf.evict)
           status:
             description: What the operator says of a keyspace.
@@ -128,23 +136,38 @@ spec:
             properties:
               conditions:
                 default: []
-                description: '`Ready`: whether the nodes have the keyspace as it is wanted.'
+                description: "`Ready`: whether the nodes have the keyspace as it is wanted."
                 items:
-                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
                   properties:
                     lastTransitionTime:
-                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
                       format: date-time
                       type: string
                     message:
-                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
                       type: string
                     observedGeneration:
-                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
                       format: int64
                       type: integer
                     reason:
-                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
                       type: string
                     status:
                       description: status of the condition, one of True, False, Unknown.

@@ -92,7 +92,7 @@ spec:
                 description: Name of the pool.
                 type: string
               revision:
-                description: 'What the node''s pods are made from: the label `annulus.dev/revision` of a ConfigMap.'
+                description: "What the node's pods are made from: the label `annulus.dev/revision` of a ConfigMap."
                 nullable: true
                 type: string
               zone:
@@ -112,15 +112,19 @@ spec:
             nullable: true
             properties:
               address:
-                default: ''
+                default: ""
                 description: Stable DNS name of the node.
                 type: string
               certificates:
-                description: 'The certificate and the terms that it was given last: how it connects, whom it believes, and since when, in seconds since 1970.'
+                description: |-
+                  The certificate and the TLS settings that it was given last: how it connects, which CAs it trusts, and since
+                  when, in seconds since 1970.
                 nullable: true
                 type: string
               certificatesUsed:
-                description: The certificate and the terms that it last reported to use, in the same form as `certificates`.
+                description: >-
+                  The certificate and the TLS settings that it last reported to use, in the same
+                  form as `certificates`.
                 nullable: true
                 type: string
               dataBytes:
@@ -129,7 +133,9 @@ spec:
                 format: int64
                 type: integer
               diskBytes:
-                description: Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow` makes the next one as large.
+                description: >-
+                  Size of its disk in bytes. It stays when the disk is lost, so that `autoGrow`
+                  makes the next one as large.
                 format: int64
                 nullable: true
                 type: integer
@@ -140,7 +146,7 @@ spec:
                 type: integer
               generation:
                 default: 0
-                description: 'Restart count: it rises whenever the node opens its data directory, and by much after a lost or restored disk.'
+                description: "Restart count: it rises whenever the node opens its data directory, and by much after a lost or restored disk."
                 format: int64
                 type: integer
               machineGoneSince:
@@ -149,7 +155,9 @@ spec:
                 nullable: true
                 type: string
               missingSince:
-                description: Since when the ring's node of this name has not answered, or another disk has in its place.
+                description: >-
+                  Since when the ring's node of this name has not answered, or another disk has
+                  in its place.
                 format: date-time
                 nullable: true
                 type: string
@@ -174,11 +182,15 @@ spec:
                 type: integer
               repairsNeeded:
                 default: 0
-                description: Comparisons with other owners that it needs, because it lacks writes that nobody keeps for it.
+                description: >-
+                  Anti-entropy comparisons with other owners that it needs, because it lacks
+                  writes for which there are no hints.
                 format: int64
                 type: integer
               repairsSince:
-                description: Since when it has needed such comparisons, or since when their number has not fallen to a new low.
+                description: >-
+                  Since when it has needed such comparisons, or since when their number has not
+                  fallen to a new low.
                 format: date-time
                 nullable: true
                 type: string
@@ -188,7 +200,9 @@ spec:
                 format: int64
                 type: integer
               servedRevision:
-                description: The revision with which it served last; empty once it has tried another. A rollout is not over while `spec.revision` differs.
+                description: >-
+                  The revision with which it served last; empty once it has tried another. A
+                  rollout is not over while `spec.revision` differs.
                 nullable: true
                 type: string
               silentSince:
@@ -197,17 +211,19 @@ spec:
                 nullable: true
                 type: string
               version:
-                default: ''
+                default: ""
                 description: Version of the program that it runs.
                 type: string
               vnodes:
                 default: 0
-                description: Partitions that it holds a copy of.
+                description: Partitions that it holds a replica of.
                 format: int64
                 type: integer
               vnodesUnsound:
                 default: 0
-                description: Number of the node's copies that are being filled or mended, and do not answer for all of their keys.
+                description: >-
+                  Number of the node's replicas that are being rebuilt or repaired, and do not
+                  answer for all of their keys.
                 format: int64
                 type: integer
             type: object

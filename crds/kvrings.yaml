@@ -30,7 +30,9 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: The placement of a KVCluster at one epoch. Written by the operator; deleting it loses nothing, for it is rebuilt from the nodes.
+        description: >-
+          The placement of a KVCluster at one epoch. Written by the operator; deleting it
+          loses nothing, for it is rebuilt from the nodes.
         properties:
           spec:
             description: The placement of a cluster at one epoch.
@@ -45,17 +47,19 @@ spec:
                 minimum: 1.0
                 type: integer
               fingerprint:
-                description: 'Checksum of the whole document: 16 hexadecimal digits.'
+                description: "Checksum of the whole document: 16 hexadecimal digits."
                 maxLength: 16
                 type: string
               hashSeed:
-                description: 'Seed of the key hash: 16 hexadecimal digits.'
+                description: "Seed of the key hash: 16 hexadecimal digits."
                 maxLength: 16
                 type: string
               moves:
                 description: The moves under way, ascending by partition.
                 items:
-                  description: One owner of one partition is exchanged, added (no `remove`) or removed (no `add`).
+                  description: >-
+                    One owner of one partition is exchanged, added (no `remove`) or removed (no
+                    `add`).
                   properties:
                     add:
                       description: The owner that joins, a position in `nodes`.
@@ -65,11 +69,11 @@ spec:
                       nullable: true
                       type: integer
                     id:
-                      description: 'Name of the move: the epoch that it first appeared in and its partition, `e12-p7`.'
+                      description: "Name of the move: the epoch that it first appeared in and its partition, `e12-p7`."
                       maxLength: 32
                       type: string
                     lost:
-                      description: The leaver was given up; the others are the sources.
+                      description: The leaving owner is considered lost; the others are the sources.
                       type: boolean
                     remove:
                       description: The owner that leaves, a position in `nodes`.
@@ -84,7 +88,7 @@ spec:
                       minimum: 1.0
                       type: integer
                     stage:
-                      description: 'Where it is: PREPARE, DUAL, STREAM, VERIFY, READ_NEW, COMMIT or CLEANUP.'
+                      description: "Where it is: PREPARE, DUAL, STREAM, VERIFY, READ_NEW, COMMIT or CLEANUP."
                       maxLength: 16
                       type: string
                   required:
@@ -183,7 +187,9 @@ spec:
             - message: a placement is never changed, only followed by one of a higher epoch
               rule: self.epoch > oldSelf.epoch || self.fingerprint == oldSelf.fingerprint
             - message: clusterId, hashSeed and partitions are immutable
-              rule: self.clusterId == oldSelf.clusterId && self.hashSeed == oldSelf.hashSeed && self.partitions == oldSelf.partitions
+              rule: >-
+                self.clusterId == oldSelf.clusterId && self.hashSeed == oldSelf.hashSeed &&
+                self.partitions == oldSelf.partitions
         required:
         - spec
         title: KVRing

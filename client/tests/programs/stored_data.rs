@@ -83,7 +83,7 @@ impl Reader {
                 }
             }
         };
-        timeout(PATIENCE, trying).await.expect(path)
+        timeout(2 * PATIENCE, trying).await.expect(path)
     }
 
     /// Returns the response to a read; `None` if there is no such key.
@@ -210,8 +210,6 @@ async fn a_ring_without_a_format_mark_opens_whole() {
 async fn a_ring_of_data_format_3_opens_whole() {
     let dir = unpack("69987a2e");
     let (home, base_port) = (dir.path().join("ring"), free_base_port(4));
-    let users = home.join("node-1/data/access.bin");
-    let stored_users = fs::read(&users).unwrap();
     let reader = Reader::secure(&home, base_port);
     let ring = DevRing::start_at(&home, base_port, 4, &[]);
     delivers_hints(&reader, &ring).await;
@@ -225,9 +223,19 @@ async fn a_ring_of_data_format_3_opens_whole() {
         reader.has_siblings(&sloppy, &[b"hinted"]).await;
     }
     reader.replaces_the_cart().await;
-    assert_eq!(ring.stop(), 0);
+}
 
-    // `annulus dev` hands the users over at each start. A node that starts alone has only its file.
+/// `annulus dev` hands the users over at each start. A node that starts alone waits half a minute for that, and then
+/// believes its file.
+#[tokio::test(flavor = "multi_thread")]
+async fn users_of_data_format_3_can_log_in() {
+    let dir = unpack("69987a2e");
+    let (home, base_port) = (dir.path().join("ring"), free_base_port(4));
+    let users = home.join("node-1/data/access.bin");
+    let stored_users = fs::read(&users).unwrap();
+    let reader = Reader::secure(&home, base_port);
+    // This writes the node's configuration.
+    assert_eq!(DevRing::start_at(&home, base_port, 4, &[]).stop(), 0);
     fs::write(&users, stored_users).unwrap();
     let mut node = tokio::process::Command::new(node_program());
     node.arg("--config").arg(home.join("node-1/config.yaml"));

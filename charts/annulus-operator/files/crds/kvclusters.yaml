@@ -37,26 +37,28 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A replicated key-value store: pools of nodes on one ring.'
+        description: "A replicated key-value store: pools of nodes on one ring."
         properties:
           spec:
-            description: 'A replicated key-value store: pools of nodes on one ring.'
+            description: "A replicated key-value store: pools of nodes on one ring."
             properties:
               approval:
                 default: Automatic
                 description: |-
-                  Whether data moves without being asked. With `Manual` it moves after
-                  `status.operation.plan.id` was written to the annotation `annulus.dev/approve`.
+                  Whether data moves without approval. With `Manual` it moves after `status.operation.plan.id`
+                  was written to the annotation `annulus.dev/approve`.
                 enum:
                 - Automatic
                 - Manual
                 type: string
               backup:
-                description: Backups that are made again and again; none when absent.
+                description: Scheduled backups; none when absent.
                 nullable: true
                 properties:
                   encrypted:
-                    description: None is made without a key, which is `ANNULUS_BACKUP_KEY` in the Secret `<cluster>-backup`.
+                    description: >-
+                      None is made without a key, which is `ANNULUS_BACKUP_KEY` in the Secret
+                      `<cluster>-backup`.
                     type: boolean
                   keep:
                     description: How many are kept; 7 when absent.
@@ -65,26 +67,30 @@ spec:
                     minimum: 1.0
                     type: integer
                   maxBytesPerSecond:
-                    description: The most that is read from all nodes together, such as `50Mi`; what they give beside their clients when absent.
+                    description: |-
+                      Read rate limit per second for all nodes together, such as `50Mi`; unlimited when absent. Client requests have
+                      priority.
                     nullable: true
                     pattern: ^[1-9][0-9]*(k|M|G|Ki|Mi|Gi)?$
                     type: string
                   resources:
-                    description: CPU and memory of the pod that makes one. A namespace with a quota refuses pods without them.
+                    description: >-
+                      CPU and memory of the pod that makes one. A namespace with a quota refuses pods
+                      without them.
                     nullable: true
                     properties:
                       limits:
                         additionalProperties:
                           pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)(([KMGTPE]i)|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                           x-kubernetes-int-or-string: true
-                        description: What the container can have at most.
+                        description: Resource limits.
                         maxProperties: 16
                         type: object
                       requests:
                         additionalProperties:
                           pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)(([KMGTPE]i)|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                           x-kubernetes-int-or-string: true
-                        description: What the scheduler sets aside.
+                        description: Resource requests.
                         maxProperties: 16
                         type: object
                     type: object
@@ -94,15 +100,19 @@ spec:
                     minLength: 1
                     type: string
                   suspended:
-                    description: No further one is made.
+                    description: Suspends the schedule.
                     type: boolean
                   to:
-                    description: Where they are kept, such as `s3://bucket/prefix`, or `claim://name/folder` in a volume claim of the namespace.
+                    description: >-
+                      Where they are kept, such as `s3://bucket/prefix`, or `claim://name/folder` in
+                      a volume claim of the namespace.
                     maxLength: 512
                     pattern: ^(s3|claim)://[^/]+(/.*)?$
                     type: string
                   verifyEvery:
-                    description: How often a new one is read back before it counts, such as `7d`; never when absent.
+                    description: >-
+                      How often a new one is verified before it counts as complete, such as `7d`;
+                      never when absent.
                     nullable: true
                     pattern: ^[1-9][0-9]{0,6}(s|m|h|d)$
                     type: string
@@ -113,11 +123,11 @@ spec:
                 default:
                   read: quorum
                   write: quorum
-                description: How many copies answer a request that does not say so itself.
+                description: "Default consistency levels: how many replicas answer a request that names none."
                 properties:
                   read:
                     default: quorum
-                    description: 'Copies that must answer a read: `one`, `quorum`, `all`, `local_quorum`, or a number.'
+                    description: "Replicas that must answer a read: `one`, `quorum`, `all`, `local_quorum`, or a number."
                     maxLength: 12
                     maximum: 9.0
                     minimum: 1.0
@@ -126,7 +136,9 @@ spec:
                     x-kubernetes-int-or-string: true
                   write:
                     default: quorum
-                    description: Copies that must have stored a write before it is acknowledged; values as for `read`.
+                    description: >-
+                      Replicas that must have stored a write before it is acknowledged; values as for
+                      `read`.
                     maxLength: 12
                     maximum: 9.0
                     minimum: 1.0
@@ -151,7 +163,9 @@ spec:
                 nullable: true
                 type: string
               inheritedMetadata:
-                description: Labels and annotations of all objects that the operator makes. Pods get them when they are made.
+                description: >-
+                  Labels and annotations of all objects that the operator makes. Pods get them
+                  when they are made.
                 nullable: true
                 properties:
                   annotations:
@@ -183,7 +197,7 @@ spec:
                 type: integer
               partitions:
                 default: 256
-                description: 'Number of slices of the ring: a power of two, well above the number of nodes. Immutable.'
+                description: "Number of partitions of the ring: a power of two, well above the number of nodes. Immutable."
                 format: int32
                 maximum: 16384.0
                 minimum: 1.0
@@ -194,7 +208,9 @@ spec:
                 - message: partitions is immutable
                   rule: self == oldSelf
               podTemplate:
-                description: What all pods have beside what the operator gives them; `pools[].podTemplate` is laid over it.
+                description: >-
+                  What all pods have beside what the operator gives them; `pools[].podTemplate`
+                  is laid over it.
                 nullable: true
                 properties:
                   affinity:
@@ -206,10 +222,12 @@ spec:
                   imagePullSecrets:
                     description: Secrets with which the image is pulled.
                     items:
-                      description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
+                      description: >-
+                        LocalObjectReference contains enough information to let you locate the
+                        referenced object inside the same namespace.
                       properties:
                         name:
-                          description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                          description: "Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names"
                           type: string
                       required:
                       - name
@@ -252,50 +270,66 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tolerations:
-                    description: Taints of machines that the pods bear.
+                    description: Taints of machines that the pods tolerate.
                     items:
-                      description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
+                      description: >-
+                        The pod this Toleration is attached to tolerates any taint that matches the
+                        triple <key,value,effect> using the matching operator <operator>.
                       properties:
                         effect:
-                          description: Effect indicates the taint effect to match. Empty means match all taint effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                          description: >-
+                            Effect indicates the taint effect to match. Empty means match all taint
+                            effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
                           type: string
                         key:
-                          description: Key is the taint key that the toleration applies to. Empty means match all taint keys. If the key is empty, operator must be Exists; this combination means to match all values and all keys.
+                          description: >-
+                            Key is the taint key that the toleration applies to. Empty means match all
+                            taint keys. If the key is empty, operator must be Exists; this combination means to
+                            match all values and all keys.
                           type: string
                         operator:
-                          description: Operator represents a key's relationship to the value. Valid operators are Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so that a pod can tolerate all taints of a particular category.
+                          description: >-
+                            Operator represents a key's relationship to the value. Valid operators are
+                            Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so
+                            that a pod can tolerate all taints of a particular category.
                           type: string
                         tolerationSeconds:
-                          description: TolerationSeconds represents the period of time the toleration (which must be of effect NoExecute, otherwise this field is ignored) tolerates the taint. By default, it is not set, which means tolerate the taint forever (do not evict). Zero and negative values will be treated as 0 (evict immediately) by the system.
+                          description: >-
+                            TolerationSeconds represents the period of time the toleration (which must be
+                            of effect NoExecute, otherwise this field is ignored) tolerates the taint. By
+                            default, it is not set, which means tolerate the taint forever (do not evict). Zero
+                            and negative values will be treated as 0 (evict immediately) by the system.
                           format: int64
                           type: integer
                         value:
-                          description: Value is the taint value the toleration matches to. If the operator is Exists, the value should be empty, otherwise just a regular string.
+                          description: >-
+                            Value is the taint value the toleration matches to. If the operator is Exists,
+                            the value should be empty, otherwise just a regular string.
                           type: string
                       type: object
                     nullable: true
                     type: array
                 type: object
               pools:
-                description: Groups of like nodes.
+                description: Groups of identical nodes.
                 items:
-                  description: A group of like nodes.
+                  description: A group of identical nodes.
                   properties:
                     capacity:
-                      description: 'Weight on the ring: a node of capacity 2 holds twice as many partitions as one of 1, the default.'
+                      description: "Weight on the ring: a node of capacity 2 holds twice as many partitions as one of 1, the default."
                       format: int32
                       maximum: 1000.0
                       minimum: 1.0
                       type: integer
                     name:
                       default: default
-                      description: 'Part of the nodes'' names: `<cluster>-<pool>-<n>`.'
+                      description: "Part of the nodes' names: `<cluster>-<pool>-<n>`."
                       maxLength: 20
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     nodes:
-                      description: 'Number of nodes. With 0 the pool is emptied: its data moves to the others. A pool that is taken out is emptied, too.'
+                      description: "Number of nodes. With 0 the pool is emptied: its data moves to the others. A pool that is taken out is emptied, too."
                       format: int32
                       maximum: 1000.0
                       minimum: 0.0
@@ -313,10 +347,12 @@ spec:
                         imagePullSecrets:
                           description: Secrets with which the image is pulled.
                           items:
-                            description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
+                            description: >-
+                              LocalObjectReference contains enough information to let you locate the
+                              referenced object inside the same namespace.
                             properties:
                               name:
-                                description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                description: "Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names"
                                 type: string
                             required:
                             - name
@@ -359,25 +395,41 @@ spec:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         tolerations:
-                          description: Taints of machines that the pods bear.
+                          description: Taints of machines that the pods tolerate.
                           items:
-                            description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
+                            description: >-
+                              The pod this Toleration is attached to tolerates any taint that matches the
+                              triple <key,value,effect> using the matching operator <operator>.
                             properties:
                               effect:
-                                description: Effect indicates the taint effect to match. Empty means match all taint effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                                description: >-
+                                  Effect indicates the taint effect to match. Empty means match all taint
+                                  effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
                                 type: string
                               key:
-                                description: Key is the taint key that the toleration applies to. Empty means match all taint keys. If the key is empty, operator must be Exists; this combination means to match all values and all keys.
+                                description: >-
+                                  Key is the taint key that the toleration applies to. Empty means match all
+                                  taint keys. If the key is empty, operator must be Exists; this combination means to
+                                  match all values and all keys.
                                 type: string
                               operator:
-                                description: Operator represents a key's relationship to the value. Valid operators are Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so that a pod can tolerate all taints of a particular category.
+                                description: >-
+                                  Operator represents a key's relationship to the value. Valid operators are
+                                  Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so
+                                  that a pod can tolerate all taints of a particular category.
                                 type: string
                               tolerationSeconds:
-                                description: TolerationSeconds represents the period of time the toleration (which must be of effect NoExecute, otherwise this field is ignored) tolerates the taint. By default, it is not set, which means tolerate the taint forever (do not evict). Zero and negative values will be treated as 0 (evict immediately) by the system.
+                                description: >-
+                                  TolerationSeconds represents the period of time the toleration (which must be
+                                  of effect NoExecute, otherwise this field is ignored) tolerates the taint. By
+                                  default, it is not set, which means tolerate the taint forever (do not evict). Zero
+                                  and negative values will be treated as 0 (evict immediately) by the system.
                                 format: int64
                                 type: integer
                               value:
-                                description: Value is the taint value the toleration matches to. If the operator is Exists, the value should be empty, otherwise just a regular string.
+                                description: >-
+                                  Value is the taint value the toleration matches to. If the operator is Exists,
+                                  the value should be empty, otherwise just a regular string.
                                 type: string
                             type: object
                           nullable: true
@@ -390,14 +442,14 @@ spec:
                           additionalProperties:
                             pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)(([KMGTPE]i)|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                             x-kubernetes-int-or-string: true
-                          description: What the container can have at most.
+                          description: Resource limits.
                           maxProperties: 16
                           type: object
                         requests:
                           additionalProperties:
                             pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)(([KMGTPE]i)|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                             x-kubernetes-int-or-string: true
-                          description: What the scheduler sets aside.
+                          description: Resource requests.
                           maxProperties: 16
                           type: object
                       type: object
@@ -405,7 +457,9 @@ spec:
                       description: Disk of each node.
                       properties:
                         autoGrow:
-                          description: Has the pool's disks grow by themselves when they fill up; never, when absent. `size` stays as it is.
+                          description: >-
+                            Expands the pool's disks automatically when they fill up; never, when absent.
+                            `size` stays as it is.
                           nullable: true
                           properties:
                             at:
@@ -434,7 +488,9 @@ spec:
                           - message: size must be a quantity above 0, such as 10Gi
                             rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                         storageClassName:
-                          description: Storage class of the claim; the cluster's default class when absent. Immutable once the pool has disks.
+                          description: >-
+                            Storage class of the claim; the cluster's default class when absent. Immutable
+                            once the pool has disks.
                           maxLength: 253
                           minLength: 1
                           nullable: true
@@ -453,7 +509,9 @@ spec:
                           type: string
                       type: object
                     zones:
-                      description: Values of `topology.kubernetes.io/zone` that the nodes may run in; empty for all.
+                      description: >-
+                        Values of `topology.kubernetes.io/zone` that the nodes may run in; empty for
+                        all.
                       items:
                         maxLength: 63
                         minLength: 1
@@ -501,7 +559,7 @@ spec:
                       description: One database.
                       properties:
                         keyspace:
-                          description: 'The keyspace: one with `conflict: types` or `conflict: strong`.'
+                          description: "The keyspace: one with `conflict: types` or `conflict: strong`."
                           maxLength: 63
                           minLength: 1
                           pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
@@ -536,7 +594,9 @@ spec:
                 type: string
               replicationFactor:
                 default: 3
-                description: Copies of every key (N), each on another node. When it changes, copies are made or given up.
+                description: >-
+                  Replicas of every key (N), each on another node. When it changes, replicas are
+                  added or removed.
                 format: int32
                 maximum: 9.0
                 minimum: 1.0
@@ -544,37 +604,39 @@ spec:
               rollout:
                 default:
                   paused: false
-                description: 'How a change of the pods (image, resources, consistency) reaches nodes that run: one at a time.'
+                description: "How a change of the pods (image, resources, consistency) reaches nodes that run: one at a time."
                 properties:
                   paused:
                     default: false
-                    description: No further node is made anew. A node that stops by itself comes back as it was.
+                    description: "Pauses the rollout: no further pod is recreated. A node that stops by itself comes back as it was."
                     type: boolean
                   restart:
-                    description: Any text. Another one has all nodes restarted, one at a time.
+                    description: Any text. Changing it restarts all nodes, one at a time.
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     type: string
                 type: object
               service:
-                description: The Service for clients, which has the cluster's name. By default it leads nobody in from outside the Kubernetes cluster.
+                description: |-
+                  The Service for clients, which has the cluster's name. By default it can't be reached from outside the
+                  Kubernetes cluster.
                 nullable: true
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, by which providers tell how a load balancer is to be.
+                    description: Annotations, such as those that configure a load balancer.
                     type: object
                   ipFamilies:
-                    description: '`IPv4` and `IPv6`, the preferred one first; as the Kubernetes cluster has them when absent.'
+                    description: "`IPv4` and `IPv6`, the preferred one first; as the Kubernetes cluster has them when absent."
                     items:
                       pattern: ^IPv[46]$
                       type: string
                     maxItems: 2
                     type: array
                   ipFamilyPolicy:
-                    description: '`SingleStack`, `PreferDualStack` or `RequireDualStack`; the Kubernetes cluster''s default when absent.'
+                    description: "`SingleStack`, `PreferDualStack` or `RequireDualStack`; the Kubernetes cluster's default when absent."
                     nullable: true
                     pattern: ^(SingleStack|PreferDualStack|RequireDualStack)$
                     type: string
@@ -627,7 +689,7 @@ spec:
                     maxItems: 256
                     type: array
                   join:
-                    description: 'This cluster is new: it refuses requests in shared keyspaces until another site has sent it all data.'
+                    description: "This cluster is new: it refuses requests in shared keyspaces until another site has sent it all data."
                     type: boolean
                   keyspaces:
                     description: The keyspaces that all of them hold; `kv` when absent.
@@ -659,7 +721,7 @@ spec:
                           minItems: 1
                           type: array
                         authority:
-                          description: 'Who signs its certificates, as PEM: `ca.crt` of the ConfigMap `<cluster>-authority` there.'
+                          description: "The CA that signs its certificates, as PEM: `ca.crt` of the ConfigMap `<cluster>-authority` there."
                           maxLength: 65536
                           minLength: 1
                           type: string
@@ -678,23 +740,25 @@ spec:
                     minItems: 1
                     type: array
                   service:
-                    description: The Service `<cluster>-sites`, by which the others reach the nodes. It has the same fields as that for clients.
+                    description: >-
+                      The Service `<cluster>-sites`, by which the others reach the nodes. It has the
+                      same fields as that for clients.
                     nullable: true
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations, by which providers tell how a load balancer is to be.
+                        description: Annotations, such as those that configure a load balancer.
                         type: object
                       ipFamilies:
-                        description: '`IPv4` and `IPv6`, the preferred one first; as the Kubernetes cluster has them when absent.'
+                        description: "`IPv4` and `IPv6`, the preferred one first; as the Kubernetes cluster has them when absent."
                         items:
                           pattern: ^IPv[46]$
                           type: string
                         maxItems: 2
                         type: array
                       ipFamilyPolicy:
-                        description: '`SingleStack`, `PreferDualStack` or `RequireDualStack`; the Kubernetes cluster''s default when absent.'
+                        description: "`SingleStack`, `PreferDualStack` or `RequireDualStack`; the Kubernetes cluster's default when absent."
                         nullable: true
                         pattern: ^(SingleStack|PreferDualStack|RequireDualStack)$
                         type: string
@@ -718,25 +782,32 @@ spec:
                 - others
                 type: object
               tls:
-                description: Which connections are encrypted. In a new cluster all are by default, and clients have to log in.
+                description: >-
+                  Which connections are encrypted. In a new cluster all are by default, and
+                  clients have to log in.
                 nullable: true
                 properties:
                   authority:
-                    description: Any text. Another one has the authority replaced that signs the cluster's certificates, and all of them with it.
+                    description: >-
+                      Any text. Changing it rotates the cluster's certificate authority, and all
+                      certificates with it.
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     type: string
                   clientSecret:
                     description: |-
-                      A Secret beside the cluster with `tls.crt` and `tls.key` for clients, made by cert-manager, say. By default nodes show them what
-                      they show each other, which the authority in the ConfigMap `<cluster>-authority` has signed.
+                      A Secret beside the cluster with `tls.crt` and `tls.key` for clients, made by cert-manager, say. By default
+                      nodes present the same certificate as to each other, which the CA in the ConfigMap `<cluster>-authority` has
+                      signed.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   clients:
-                    description: Whether clients' connections are encrypted, and who may ask.
+                    description: >-
+                      Whether clients' connections are encrypted, and whether clients must
+                      authenticate.
                     enum:
                     - Disabled
                     - Optional
@@ -746,8 +817,8 @@ spec:
                     type: string
                   keepFormerAuthority:
                     description: |-
-                      While true, a replacement of the authority waits after its first step: users' Secrets have the new one and new passwords, and the
-                      former ones still count. Restart applications then, and take this away.
+                      While true, a rotation of the certificate authority pauses after its first step: users' Secrets have the new one
+                      and new passwords, and the former ones stay valid. Restart applications then, and remove this field.
                     type: boolean
                   nodes:
                     description: Whether connections are encrypted.
@@ -759,11 +830,11 @@ spec:
                     type: string
                 type: object
               traces:
-                description: Where nodes send what requests took whose clients trace them; nowhere when absent.
+                description: Where nodes send the spans of requests that clients trace; nowhere when absent.
                 nullable: true
                 properties:
                   endpoint:
-                    description: What takes them by OTLP over gRPC, such as `http://collector.monitoring:4317`.
+                    description: The OTLP/gRPC endpoint, such as `http://collector.monitoring:4317`.
                     maxLength: 300
                     pattern: ^http://([-.0-9A-Za-z]+|\[[:0-9A-Fa-f]+\])(:[0-9]{1,5})?/?$
                     type: string
@@ -775,27 +846,35 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: replicationFactor must not exceed the number of nodes in all pools
-              rule: self.pools.map(p, p.nodes).sum() >= self.replicationFactor || (has(self.nodes) && self.nodes >= self.replicationFactor && self.pools.exists(p, p.nodes > 0))
+              rule: >-
+                self.pools.map(p, p.nodes).sum() >= self.replicationFactor || (has(self.nodes)
+                && self.nodes >= self.replicationFactor && self.pools.exists(p, p.nodes > 0))
             - message: replicationFactor must not exceed the number of nodes in all pools
-              rule: (self.pools.map(p, p.nodes).sum() >= self.replicationFactor || self.pools.map(p, p.nodes).sum() == oldSelf.pools.map(p, p.nodes).sum()) && (!has(self.nodes) || self.nodes >= self.replicationFactor || (has(oldSelf.nodes) && self.nodes == oldSelf.nodes))
-            - message: 'nodes, which kubectl scale sets, is for exactly one pool with nodes: write as many into pools[].nodes'
-              rule: '!has(self.nodes) || size(self.pools.filter(p, p.nodes > 0)) == 1 || (has(oldSelf.nodes) && self.nodes == oldSelf.nodes && (size(oldSelf.pools.filter(o, o.nodes > 0)) > 1 || oldSelf.pools.exists(o, o.nodes == self.nodes) || self.pools.map(p, p.nodes).sum() >= self.nodes))'
+              rule: >-
+                (self.pools.map(p, p.nodes).sum() >= self.replicationFactor ||
+                self.pools.map(p, p.nodes).sum() == oldSelf.pools.map(p, p.nodes).sum()) && (!has(self.nodes) ||
+                self.nodes >= self.replicationFactor || (has(oldSelf.nodes) && self.nodes ==
+                oldSelf.nodes))
+            - message: "nodes, which kubectl scale sets, is for exactly one pool with nodes: write as many into pools[].nodes"
+              rule: "!has(self.nodes) || size(self.pools.filter(p, p.nodes > 0)) == 1 || (has(oldSelf.nodes) && self.nodes == oldSelf.nodes && (size(oldSelf.pools.filter(o, o.nodes > 0)) > 1 || oldSelf.pools.exists(o, o.nodes == self.nodes) || self.pools.map(p, p.nodes).sum() >= self.nodes))"
             - message: service.loadBalancerClass is for service.type LoadBalancer
-              rule: '!has(self.service) || !has(self.service.loadBalancerClass) || self.service.type == ''LoadBalancer'''
-            - message: 'tls.clients Authenticated needs tls.nodes Required: who reaches the nodes'' other ports would need no password'
-              rule: '!has(self.tls) || !has(self.tls.clients) || !has(self.tls.nodes) || self.tls.clients != ''Authenticated'' || self.tls.nodes == ''Required'''
-            - message: 'sites needs tls.nodes Optional or Required: other sites know nodes by certificates'
-              rule: '!has(self.sites) || !has(self.tls) || !has(self.tls.nodes) || self.tls.nodes != ''Disabled'''
-            - message: redis.databases[].keyspace must be one with conflict types or strong, which kv and data are not
-              rule: '!has(self.redis) || self.redis.databases.all(d, !(d.keyspace in [''kv'', ''data'']))'
+              rule: "!has(self.service) || !has(self.service.loadBalancerClass) || self.service.type == 'LoadBalancer'"
+            - message: "tls.clients Authenticated needs tls.nodes Required: who reaches the nodes' other ports would need no password"
+              rule: "!has(self.tls) || !has(self.tls.clients) || !has(self.tls.nodes) || self.tls.clients != 'Authenticated' || self.tls.nodes == 'Required'"
+            - message: "sites needs tls.nodes Optional or Required: other sites know nodes by certificates"
+              rule: "!has(self.sites) || !has(self.tls) || !has(self.tls.nodes) || self.tls.nodes != 'Disabled'"
+            - message: >-
+                redis.databases[].keyspace must be one with conflict types or strong, which kv
+                and data are not
+              rule: "!has(self.redis) || self.redis.databases.all(d, !(d.keyspace in ['kv', 'data']))"
             - message: consistency.read must not exceed replicationFactor
-              rule: '!string(self.consistency.read).matches(''^[0-9]+$'') || int(self.consistency.read) <= self.replicationFactor'
+              rule: "!string(self.consistency.read).matches('^[0-9]+$') || int(self.consistency.read) <= self.replicationFactor"
             - message: consistency.write must not exceed replicationFactor
-              rule: '!string(self.consistency.write).matches(''^[0-9]+$'') || int(self.consistency.write) <= self.replicationFactor'
+              rule: "!string(self.consistency.write).matches('^[0-9]+$') || int(self.consistency.write) <= self.replicationFactor"
           status:
             default:
               conditions:
-              - lastTransitionTime: 1970-01-01T00:00:00Z
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
                 message: no operator has looked at it yet
                 reason: NotReconciled
                 status: Unknown
@@ -810,7 +889,7 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               backupDueSince:
-                description: Since when a scheduled backup has been due, and none has ended well.
+                description: Since when a scheduled backup has been due, and none has succeeded.
                 format: date-time
                 nullable: true
                 type: string
@@ -818,21 +897,36 @@ spec:
                 default: []
                 description: One condition of each type, in a fixed order.
                 items:
-                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
                   properties:
                     lastTransitionTime:
-                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
                       format: date-time
                       type: string
                     message:
-                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
                       type: string
                     observedGeneration:
-                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
                       format: int64
                       type: integer
                     reason:
-                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
                       type: string
                     status:
                       description: status of the condition, one of True, False, Unknown.
@@ -907,11 +1001,11 @@ spec:
                         nullable: true
                         type: integer
                       id:
-                        default: ''
-                        description: 'Name of the plan: the same for as long as the same nodes, weights and copies are desired.'
+                        default: ""
+                        description: "Name of the plan: the same for as long as the same nodes, weights and replicas are desired."
                         type: string
                       moves:
-                        description: Moves of one copy of one partition each.
+                        description: Moves of one replica of one partition each.
                         format: int64
                         nullable: true
                         type: integer
@@ -961,7 +1055,7 @@ spec:
                   description: What a pool has.
                   properties:
                     diskSize:
-                      description: 'Size that all of its disks have: `storage.size` can be set back to it, but not below.'
+                      description: "Size that all of its disks have: `storage.size` can be set back to it, but not below."
                       maxLength: 24
                       type: string
                     name:
@@ -985,8 +1079,8 @@ spec:
                   type: string
                 type: array
               ready:
-                default: ''
-                description: '`<readyNodes>/<nodes>`.'
+                default: ""
+                description: "`<readyNodes>/<nodes>`."
                 type: string
               readyNodes:
                 default: 0
@@ -999,11 +1093,11 @@ spec:
                 nullable: true
                 type: integer
               selector:
-                default: ''
+                default: ""
                 description: Label selector of the pods.
                 type: string
               summary:
-                default: ''
+                default: ""
                 description: The cluster's state in a word.
                 type: string
             type: object
@@ -1012,18 +1106,30 @@ spec:
         title: KVCluster
         type: object
         x-kubernetes-validations:
-        - message: 'the name must be at most 36 characters long: pods are named <cluster>-<pool>-<n>'
+        - message: "the name must be at most 36 characters long: pods are named <cluster>-<pool>-<n>"
           rule: size(self.metadata.name) <= 36
-        - message: 'the name must start with a letter and hold only a-z, 0-9 and ''-'': it is a Service''s name'
+        - message: "the name must start with a letter and hold only a-z, 0-9 and '-': it is a Service's name"
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: 'the name must not end in ''-peers'': <cluster>-peers is the Service between nodes'
-          rule: '!self.metadata.name.endsWith(''-peers'')'
-        - message: 'pools[].storage.size cannot shrink below what the claims have: see status.pools'
-          rule: self.spec.pools.all(p, !has(p.storage) || !has(p.storage.size) || !isQuantity(p.storage.size) || oldSelf.spec.pools.exists(o, o.name == p.name && has(o.storage) && has(o.storage.size) && isQuantity(o.storage.size) && quantity(p.storage.size).compareTo(quantity(o.storage.size)) >= 0) || !has(self.status) || !has(self.status.pools) || self.status.pools.all(d, d.name != p.name || !isQuantity(d.diskSize) || quantity(p.storage.size).compareTo(quantity(d.diskSize)) >= 0))
-        - message: 'pools[].storage.size is 10Gi when absent, and cannot shrink below what the claims have: see status.pools'
-          rule: self.spec.pools.all(p, (has(p.storage) && has(p.storage.size)) || oldSelf.spec.pools.all(o, o.name != p.name || !has(o.storage) || !has(o.storage.size) || !isQuantity(o.storage.size) || quantity(o.storage.size).compareTo(quantity('10Gi')) <= 0) || !has(self.status) || !has(self.status.pools) || self.status.pools.all(d, d.name != p.name || !isQuantity(d.diskSize) || quantity(d.diskSize).compareTo(quantity('10Gi')) <= 0))
-        - message: 'storageClassName is immutable once the pool has disks: add a pool with the other class, then empty this one'
-          rule: 'self.spec.pools.all(p, oldSelf.spec.pools.all(o, o.name != p.name || (has(o.storage) && has(o.storage.storageClassName) ? o.storage.storageClassName : '''') == (has(p.storage) && has(p.storage.storageClassName) ? p.storage.storageClassName : '''')) || !has(self.status) || !has(self.status.pools) || self.status.pools.all(d, d.name != p.name))'
+        - message: "the name must not end in '-peers': <cluster>-peers is the Service between nodes"
+          rule: "!self.metadata.name.endsWith('-peers')"
+        - message: "pools[].storage.size cannot shrink below what the claims have: see status.pools"
+          rule: >-
+            self.spec.pools.all(p, !has(p.storage) || !has(p.storage.size) ||
+            !isQuantity(p.storage.size) || oldSelf.spec.pools.exists(o, o.name == p.name && has(o.storage)
+            && has(o.storage.size) && isQuantity(o.storage.size) &&
+            quantity(p.storage.size).compareTo(quantity(o.storage.size)) >= 0) || !has(self.status) ||
+            !has(self.status.pools) || self.status.pools.all(d, d.name != p.name || !isQuantity(d.diskSize)
+            || quantity(p.storage.size).compareTo(quantity(d.diskSize)) >= 0))
+        - message: "pools[].storage.size is 10Gi when absent, and cannot shrink below what the claims have: see status.pools"
+          rule: >-
+            self.spec.pools.all(p, (has(p.storage) && has(p.storage.size)) ||
+            oldSelf.spec.pools.all(o, o.name != p.name || !has(o.storage) || !has(o.storage.size) ||
+            !isQuantity(o.storage.size) || quantity(o.storage.size).compareTo(quantity('10Gi')) <=
+            0) || !has(self.status) || !has(self.status.pools) || self.status.pools.all(d,
+            d.name != p.name || !isQuantity(d.diskSize) ||
+            quantity(d.diskSize).compareTo(quantity('10Gi')) <= 0))
+        - message: "storageClassName is immutable once the pool has disks: add a pool with the other class, then empty this one"
+          rule: "self.spec.pools.all(p, oldSelf.spec.pools.all(o, o.name != p.name || (has(o.storage) && has(o.storage.storageClassName) ? o.storage.storageClassName : '') == (has(p.storage) && has(p.storage.storageClassName) ? p.storage.storageClassName : '')) || !has(self.status) || !has(self.status.pools) || self.status.pools.all(d, d.name != p.name))"
     served: true
     storage: true
     subresources:

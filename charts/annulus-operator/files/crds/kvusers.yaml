@@ -30,13 +30,15 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A user of a KVCluster of the same namespace. A Secret of its name has all that applications need to connect.
+        description: >-
+          A user of a KVCluster of the same namespace. A Secret of its name has all that
+          applications need to connect.
         properties:
           spec:
-            description: Who may do what in a cluster.
+            description: A user of a cluster, with its permissions.
             properties:
               access:
-                description: 'What the user may do: all of this together. Nothing by default.'
+                description: "What the user may do: all of this together. Nothing by default."
                 items:
                   description: Some rights in some keyspaces.
                   properties:
@@ -63,7 +65,9 @@ spec:
                 type: array
               certificate:
                 default: false
-                description: Whether the user has a certificate to log in with. It is in the Secret, counts for a year, and is renewed there each month.
+                description: |-
+                  Whether the user has a certificate to log in with. It is in the Secret, is valid for a year, and is renewed
+                  there each month.
                 type: boolean
               cluster:
                 description: Name of the KVCluster.
@@ -75,13 +79,15 @@ spec:
               rotation:
                 default: 0
                 description: |-
-                  A higher number makes another password and certificate. Those of the number before count as well, so that applications can change
-                  over; after a leak, count up by two. The number cannot go down.
+                  A higher number makes another password and certificate. Those of the number before stay valid, so that
+                  applications can switch; after a leak, raise it by two. The number cannot go down.
                 maximum: 4294967295.0
                 minimum: 0.0
                 type: integer
               serviceAccounts:
-                description: ServiceAccounts whose tokens log in as this user, if these are for the audience `annulus.dev/<namespace>/<cluster>`.
+                description: >-
+                  ServiceAccounts whose tokens log in as this user, if these are for the audience
+                  `annulus.dev/<namespace>/<cluster>`.
                 items:
                   description: A ServiceAccount.
                   properties:
@@ -122,7 +128,7 @@ spec:
                 description: The Secret is there, and all nodes that serve know the user as the spec has it.
                 type: boolean
               secret:
-                description: 'What the Secret was made from: with something else it is written anew.'
+                description: "What the Secret was made from: if that changes, it is rewritten."
                 nullable: true
                 type: string
             type: object
@@ -131,7 +137,7 @@ spec:
         title: KVUser
         type: object
         x-kubernetes-validations:
-        - message: 'spec.rotation cannot go down, and is 0 when absent: an earlier number would make revoked passwords and certificates valid again'
+        - message: "spec.rotation cannot go down, and is 0 when absent: an earlier number would make revoked passwords and certificates valid again"
           rule: self.spec.rotation >= oldSelf.spec.rotation
     served: true
     storage: true

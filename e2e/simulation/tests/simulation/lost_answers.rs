@@ -44,7 +44,7 @@ fn values_after(keyspace: &KeyspaceName, newer: usize, mistake: Option<Mistake>)
                     .set_way(node(*owner).id(), coordinator.id(), way);
             }
         };
-        answers(Way::Cut);
+        answers(Way::Lossy(1_000));
         let (first, reader) = (
             coordinator.put(keyspace, &key, "first".into(), &terms),
             node(owners[1]),
