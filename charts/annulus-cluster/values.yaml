@@ -40,31 +40,29 @@ rebalance:
 replaceAfter: 15m
 # -- Whether data moves without being asked: Automatic or Manual.
 approval: Automatic
-# -- How a changed image or configuration reaches nodes: `paused`, and `restart`, any text, of which
-# another one restarts all nodes.
+# -- Rolling updates: `paused` halts them, and any new value of `restart` restarts all nodes.
 rollout:
   paused: false
 
-# -- Whether two nodes may run on one machine where there are too few: Preferred, or Required for never.
+# -- Pod anti-affinity: Preferred, or Required to never run two nodes on one machine.
 machines: Preferred
 # -- What pods have besides: tolerations, nodeSelector, imagePullSecrets, priorityClassName, affinity,
 # securityContext, metadata. Each pool can have its own, laid over this one.
 podTemplate: {}
 # -- Labels and annotations of all objects of the cluster.
 inheritedMetadata: {}
-# -- Which connections are encrypted. `nodes` and `clients`: Disabled, Optional or Required; `clients` also Authenticated: each
-# request is a KVUser's; `clientSecret`, a certificate of your own for clients; `authority`, any text, of which another one replaces
-# all certificates; `keepFormerAuthority`, which makes that wait for applications.
+# -- TLS. `nodes` and `clients` are Disabled, Optional or Required; `clients: Authenticated` also demands a KVUser's login.
+# `clientSecret` names your own certificate for clients. Any new value of `authority` rotates the CA, and
+# `keepFormerAuthority` keeps the old one trusted until applications have the new one.
 # When empty, a new cluster has `nodes: Required` and `clients: Authenticated`, and one that runs stays as it is.
 tls: {}
 # -- Other clusters that hold the same keyspaces: name, keyspaces, others, join, homes, service. None when empty.
 sites: {}
-# -- Backups that are made again and again: to, schedule, keep, maxBytesPerSecond, encrypted, verifyEvery, resources, suspended. None when empty.
+# -- Scheduled backups: to, schedule, keep, maxBytesPerSecond, encrypted, verifyEvery, resources, suspended. None when empty.
 backup: {}
-# -- Where nodes send what requests took whose clients trace them: endpoint, such as http://collector.monitoring:4317, which takes
-# OTLP over gRPC. Nowhere when empty.
+# -- Traces: `endpoint` is a collector for OTLP over gRPC, such as http://collector.monitoring:4317. None when empty.
 traces: {}
-# -- What Redis clients find: databases, a list of number and keyspace. Only database 0, the keyspace types, when empty.
+# -- Redis: `databases` maps each `number` to a `keyspace`. Only database 0, the keyspace types, when empty.
 redis: {}
 networkPolicy:
   # -- Create a NetworkPolicy: who reaches which ports of the nodes. Policies add up: it closes nothing that another one opens.

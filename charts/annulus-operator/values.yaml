@@ -8,7 +8,7 @@ image:
   repository: annulus-operator
   # -- Tag; the chart's appVersion when empty.
   tag: ""
-  # -- Digest (sha256:…); counts over the tag.
+  # -- Digest (sha256:…); overrides the tag.
   digest: ""
   # -- When it is pulled.
   pullPolicy: IfNotPresent
@@ -18,7 +18,7 @@ nodeImage:
   repository: annulus-node
   # -- Tag; the chart's appVersion when empty.
   tag: ""
-  # -- Digest (sha256:…); counts over the tag.
+  # -- Digest (sha256:…); overrides the tag.
   digest: ""
   # -- When nodes pull it, where the KVCluster does not say.
   pullPolicy: IfNotPresent
@@ -94,7 +94,7 @@ monitoring:
   # -- Labels by which Grafana finds its dashboards.
   dashboardLabels:
     grafana_dashboard: "1"
-  # -- Full address at which you have these docs, such as https://docs.example: alerts link to operations/alerts.md
+  # -- Base URL of these docs, such as https://docs.example: alerts link to operations/alerts.md
   # there. No links when it is no such address.
   docs: ""
 

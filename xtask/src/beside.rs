@@ -15,15 +15,11 @@ use crate::cache::{root, target};
 use crate::steps::tail;
 
 /// Shell script that sets the priority, and passes the signal of its parent's death on to all processes of the command. On
-/// systems without autogroups the first line has no effect. At the end it unlocks the log, which processes that the command
-/// has left may still have open.
+/// systems without autogroups the first line has no effect.
 const IN_ITS_OWN_SESSION: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup
 trap 'trap - TERM; kill -TERM 0' TERM
 env --default-signal=INT,QUIT nice -n 19 "$@" &
-wait $!
-ended=$?
-flock --unlock 1
-exit $ended"#;
+wait $!"#;
 
 /// A running background command. If this is dropped before the command ends, the command and its child processes are
 /// terminated.
@@ -35,27 +31,11 @@ pub(crate) struct Beside {
 impl Beside {
     /// Starts the command; its output goes to a file with this name.
     pub(crate) fn start(name: &str, command: &Command) -> Result<Self> {
-        Self::start_after(None, name, command)
-    }
-
-    /// Starts another command as soon as this one has ended, in whatever way.
-    pub(crate) fn then(&self, name: &str, command: &Command) -> Result<Self> {
-        Self::start_after(Some(self), name, command)
-    }
-
-    fn start_after(earlier: Option<&Self>, name: &str, command: &Command) -> Result<Self> {
         let log = target().join(format!("{name}.log"));
-        let _ = fs::remove_file(&log); // a process that an earlier run left may still hold its lock
         let file = File::create(&log).with_context(|| format!("create {}", log.display()))?;
-        // The command inherits the lock, which so lasts until it ends.
-        file.try_lock()
-            .with_context(|| format!("lock {}", log.display()))?;
         let mut nice = Command::new("setsid");
         nice.args(["setpriv", "--pdeathsig", "TERM", "sh", "-c"]);
         nice.args([IN_ITS_OWN_SESSION, "sh"]);
-        if let Some(earlier) = earlier {
-            nice.args(["flock", "--close"]).arg(&earlier.log);
-        }
         nice.arg(command.get_program());
         nice.args(command.get_args()).current_dir(root());
         for (key, value) in command.get_envs() {
@@ -110,26 +90,5 @@ mod tests {
         Command::new("sh").args(["-c", &kill]).status().unwrap();
         assert!(!child.wait().unwrap().success());
         assert_eq!(said.next().map(Result::unwrap), None);
-    }
-
-    #[test]
-    fn a_command_follows_one_that_has_failed_and_left_a_process() {
-        let mut first = Command::new("sh");
-        first.args([
-            "-c",
-            "(sleep 20; echo late) & sleep 0.3; echo ended; exit 3",
-        ]);
-        let first = Beside::start("first of a test", &first).unwrap();
-        let mut second = Command::new("sh");
-        second
-            .args(["-c", r#"test "$(cat "$0")" = ended"#])
-            .arg(&first.log);
-        first
-            .then("second of a test", &second)
-            .unwrap()
-            .finish()
-            .unwrap();
-        let failed = first.finish().unwrap_err().to_string();
-        assert!(failed.contains("exit status: 3"), "{failed}");
     }
 }

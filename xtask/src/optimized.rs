@@ -7,16 +7,23 @@ use crate::cache::target;
 use crate::nextest::ALLOCATOR_FLAGS;
 use crate::steps::cargo;
 
-/// Options of cargo and nextest that choose this build.
-pub(crate) const OPTIONS: [&str; 2] = ["--config", ".cargo/optimized.toml"];
-
 /// Folder of the programs, in the target directory.
 pub(crate) const FOLDER: &str = "optimized/debug";
+
+/// Makes a command of cargo or nextest use this build. Its programs don't replace the unoptimised ones, but the
+/// libraries are shared.
+pub(crate) fn choose(command: &mut Command) -> &mut Command {
+    command.args(["--config", ".cargo/optimized.toml"]);
+    command.arg("--target-dir").arg(target().join("optimized"));
+    command
+        .env("CARGO_BUILD_BUILD_DIR", target())
+        .envs([ALLOCATOR_FLAGS])
+}
 
 /// Returns the command that builds the programs.
 pub(crate) fn build() -> Command {
     let mut command = cargo(&["build", "--workspace", "--locked"]);
-    command.args(OPTIONS);
+    choose(&mut command);
     for program in [
         "annulus",
         "annulus-node",
@@ -27,10 +34,6 @@ pub(crate) fn build() -> Command {
     }
     // With any test, libraries get the features that they have in all tests, and so are compiled once.
     command.args(["--test", "charts"]);
-    // The programs don't replace those of other tests, but all that goes into them is shared.
-    command.arg("--target-dir").arg(target().join("optimized"));
-    command.env("CARGO_BUILD_BUILD_DIR", target());
-    command.envs([ALLOCATOR_FLAGS]);
     command
 }
 

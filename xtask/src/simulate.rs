@@ -78,8 +78,7 @@ pub(crate) fn run(asked: &Asked) -> Result<()> {
 /// Returns the command that runs all tests of the simulation, optimised and with many seeds.
 pub(crate) fn all() -> Result<Command> {
     let mut tests = nextest::run(&["--test", "simulation"])?;
-    tests
-        .args(optimized::OPTIONS)
+    optimized::choose(&mut tests)
         .env("ANNULUS_SEEDS", SEEDS.to_string())
         .env("ANNULUS_SIMULATED_MINUTES", MINUTES.to_string());
     Ok(tests)
@@ -111,9 +110,7 @@ fn new_seed() -> Result<u64> {
 /// as in every other build.
 fn test(layer: Layer, name: &str) -> Command {
     let mut command = cargo(&["test", "--workspace", "--locked", "--quiet"]);
-    command
-        .args(optimized::OPTIONS)
-        .args(["--test", "simulation", "--"]);
+    optimized::choose(&mut command).args(["--test", "simulation", "--"]);
     command.args([
         "--exact",
         &format!("{}::{name}", layer.module()),

@@ -14,6 +14,9 @@ use crate::{console, lab, nextest, optimized, redis_clients, simulate, tidy, up,
 /// Time for which applications with Redis clients run, in seconds.
 const SECONDS_OF_CLIENTS: u64 = 20;
 
+/// Test programs of which the quick tier runs only a part, besides the simulation. `.config/nextest.toml` names the same.
+const SLOW_PROGRAMS: [&str; 3] = ["node", "programs", "short_run"];
+
 /// Runs the quick tier, which needs neither root nor any toolchain but those of the build.
 pub(crate) fn quick() -> Result<()> {
     let mut steps = Steps::new("test");
@@ -41,17 +44,18 @@ pub(crate) fn rest(without_cluster: bool) -> Result<()> {
     let kubernetes = (!without_cluster)
         .then(|| Beside::start("Kubernetes", &lab::kubernetes()))
         .transpose()?;
-    let mut processes = nextest::run_prebuilt()?;
-    processes.args(["--profile", "quick", "--ignore-default-filter"]);
-    processes.args(["--filterset", "not default() and not binary(simulation)"]);
-    // Until this build has ended, every other call of cargo would wait for it.
-    let build = Beside::start(
+    let programs = SLOW_PROGRAMS.iter().flat_map(|name| ["--test", name]);
+    steps.command(
         "optimised build",
-        optimized::build().args(["--test", "simulation"]),
+        optimized::build()
+            .args(programs.clone())
+            .args(["--test", "simulation"]),
     )?;
-    let simulations = build.then("simulations", &simulate::all()?)?;
+    let mut processes = nextest::run(&["--profile", "quick", "--ignore-default-filter"])?;
+    optimized::choose(&mut processes).args(programs);
+    processes.args(["--filterset", "not default()", "--test-threads", "4"]);
     steps.command("tests of processes", &mut processes)?;
-    steps.run("optimised build, begun before", || build.finish())?;
+    let simulations = Beside::start("simulations", &simulate::all()?)?;
     steps.run("console in a browser", console::in_browser)?;
     steps.run("queries of dashboard and alerts", console::ask_queries)?;
     steps.run("applications with Redis clients", || {

@@ -107,7 +107,10 @@ async fn an_encrypted_backup_shows_nothing_and_outlives_its_first_key() {
     let mut manifest: serde_json::Value =
         serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     manifest["id"] = "99991231T235959Z-0".into();
-    manifest["seal"].take();
+    manifest["seal"] = "0".repeat(64).into();
+    manifest["seal"] = blake3::hash(manifest.to_string().as_bytes())
+        .to_string()
+        .into();
     std::fs::write(&file, manifest.to_string()).unwrap();
     for keys in [OLD_KEY.to_owned(), format!("{OLD_KEY},none")] {
         let refused = with(&ring, &keys, &["restore"]);

@@ -167,7 +167,7 @@ fn impostor(ring: &Ring, shown: &Issued, trusted: &str) -> Child {
         .arg("--config")
         .arg(ring.file(3, "config.yaml"))
         .args(["--until-stdin-ends", "--log-level"])
-        .arg("info,annulus_node::server::listener=debug")
+        .arg("info,annulus_edge::listener=debug")
         .stdin(Stdio::piped())
         .stdout(log.try_clone().unwrap())
         .stderr(log)

@@ -11,7 +11,7 @@ use reqwest::Client;
 const CPU_METRIC: &str = "process_cpu_seconds_total";
 
 /// Timeout for reading one node's metrics.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Addresses of the nodes' metrics, with the client to read them.
 pub(crate) struct ServerCpu {
