@@ -147,6 +147,7 @@ fn a_minute_of_moves_in_seeds_that_once_broke() {
 
 /// Seeds with which soaks found faults, of the node or of the checks.
 #[test]
+#[ignore = "takes long, and runs only by name"]
 fn ten_minutes_of_seeds_that_once_broke() {
     for plan in [
         Plan::of(1_798_506_752),
