@@ -1,5 +1,6 @@
 //! Runs tests with cargo-nextest. `.config/nextest.toml` has the tiers, the timeouts and what runs side by side.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -16,6 +17,14 @@ pub(crate) fn run(options: &[&str]) -> Result<Command> {
     command.args(["nextest", "run", "--workspace", "--locked"]);
     command.args(options).envs(rocksdb::environment());
     Ok(command)
+}
+
+/// Returns the test programs of which the quick tier runs only a part: those that its filter names.
+pub(crate) fn slow_programs() -> impl Iterator<Item = &'static str> + Clone {
+    let settings = include_str!("../../.config/nextest.toml");
+    let named = settings.split("binary(").skip(1);
+    let names = named.filter_map(|rest| Some(rest.split_once(')')?.0));
+    Vec::from_iter(names.collect::<BTreeSet<_>>()).into_iter()
 }
 
 /// Returns the command that builds all tests and programs, unoptimised.

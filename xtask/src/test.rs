@@ -1,7 +1,7 @@
 //! The two tiers of tests: `make test`, and what `make test-all` adds.
 //!
-//! The second tier runs the cheapest steps first. Tests of processes and of clusters mostly wait, so what only computes
-//! runs beside them at the lowest priority.
+//! The second tier runs the cheapest steps first. Tests in a browser and on Kubernetes mostly wait, so the
+//! simulations run beside them at the lowest priority.
 
 use anyhow::{Context, Result};
 
@@ -13,9 +13,6 @@ use crate::{console, lab, nextest, optimized, redis_clients, simulate, tidy, up,
 
 /// Time for which applications with Redis clients run, in seconds.
 const SECONDS_OF_CLIENTS: u64 = 20;
-
-/// Test programs of which the quick tier runs only a part, besides the simulation. `.config/nextest.toml` names the same.
-const SLOW_PROGRAMS: [&str; 3] = ["node", "programs", "short_run"];
 
 /// Runs the quick tier, which needs neither root nor any toolchain but those of the build.
 pub(crate) fn quick() -> Result<()> {
@@ -44,15 +41,17 @@ pub(crate) fn rest(without_cluster: bool) -> Result<()> {
     let kubernetes = (!without_cluster)
         .then(|| Beside::start("Kubernetes", &lab::kubernetes()))
         .transpose()?;
-    let programs = SLOW_PROGRAMS.iter().flat_map(|name| ["--test", name]);
+    let slow = nextest::slow_programs();
+    let select = |name| ["--test", name];
     steps.command(
         "optimised build",
-        optimized::build()
-            .args(programs.clone())
-            .args(["--test", "simulation"]),
+        optimized::build().args(slow.clone().flat_map(select)),
     )?;
     let mut processes = nextest::run(&["--profile", "quick", "--ignore-default-filter"])?;
-    optimized::choose(&mut processes).args(programs);
+    optimized::choose(&mut processes)
+        .args(slow.filter(|name| *name != "simulation").flat_map(select))
+        // Tests that don't link the node are not compiled again, and know only the path of the unoptimised one.
+        .env("ANNULUS_NODE_BIN", optimized::program("annulus-node"));
     processes.args(["--filterset", "not default()", "--test-threads", "4"]);
     steps.command("tests of processes", &mut processes)?;
     let simulations = Beside::start("simulations", &simulate::all()?)?;
